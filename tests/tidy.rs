@@ -57,9 +57,9 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         "policy.rs",
         "route.rs",
         "config/",
-        "relay/fold.rs",
-        "relay/line.rs",
-        "relay/summary.rs",
+        "relay/report/fold.rs",
+        "relay/report/line.rs",
+        "relay/report/summary.rs",
         "cli/logging/format.rs",
     ];
     let effects = [

@@ -100,8 +100,8 @@ pub(super) fn short(time: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
     use super::*;
+    use crate::check::State;
 
     fn server(major: i32, clock_ahead_s: f64, round_trip_ms: u64) -> ServerFacts {
         ServerFacts {

@@ -212,8 +212,8 @@ fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
     use super::*;
+    use crate::check::State;
 
     #[test]
     fn a_plan_without_the_index_matters_on_a_large_table_only() {

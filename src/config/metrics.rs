@@ -34,8 +34,8 @@ fn path(text: &str) -> Option<PathBuf> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Config, Given, Origin};
     use super::*;
+    use crate::config::{Config, Given, Origin};
 
     fn read(name: &str, value: &str) -> Result<Metrics, String> {
         let given = [("database_url", "postgres://h/d"), ("amqp_url", "amqp://h"), (name, value)]

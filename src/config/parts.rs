@@ -72,8 +72,8 @@ impl From<Config> for Parts {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Origin;
     use super::*;
+    use crate::config::Origin;
 
     #[test]
     fn what_is_wrong_takes_nothing_else_along() {

@@ -11,12 +11,12 @@ use crate::error::{Error, Kind, Result};
 use crate::new_event::{Due, NewEvent};
 
 use super::Ready;
-use super::failure::failure;
-use super::function;
+use super::connect::failure::failure;
+use super::connect::session::Opening;
 use super::ids;
-use super::session::Opening;
-use super::shape;
 use super::sql::fill_append;
+use super::table::function;
+use super::table::shape;
 
 /// The most events that go to the server at once.
 const ROWS_MAX: usize = 10_000;

@@ -34,9 +34,9 @@ use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
-use super::failure::failure;
-use super::session::Opening;
-use super::sql::{INBOX, INBOX_FIRST_TIME, INBOX_LOCK, INBOX_PURGE};
+use super::connect::failure::failure;
+use super::connect::session::Opening;
+use super::sql::sql;
 
 /// The most rows that one transaction of a purge deletes.
 const BATCH: u64 = 1_000;
@@ -46,7 +46,7 @@ const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
 /// The SQL that `init` would apply.
 pub fn schema_sql() -> &'static str {
-    INBOX
+    sql!("schema/0005_inbox")
 }
 
 /// Creates the table, if it is not there. The outbox need not be. Several may do so at once.
@@ -56,8 +56,8 @@ pub fn schema_sql() -> &'static str {
 pub fn init(database: &Database) -> Result<()> {
     let mut session = Opening::default().open(database)?;
     session.write_within_limits("creating the inbox", |client| {
-        client.query_typed(INBOX_LOCK, &[])?;
-        client.batch_execute(INBOX)
+        client.query_typed(sql!("query/inbox_lock"), &[])?;
+        client.batch_execute(sql!("schema/0005_inbox"))
     })
 }
 
@@ -81,7 +81,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
         }
     }
     transaction
-        .execute_typed(INBOX_FIRST_TIME, &[(&consumer, Type::TEXT), (&event_id, Type::TEXT)])
+        .execute_typed(sql!("query/inbox_first_time"), &[(&consumer, Type::TEXT), (&event_id, Type::TEXT)])
         .map(|written| written == 1)
         .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error))
 }
@@ -101,7 +101,7 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
         let batch = BATCH.min(limit - purged);
         let rows = i64::try_from(batch).unwrap_or(i64::MAX);
         let deleted = client
-            .execute_typed(INBOX_PURGE, &[(&age, Type::FLOAT8), (&rows, Type::INT8)])
+            .execute_typed(sql!("query/inbox_purge"), &[(&age, Type::FLOAT8), (&rows, Type::INT8)])
             .map_err(|error| with_inbox_remedy(failure("purging event_inbox", &error), &error))?;
         purged += deleted;
         if deleted < batch {

@@ -1,4 +1,4 @@
-//! Hearing of commits: a session that listens on the table's channel, and a NOTIFY from another one that tests it.
+//! Hearing of commits: a session that listens on the table's channel, and a sql!("query/notify") from another one that tests it.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use postgres::types::Type;
 use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
 
-use super::failure::failure;
-use super::notify;
-use super::session::{Opening, Session};
-use super::shape;
-use super::sql::{CHANNEL, NOTIFY, UNLISTEN, listen, quoted, quoted_table};
+use super::connect::failure::failure;
+use super::connect::session::{Opening, Session};
+use super::sql::{listen, quoted, quoted_table, sql};
+use super::table::notify;
+use super::table::shape;
 
 /// What a session that listens may take beyond the time for which it is to wait.
 const SLACK: Duration = Duration::from_secs(5);
@@ -120,7 +120,9 @@ impl Listener {
         let mut session = self.testing.open(&self.writers)?;
         let (table, message) = (quoted_table(&self.writers.table), message.to_owned());
         session.within_limits("testing the listener", move |client| {
-            client.query_typed(NOTIFY, &[(&table, Type::TEXT), (&message, Type::TEXT)]).map(drop)
+            client
+                .query_typed(sql!("query/notify"), &[(&table, Type::TEXT), (&message, Type::TEXT)])
+                .map(drop)
         })
     }
 
@@ -129,7 +131,7 @@ impl Listener {
         if let Some(mut session) = self.session.take() {
             let what = "ending to listen";
             let ended = session.call_for(SLACK, what, move |client| {
-                client.batch_execute(UNLISTEN).map_err(|error| failure(what, &error))
+                client.batch_execute(sql!("query/unlisten")).map_err(|error| failure(what, &error))
             });
             if let Err(error) = ended {
                 log::debug!("{error}");
@@ -145,7 +147,7 @@ fn begin(
 ) -> std::result::Result<(Option<String>, bool), postgres::Error> {
     let parameters = [quoted_table(table), notify::signature(table)];
     let [name, function] = &parameters;
-    let row = client.query_typed_one(CHANNEL, &[(name, Type::TEXT), (function, Type::TEXT)])?;
+    let row = client.query_typed_one(sql!("query/channel"), &[(name, Type::TEXT), (function, Type::TEXT)])?;
     let channel: Option<String> = row.try_get(0)?;
     if let Some(channel) = &channel {
         client.batch_execute(&listen(&quoted(channel)))?;

@@ -15,53 +15,18 @@
 //! session when it is first asked, and waits 20 s at most for each answer of the server, besides what opening takes. A
 //! [`Relay`](crate::relay::Relay::outbox) lends its own.
 
-// Claiming: which rows, in which order, by which questions.
-mod ask;
-mod claim;
-mod order;
-mod take;
-
-// Settling: what became of them, also row by row, and late.
-mod apart;
-mod identity;
-mod late;
-mod settle;
-mod write;
-
-// Sessions, and what an address and the environment say of them.
-mod address;
-mod failure;
-#[cfg(feature = "tls")]
-mod late_tls;
-mod parameters;
-mod passfile;
-mod session;
-mod tls;
-mod words;
-
-// The writer's side, and the consumer's.
 mod append;
+mod claim;
+mod connect;
+mod identity;
 mod ids;
 pub mod inbox;
-
-// The table as it should be, and what it is.
-mod advice;
-mod function;
-mod notify;
-mod schema;
-mod shape;
-
-// The texts of `sql/`, filled in, and values on their way in and out.
-mod bytes;
-mod fill;
-mod parts;
-mod sql;
-
-// For an operator, for `check`, and for a relay that is woken by commits.
 mod inspect;
 mod listen;
 mod operate;
-mod report;
+mod settle;
+mod sql;
+mod table;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -69,32 +34,31 @@ use std::time::{Duration, Instant};
 use crate::config::{Claim as ClaimConfig, Database, Fallback, TableName};
 use crate::error::Result;
 
-pub use advice::advice;
-pub use apart::Unsettled;
 pub use append::{Writer, append, append_all, enqueue};
 pub(crate) use claim::PassedOver;
+pub use claim::order::Chain;
 pub use claim::{Claim, Claimed, Left, Look, Scope};
-pub(crate) use identity::Identities;
 pub use inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts, Suggestion};
-pub use late::{Confirmed, Late};
 pub use listen::Listener;
-pub use notify::notify_sql;
+pub use operate::backlog::{Backlog, ServerInfo, StatusCount, Unfinished};
 pub use operate::{
     BlockedKey, BlockedKeys, Changes, DEPTH_MAX, Deadline, Filter, KEYS_MAX, List, Listed, Listing, Moment,
     OldSnapshot, PURGEABLE, Purge, RETRYABLE, Reference, Retry, SKIPPABLE, SNAPSHOT_AGE,
     SNAPSHOT_TRANSACTIONS, Show, Shown, Skip, Standing, Status, Way, When,
 };
-pub use order::Chain;
-pub use report::{Backlog, ServerInfo, StatusCount, Unfinished};
-pub use schema::{Initialised, init, init_notify, schema_sql};
+pub use settle::apart::Unsettled;
 pub(crate) use settle::confirms;
+pub use settle::late::{Confirmed, Late};
 pub use settle::{LostClaim, Settled};
+pub use table::advice::advice;
+pub use table::notify::notify_sql;
+pub use table::schema::{Initialised, init, init_notify, schema_sql};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;
 
-use address::Address;
-use session::{Opening, Session};
+use connect::address::Address;
+use connect::session::{Opening, Session};
 use sql::Statements;
 
 /// How long a session is used again. A server that is asked to shut down (smartly) waits until it is free of sessions, and
@@ -176,10 +140,10 @@ impl Ready {
         let mut session = opening.open(database)?;
         let table = database.table.clone();
         let begin = session.begin();
-        let payload =
-            session.call("looking at the table", move |client| shape::complete(client, &begin, &table))?;
+        let payload = session
+            .call("looking at the table", move |client| table::shape::complete(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
-        let statements = Arc::new(Statements::new(database, on_dead, payload));
+        let statements = Arc::new(Statements::new(database, on_dead, payload.as_text()));
         let rows_max = claim.map_or(1, |it| it.batch_rows);
         Ok(Self { session, statements, opened: Instant::now(), rows_max })
     }

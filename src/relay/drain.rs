@@ -17,11 +17,11 @@ use crate::policy::Settlement;
 use crate::publisher::{Job, JobId, News, State, blocked, lost};
 
 use super::Stop;
-use super::digest::{Digest, SILENCE_MAX};
 use super::flight::{Flight, Landed};
 use super::limit::Limit;
-use super::link::Link;
-use super::observer::Happening;
+use super::report::digest::{Digest, SILENCE_MAX};
+use super::report::link::Link;
+use super::report::observer::Happening;
 use super::servers::{Connection, Table};
 use super::source::Source;
 use super::unwritten::{Retried, Unwritten};

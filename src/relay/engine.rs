@@ -10,12 +10,12 @@ use crate::event::Tally;
 use crate::outbox::{Confirmed, Outbox};
 use crate::publisher::{News, State, blocked};
 
-use super::digest::Digest;
 use super::drain::{Drain, End, Progress};
-use super::health::{Change, Health};
 use super::limit::Limit;
-use super::link::{Contact, Link};
-use super::observer::Happening;
+use super::report::digest::Digest;
+use super::report::health::{Change, Health};
+use super::report::link::{Contact, Link};
+use super::report::observer::Happening;
 use super::servers::{Broker, Connection, Rabbit, Table};
 use super::source::Source;
 use super::unwritten::{Retried, Unwritten};

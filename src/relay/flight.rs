@@ -14,7 +14,7 @@ use crate::policy::{self, Settlement};
 use crate::publisher::{Job, JobId};
 
 use super::chain::{Chain, Rest};
-use super::observer::Happening;
+use super::report::observer::Happening;
 use super::servers::Lease;
 use super::unwritten::Retried;
 

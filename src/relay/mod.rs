@@ -38,33 +38,19 @@ mod engine;
 mod flight;
 
 // Where a drain looks next: along the table, or for what stage 1 was asked.
-mod requests;
 mod source;
 mod walk;
 
 // What is remembered from drain to drain.
-mod health;
 mod limit;
-mod link;
-mod retention;
 mod unwritten;
 
 // What the host and the log are told.
-mod digest;
-mod fold;
-mod line;
-mod observer;
-mod reason;
 mod report;
-mod summary;
 
 // Other ways in than `run`, and out.
-mod background;
-mod preview;
-mod stage1;
+mod host;
 mod stop;
-mod thread;
-mod wake;
 
 // The two servers as traits, which the simulation has models of.
 mod servers;
@@ -76,22 +62,22 @@ use crate::config::Config;
 use crate::event::Tally;
 use crate::outbox::Outbox;
 
-pub use background::{RelayHandle, Status, Stopped};
-pub use health::Trouble;
-pub use link::Contact;
-pub use observer::Happening;
-pub use preview::{Plan, Preview, Previewed, preview};
-pub use reason::Reason;
-pub use stage1::{Answer, Stage1};
+pub use host::background::{RelayHandle, Status, Stopped};
+pub use host::preview::{Plan, Preview, Previewed, preview};
+pub use host::stage1::{Answer, Stage1};
+pub use host::wake::WakeUp;
+pub use report::health::Trouble;
+pub use report::link::Contact;
+pub use report::observer::Happening;
+pub use report::reason::Reason;
 pub use stop::Stop;
-pub use wake::WakeUp;
 
 use drain::End;
 use engine::Engine;
-use health::{Change, News};
+use host::retention::Retention;
 use limit::Limit;
-use observer::{Observer, Watched};
-use retention::Retention;
+use report::health::{Change, News};
+use report::observer::{Observer, Watched};
 use walk::Walk;
 
 /// How long a server in trouble is left alone, however often someone nudges.

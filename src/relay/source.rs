@@ -7,7 +7,7 @@ use crate::outbox::{Look, Scope};
 use crate::policy::Settlement;
 
 use super::chain::Rest;
-use super::observer::Happening;
+use super::report::observer::Happening;
 
 pub(super) trait Source {
     /// Begins another drain.

@@ -10,10 +10,10 @@ use postgres::Client;
 use crate::config::{Claim, Database};
 use crate::error::Result;
 
-use super::session::{Opening, Session, within_limits};
-use super::shape::PayloadType;
+use super::connect::session::{Opening, Session, within_limits};
+use super::table::shape::PayloadType;
 
-pub use super::advice::Suggestion;
+pub use super::table::advice::Suggestion;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 

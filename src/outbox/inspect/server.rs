@@ -7,10 +7,10 @@ use postgres::Client;
 use crate::config::Database;
 use crate::error::Result;
 
-use super::super::operate::{OldSnapshot, read_old_snapshots};
-use super::super::session::Opening;
-use super::super::sql::{CHECK_SERVER, DIRECT, NOW, READ_WRITE, SESSION_ZONE, limits_begin};
 use super::Inspector;
+use crate::outbox::connect::session::Opening;
+use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
+use crate::outbox::sql::{limits_begin, sql};
 
 /// How often the clock is asked: the quickest answer tells the most.
 const CLOCK_LOOKS: usize = 3;
@@ -39,7 +39,7 @@ impl Inspector {
     /// It cannot be reached, or refuses.
     pub fn server(&mut self) -> Result<ServerFacts> {
         self.ask("asking the database about itself", |client| {
-            let row = client.query_typed_one(CHECK_SERVER, &[])?;
+            let row = client.query_typed_one(sql!("query/check_server"), &[])?;
             let (round_trip, clock_ahead_s) = clock(client)?;
             Ok(ServerFacts {
                 version: row.try_get(0)?,
@@ -57,7 +57,7 @@ impl Inspector {
     /// # Errors
     /// Why it takes no writes.
     pub fn try_writing(&mut self) -> Result<()> {
-        self.ask("beginning to write", |client| client.batch_execute(READ_WRITE))
+        self.ask("beginning to write", |client| client.batch_execute(sql!("query/read_write")))
     }
 
     /// The zone in which times without one are read, and how far it is from UTC now, such as `+09:00` for Tokyo.
@@ -71,7 +71,7 @@ impl Inspector {
         let named = self.database.time_zone.as_ref().map_or(what.into(), |zone| format!("{what} {zone}"));
         self.on_session(what, move |client, _| {
             super::within_limits(client, &begin, &named, |client| {
-                let row = client.query_typed_one(SESSION_ZONE, &[])?;
+                let row = client.query_typed_one(sql!("query/session_zone"), &[])?;
                 Ok((row.try_get(0)?, row.try_get(1)?))
             })
         })
@@ -90,7 +90,7 @@ impl Inspector {
             Err(error) => return Err(error),
         };
         session.within_limits("asking whether the session is the server's own", |client| {
-            client.query_typed_one(DIRECT, &[])?.try_get(0)
+            client.query_typed_one(sql!("query/direct"), &[])?.try_get(0)
         })
     }
 
@@ -108,7 +108,7 @@ fn clock(client: &mut Client) -> std::result::Result<(Duration, f64), postgres::
     let mut best = (Duration::MAX, 0.0);
     for _ in 0..CLOCK_LOOKS {
         let (asked, ours) = (Instant::now(), SystemTime::now());
-        let theirs: f64 = client.query_typed_one(NOW, &[])?.try_get(0)?;
+        let theirs: f64 = client.query_typed_one(sql!("query/now"), &[])?.try_get(0)?;
         let took = asked.elapsed();
         let ours = ours.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + took / 2;
         if took < best.0 {

@@ -9,11 +9,11 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::message::HEADERS_TEXT_MAX;
 
-use super::super::advice;
-use super::super::shape;
-use super::super::sql::{CHECK_ONLOOKERS, CHECK_TABLE, Statements, explain, quoted, quoted_table, suffixed};
-use super::super::take::count;
 use super::{Inspector, Suggestion};
+use crate::outbox::claim::take::count;
+use crate::outbox::sql::{Statements, explain, quoted, quoted_table, sql, suffixed};
+use crate::outbox::table::advice;
+use crate::outbox::table::shape;
 
 /// The columns that a relay writes.
 const WRITTEN: &[&str] =
@@ -95,7 +95,7 @@ impl Inspector {
         self.ask("looking at the role's rights", move |client| {
             let (read, written) = (shape::column_names(), WRITTEN);
             let rows = client.query_typed(
-                CHECK_TABLE,
+                sql!("query/check_table"),
                 &[
                     (&table.schema, Type::TEXT),
                     (&table.name, Type::TEXT),
@@ -150,7 +150,7 @@ impl Inspector {
                     _ => Onlooker::Trigger(name),
                 })
             };
-            client.query_typed(CHECK_ONLOOKERS, parameters)?.iter().map(onlooker).collect()
+            client.query_typed(sql!("query/check_onlookers"), parameters)?.iter().map(onlooker).collect()
         })
     }
 
@@ -164,13 +164,13 @@ impl Inspector {
         let what = "asking how a claim would be done";
         self.on_session(what, move |client, _| {
             // As a claim begins: what it switches off decides the plan.
-            let begin = statements.claim_begin.clone();
+            let begin = statements.of(sql!("query/claim_begin"));
             super::within_limits(client, &begin, what, move |client| {
                 let headers_max = i32::try_from(HEADERS_TEXT_MAX).unwrap_or(i32::MAX);
                 let payload_max = i32::try_from(claim.payload_max).unwrap_or(i32::MAX);
                 let rows_max = i64::try_from(claim.batch_rows).unwrap_or(i64::MAX);
                 let rows = client.query_typed(
-                    &explain(&statements.claim_walk),
+                    &explain(&statements.of(sql!("query/claim_walk"))),
                     &[
                         (&claim.min_age.as_secs_f64(), Type::FLOAT8),
                         (&claim.max_age.map(|it| it.as_secs_f64()), Type::FLOAT8),
@@ -199,16 +199,20 @@ impl Inspector {
     pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
         let (statements, kinds_max) = (self.statements(), i64::try_from(kinds_max).unwrap_or(i64::MAX));
         self.ask("looking for the types of events", move |client| {
-            client.batch_execute(super::super::sql::WALK_BEGIN)?;
+            client.batch_execute(sql!("query/walk_begin"))?;
             let parameters: &[(&(dyn postgres::types::ToSql + Sync), Type)] =
                 &[(&LOOKED_AT, Type::INT8), (&kinds_max, Type::INT8)];
-            client.query_typed(&statements.check_kinds, parameters)?.iter().map(kind).collect()
+            client
+                .query_typed(&statements.of(sql!("query/check_kinds")), parameters)?
+                .iter()
+                .map(kind)
+                .collect()
         })
     }
 
     fn statements(&self) -> Arc<Statements> {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Arc::new(Statements::new(&database, self.claim.on_dead, self.payload))
+        Arc::new(Statements::new(&database, self.claim.on_dead, self.payload.as_text()))
     }
 }
 

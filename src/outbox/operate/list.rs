@@ -6,10 +6,10 @@ use postgres::Row;
 
 use crate::error::Result;
 
-use super::super::sql::WALK_BEGIN;
-use super::super::{Outbox, Ready};
 use super::filter::Filter;
 use super::page::{BATCH_ROWS, Step, Walk};
+use crate::outbox::sql::sql;
+use crate::outbox::{Outbox, Ready};
 
 /// Which events to list.
 #[derive(Debug, Clone)]
@@ -71,13 +71,19 @@ impl Outbox {
             let batch = walk.batch(BATCH_ROWS);
             let (step, listed) = self.with_session(|ready| {
                 let Ready { session, statements, .. } = ready;
-                let sql = if list.newest { &statements.list_newest } else { &statements.list };
+                let sql = if list.newest {
+                    &statements
+                        .with(sql!("query/list"), &[("beyond", "<"), ("direction", "desc"), ("last", "min")])
+                } else {
+                    &statements.of(sql!("query/list"))
+                };
                 let (sql, parameters) = (sql.clone(), walk.parameters(&list.filter, batch));
                 let rows = session.within_limits("listing events", move |client| {
-                    client.batch_execute(WALK_BEGIN)?;
+                    client.batch_execute(sql!("query/walk_begin"))?;
                     client.query_typed(&sql, &parameters.as_refs())
                 })?;
-                read(&rows).map_err(|error| super::super::failure::failure("listing events", &error))
+                read(&rows)
+                    .map_err(|error| crate::outbox::connect::failure::failure("listing events", &error))
             })?;
             events.extend(listed);
             if !walk.step(&step, batch) {

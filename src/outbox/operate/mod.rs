@@ -3,6 +3,7 @@
 //!
 //! Dying between two batches leaves the first done and the rest as it was; doing the same again goes on from there.
 
+pub(super) mod backlog;
 mod filter;
 mod list;
 mod named;

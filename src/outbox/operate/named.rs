@@ -4,9 +4,9 @@ use postgres::types::Type;
 
 use crate::error::{Error, Kind, Result};
 
-use super::super::sql::WALK_BEGIN;
-use super::super::{Outbox, Ready};
 use super::filter::Reference;
+use crate::outbox::sql::sql;
+use crate::outbox::{Outbox, Ready};
 
 /// What says that a row's number follows, or an event id.
 const ROW: &str = "row:";
@@ -45,9 +45,10 @@ impl Outbox {
         let rows: Vec<Option<i64>> = events.iter().map(row).collect();
         let found: Vec<(i64, i64)> = self.with_session(|ready| {
             let Ready { session, statements, .. } = ready;
-            let (sql, event_ids, rows) = (statements.event_ids.clone(), event_ids.clone(), rows.clone());
+            let (sql, event_ids, rows) =
+                (statements.of(sql!("query/event_ids")), event_ids.clone(), rows.clone());
             session.within_limits("looking for events", move |client| {
-                client.batch_execute(WALK_BEGIN)?;
+                client.batch_execute(sql!("query/walk_begin"))?;
                 let wanted: [(&(dyn postgres::types::ToSql + Sync), Type); 2] =
                     [(&event_ids, Type::TEXT_ARRAY), (&rows, Type::INT8_ARRAY)];
                 let found = client.query_typed(&sql, &wanted)?;
@@ -87,7 +88,8 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
         format!("{} for row {row}", way(name, reading, row))
     });
     let ways = ways.collect::<Vec<_>>().join(", or ");
-    Err(Error::new(Kind::Invalid, format!("{name} is the name of two events")).with_remedy(format!("say {ways}")))
+    Err(Error::new(Kind::Invalid, format!("{name} is the name of two events"))
+        .with_remedy(format!("say {ways}")))
 }
 
 /// How to name an event without doubt. Where the name itself begins with what says which, a sign before the row's number
@@ -115,9 +117,17 @@ mod tests {
             ("1", vec![(event("1"), vec![]), (row(1), vec![1])], Ok(vec![1])),
             ("1", vec![(event("1"), vec![2, 3]), (row(1), vec![])], Ok(vec![2, 3])),
             ("1", vec![(event("1"), vec![1]), (row(1), vec![1])], Ok(vec![1])),
-            ("1", vec![(event("1"), vec![2]), (row(1), vec![1])], refused("event:1 for row 2, or row:1 for row 1")),
+            (
+                "1",
+                vec![(event("1"), vec![2]), (row(1), vec![1])],
+                refused("event:1 for row 2, or row:1 for row 1"),
+            ),
             ("-1", vec![(event("-1"), vec![2]), (row(-1), vec![-1])], refused("row:-1 for row -1")),
-            ("01", vec![(event("01"), vec![2]), (row(1), vec![1])], refused("event:01 for row 2, or row:1 for")),
+            (
+                "01",
+                vec![(event("01"), vec![2]), (row(1), vec![1])],
+                refused("event:01 for row 2, or row:1 for"),
+            ),
             (
                 "row:1",
                 vec![(event("row:1"), vec![2]), (row(1), vec![1])],

@@ -6,13 +6,13 @@ use postgres::types::{ToSql, Type};
 use crate::config::Claim;
 use crate::error::Result;
 
-use super::super::failure::failure;
-use super::super::session::Session;
-use super::super::sql::{NOW, Statements, WALK_BEGIN};
-use super::super::take::count;
-use super::super::{Outbox, Ready};
 use super::filter::{Filter, seconds};
 use super::list::Listed;
+use crate::outbox::claim::take::count;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::session::Session;
+use crate::outbox::sql::sql;
+use crate::outbox::{Outbox, Ready};
 
 /// Most rows that one statement looks at.
 const PAGE_ROWS: u32 = 5_000;
@@ -215,7 +215,7 @@ pub(super) struct Job<'a> {
     pub(super) filter: &'a Filter,
     pub(super) after: Option<i64>,
     pub(super) limit: Option<u64>,
-    pub(super) sql: fn(&Statements) -> &String,
+    pub(super) sql: &'static str,
     /// Whether the statement's last column says that nothing can follow a page in which nothing was found.
     pub(super) ends_early: bool,
 }
@@ -249,7 +249,7 @@ impl Outbox {
                 let Ready { session, statements, .. } = ready;
                 let mut parameters = walk.parameters(job.filter, batch);
                 further(&before, &mut parameters);
-                let rows = change(session, job.what, (job.sql)(statements).clone(), parameters)?;
+                let rows = change(session, job.what, statements.of(job.sql), parameters)?;
                 let mut so_far = changes.clone();
                 let failed = |error| failure(job.what, &error);
                 let (step, now) = Step::read(&rows, &mut so_far).map_err(failed)?;
@@ -282,9 +282,9 @@ impl Outbox {
     /// The database cannot be reached or refuses.
     pub fn now(&mut self) -> Result<f64> {
         self.with_session(|ready| {
-            ready
-                .session
-                .within_limits("asking for the time", |client| client.query_typed_one(NOW, &[])?.try_get(0))
+            ready.session.within_limits("asking for the time", |client| {
+                client.query_typed_one(sql!("query/now"), &[])?.try_get(0)
+            })
         })
     }
 }
@@ -292,7 +292,7 @@ impl Outbox {
 /// Runs one step that changes rows.
 fn change(session: &mut Session, what: &str, sql: String, parameters: Parameters) -> Result<Vec<Row>> {
     session.write_within_limits(what, move |client| {
-        client.batch_execute(WALK_BEGIN)?;
+        client.batch_execute(sql!("query/walk_begin"))?;
         client.query_typed(&sql, &parameters.as_refs())
     })
 }
@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_walk_ends_with_the_table_or_at_its_limit() {
-        let walk = |left| Walk { rows: None, after: 0, page_rows: PAGE_ROWS, left, began: 0.0 };
+        let walk = |left| Walk { rows: None, after: Some(0), page_rows: PAGE_ROWS, left, began: 0.0 };
         let step = |last, length, matched, last_matched| Step { last, length, matched, last_matched };
         let cases = [
             // left, batch, step, goes on, after, left then
@@ -320,7 +320,7 @@ mod tests {
         ];
         for (left, batch, step, on, after, left_then) in cases {
             let mut walk = walk(left);
-            assert_eq!((walk.step(&step, batch), walk.after, walk.left), (on, after, left_then));
+            assert_eq!((walk.step(&step, batch), walk.after, walk.left), (on, Some(after), left_then));
         }
     }
 }

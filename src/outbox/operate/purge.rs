@@ -6,9 +6,10 @@ use postgres::types::Type;
 
 use crate::error::Result;
 
-use super::super::Outbox;
 use super::filter::{Filter, Status, seconds};
 use super::page::{Before, Changes, EXAMPLES, Job, Parameters};
+use crate::outbox::Outbox;
+use crate::outbox::sql::sql;
 
 /// The statuses that can be purged, the last of them only when it is named.
 pub const PURGEABLE: [Status; 4] = [Status::Published, Status::Expired, Status::Skipped, Status::Dead];
@@ -54,7 +55,7 @@ impl Outbox {
             filter: &filter,
             after: purge.after,
             limit: purge.limit,
-            sql: |statements| &statements.purge,
+            sql: sql!("query/purge"),
             ends_early: true,
         };
         let further = |_: &Before, parameters: &mut Parameters| {

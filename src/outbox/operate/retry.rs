@@ -7,9 +7,10 @@ use postgres::types::Type;
 use crate::error::Result;
 use crate::policy::{RESENT, RETRIED, UNCONFIRMED};
 
-use super::super::Outbox;
 use super::filter::{Filter, Status, seconds};
 use super::page::{Before, Changes, EXAMPLES, Job, Parameters};
+use crate::outbox::Outbox;
+use crate::outbox::sql::sql;
 
 /// The statuses that a retry takes.
 pub const RETRYABLE: [Status; 4] = [Status::Dead, Status::Failed, Status::Expired, Status::Published];
@@ -74,7 +75,7 @@ impl Outbox {
             filter: &filter,
             after: None,
             limit: retry.limit,
-            sql: |statements| &statements.retry,
+            sql: sql!("query/retry"),
             ends_early: false,
         };
         let further = |before: &Before, parameters: &mut Parameters| {

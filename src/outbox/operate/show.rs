@@ -12,14 +12,14 @@ use crate::event::{Event, Headers, Outcome, Payload};
 use crate::message::{self, HEADERS_TEXT_MAX};
 use crate::policy::{RESENT, RETRIED, unconfirmed_in_a_row};
 
-use super::super::bytes::StoredBytes;
-use super::super::failure::failure;
-use super::super::sql::quoted_table;
-use super::super::{Outbox, Ready};
 use super::filter::{Reference, Status};
 use super::list::Listed;
 use super::page::{Parameters, unsigned};
 use super::standing::{Facts, Moment, Standing};
+use crate::outbox::claim::bytes::StoredBytes;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::{Outbox, Ready};
 
 /// Which event to show.
 #[derive(Debug, Clone)]
@@ -112,7 +112,8 @@ impl Outbox {
             // `Reference::parse` takes an event id that is a number for a row's.
             rows = self.rows_of(&[Reference::Event(id.to_string())])?.concat();
         }
-        let Some((mut shown, facts)) = rows.first().map(|id| self.look(*id, show.payload)).transpose()?.flatten()
+        let Some((mut shown, facts)) =
+            rows.first().map(|id| self.look(*id, show.payload)).transpose()?.flatten()
         else {
             return Ok(None);
         };
@@ -161,8 +162,9 @@ impl Outbox {
             parameters.add(i32::try_from(HEADERS_TEXT_MAX).unwrap_or(i32::MAX), Type::INT4);
             parameters.add(table.clone(), Type::TEXT);
             let sql = Arc::clone(statements);
-            let rows = session
-                .within_limits(what, move |client| client.query_typed(&sql.show, &parameters.as_refs()))?;
+            let rows = session.within_limits(what, move |client| {
+                client.query_typed(&sql.of(sql!("query/show")), &parameters.as_refs())
+            })?;
             let Some((shown, mut facts, lockable)) =
                 rows.first().map(read).transpose().map_err(|error| failure(what, &error))?
             else {
@@ -173,7 +175,7 @@ impl Outbox {
             if lockable && unfinished.contains(&facts.status.as_str()) {
                 let (sql, id) = (Arc::clone(statements), facts.id);
                 let free = session.write_within_limits("asking for a row's lock", move |client| {
-                    client.query_typed(&sql.row_lock, &[(&id, Type::INT8)])
+                    client.query_typed(&sql.of(sql!("query/row_lock")), &[(&id, Type::INT8)])
                 })?;
                 facts.locked = free.is_empty();
             }
@@ -191,7 +193,7 @@ impl Outbox {
             parameters.add(claim.on_dead == OnDead::Block, Type::BOOL);
             let sql = Arc::clone(&ready.statements);
             ready.session.within_limits("looking at an event's key", move |client| {
-                let rows = client.query_typed(&sql.key_blocker, &parameters.as_refs())?;
+                let rows = client.query_typed(&sql.of(sql!("query/key_blocker")), &parameters.as_refs())?;
                 rows.first().map(|row| row.try_get(0)).transpose()
             })
         })

@@ -5,10 +5,11 @@ use postgres::types::Type;
 use crate::config::OnDead;
 use crate::error::Result;
 
-use super::super::{Outbox, Ready};
 use super::filter::{Filter, Reference, Status};
 use super::page::{Before, Changes, EXAMPLES, Job, Parameters, Walk};
 use super::show::{Show, Shown};
+use crate::outbox::sql::sql;
+use crate::outbox::{Outbox, Ready};
 
 /// The statuses that can be given up: the unfinished ones.
 pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
@@ -51,7 +52,7 @@ impl Outbox {
             filter: &filter,
             after: None,
             limit: skip.limit,
-            sql: |statements| &statements.skip,
+            sql: sql!("query/skip"),
             ends_early: false,
         };
         let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
@@ -98,7 +99,7 @@ impl Outbox {
         let dead_blocks = self.claim.on_dead == OnDead::Block;
         self.with_session(|ready| {
             let Ready { session, statements, .. } = ready;
-            let (sql, key) = (statements.key_head.clone(), key.clone());
+            let (sql, key) = (statements.of(sql!("query/key_head")), key.clone());
             session.within_limits("looking for the head of a key", move |client| {
                 let rows = client.query_typed(&sql, &[(&key, Type::TEXT), (&dead_blocks, Type::BOOL)])?;
                 rows.first().map(|row| row.try_get(0)).transpose()

@@ -11,10 +11,10 @@ use crate::config::OnDead;
 use crate::error::Result;
 use crate::policy::{RESENT, RETRIED};
 
-use super::super::Outbox;
-use super::super::sql::OLD_SNAPSHOTS;
 use super::filter::seconds;
 use super::page::{Parameters, unsigned};
+use crate::outbox::Outbox;
+use crate::outbox::sql::sql;
 
 /// Most keys that are looked at for a scheduled event, and most refused events whose keys are.
 pub const KEYS_MAX: u64 = 5_000;
@@ -93,7 +93,7 @@ impl Outbox {
             parameters.add(RESENT, Type::TEXT);
             let sql = Arc::clone(&ready.statements);
             ready.session.within_limits("looking for blocked keys", move |client| {
-                let rows = client.query_typed(&sql.blocked_keys, &parameters.as_refs())?;
+                let rows = client.query_typed(&sql.of(sql!("query/blocked_keys")), &parameters.as_refs())?;
                 let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
                 if let Some(row) = rows.first() {
                     keys.more = row.try_get(0)?;
@@ -129,7 +129,7 @@ pub(in crate::outbox) fn read_old_snapshots(
     let mut parameters = Parameters::default();
     parameters.add(seconds(age), Type::FLOAT8);
     parameters.add(i64::try_from(transactions).unwrap_or(i64::MAX), Type::INT8);
-    client.query_typed(OLD_SNAPSHOTS, &parameters.as_refs())?.iter().map(old_snapshot).collect()
+    client.query_typed(sql!("query/old_snapshots"), &parameters.as_refs())?.iter().map(old_snapshot).collect()
 }
 
 /// A snapshot is old when vacuum had to wait for it for this long.

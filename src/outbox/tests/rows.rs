@@ -9,7 +9,7 @@ use crate::event::{Event, Headers};
 use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
 use crate::simulated::Chance;
 
-use super::super::{Confirmed, Late, Unsettled};
+use crate::outbox::{Confirmed, Late, Unsettled};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {

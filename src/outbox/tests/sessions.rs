@@ -12,10 +12,10 @@ use crate::event::Tally;
 use crate::policy::Settlement;
 use crate::simulated::{Pause, Wish};
 
-use super::super::take::{DrainAge, Taken, take};
-use super::super::{Claimed, Confirmed, Late, Look, LostClaim, PassedOver, Scope, Settled};
 use super::rows::{Backend, Rows, kept};
 use super::statements::Asker;
+use crate::outbox::claim::take::{DrainAge, Taken, take};
+use crate::outbox::{Claimed, Confirmed, Late, Look, LostClaim, PassedOver, Scope, Settled};
 
 /// The way to the database.
 #[derive(Clone)]

@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::event::{Event, Payload};
 
-use super::super::order::Locked;
-use super::super::take::{Ask, Refusal, SPAN_ROWS};
-use super::super::{Left, PassedOver, Scope};
 use super::rows::{Row, Rows, Status, event_id, micros};
 use super::sessions::Wire;
+use crate::outbox::claim::order::Locked;
+use crate::outbox::claim::take::{Ask, Refusal, SPAN_ROWS};
+use crate::outbox::{Left, PassedOver, Scope};
 
 pub(super) struct Asker<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,

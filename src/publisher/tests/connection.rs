@@ -7,9 +7,9 @@ use crate::confirm::{Ledger, Verdict};
 use crate::event::Outcome;
 use crate::message::Message;
 
-use super::super::desk::{Desk, Lesson, News};
-use super::super::{Job, State};
 use super::broker::{Broker, Nature};
+use crate::publisher::desk::{Desk, Lesson, News};
+use crate::publisher::{Job, State};
 
 /// How many times its timeout a lane waits while others have confirms; as in `lane.rs`.
 const PATIENCE: u64 = 8;

@@ -11,9 +11,9 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::message::Message;
 use crate::simulated::{Pause, Wish};
 
-use super::super::{Job, News, State, lost};
 use super::broker::Broker;
 use super::connection::Connection;
+use crate::publisher::{Job, News, State, lost};
 
 /// The broker with the connections that are open on it.
 pub(crate) struct Hub {

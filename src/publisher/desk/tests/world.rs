@@ -2,9 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::super::News;
 use crate::event::Outcome;
 use crate::message::Message;
+use crate::publisher::desk::News;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
 use crate::publisher::{Job, JobId};

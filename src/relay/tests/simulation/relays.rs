@@ -18,7 +18,7 @@ use crate::publisher::{Job, News, State};
 use crate::relay::Stop;
 use crate::relay::drain::End;
 use crate::relay::engine::Engine;
-use crate::relay::observer::{Observer, Watched};
+use crate::relay::report::observer::{Observer, Watched};
 use crate::relay::servers::{Broker, Connection, Lease, Settled, Table};
 use crate::relay::walk::Walk;
 use crate::simulated::{Pause, Wish};

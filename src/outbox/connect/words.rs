@@ -1,0 +1,198 @@
+//! What may be shown of what the server says. Pure.
+//!
+//! What is wrong with a value the server says together with the value, and where a trigger of the application's handles a
+//! payload, that is the payload. So errors of the classes that are about values are told in words of ours, with the names
+//! that the server gives apart from its own words; and so is every other error that arose inside a function, which may
+//! have taken a payload for a type's name, a query of its own, or what another server is to do. The server's words are in
+//! its log, for whoever may read that.
+
+use std::borrow::Cow;
+
+use postgres::error::DbError;
+
+/// The functions of the server whose words hold nothing of a row, wherever they say them. Unlike words, names of functions
+/// are never translated.
+const HARMLESS: [&str; 7] = [
+    // A RAISE or an ASSERT: the application's own words, whatever code it gives them.
+    "exec_stmt_raise",
+    "exec_stmt_assert",
+    // A limit on time, someone who cancels, a server that shuts down; a deadlock.
+    "ProcessInterrupts",
+    "DeadLockReport",
+    // A right that is missing on something that is there, and which.
+    "aclcheck_error",
+    "aclcheck_error_col",
+    // A standby.
+    "PreventCommandIfReadOnly",
+];
+
+/// Names and syntax that are in no statement, and so in a value: a type's, a table's, a full-text query's.
+const SPELLED: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
+
+/// What is said of a function that failed, which may be one in another language than the server's own.
+const FUNCTION: &str = "a function of the table's own failed, and the database's log says why";
+
+/// The parts of an error that matter here.
+#[derive(Debug, Clone, Copy, Default)]
+struct Said<'a> {
+    code: &'a str,
+    message: &'a str,
+    routine: Option<&'a str>,
+    table: Option<&'a str>,
+    column: Option<&'a str>,
+    constraint: Option<&'a str>,
+    /// Whether it arose inside something that has a context to tell, such as a function.
+    is_inside: bool,
+    /// Whether it is about a place in a statement.
+    is_placed: bool,
+}
+
+/// What went wrong, without any value. The server's detail, hint and context are never shown.
+pub(crate) fn words(error: &DbError) -> Cow<'_, str> {
+    of(Said {
+        code: error.code().code(),
+        message: error.message(),
+        routine: error.routine(),
+        table: error.table(),
+        column: error.column(),
+        constraint: error.constraint(),
+        is_inside: is_inside(error),
+        is_placed: error.position().is_some(),
+    })
+}
+
+/// Whether an error arose inside a function, and not in a statement of ours.
+pub(crate) fn is_inside(error: &DbError) -> bool {
+    error.where_().is_some()
+}
+
+fn of(said: Said<'_>) -> Cow<'_, str> {
+    if said.routine.is_some_and(|it| HARMLESS.contains(&it)) {
+        return said.message.into();
+    }
+    match said.code.get(..2) {
+        Some("22") => format!("{}, and the database's log says which", value(said.code)).into(),
+        Some("23") => constraint(said).into(),
+        // These also tell their context where no function is near, as a parallel worker does.
+        Some("53" | "58") if said.is_inside => {
+            "the server lacks something, or its system failed, and the database's log says what".into()
+        }
+        Some("38" | "39") => FUNCTION.into(),
+        _ if said.is_inside => FUNCTION.into(),
+        _ if SPELLED.contains(&said.code) && !said.is_placed => {
+            "a value names nothing that is there, or cannot be understood, and the database's log says which"
+                .into()
+        }
+        _ => said.message.into(),
+    }
+}
+
+/// What is wrong with a value, by its SQLSTATE.
+fn value(code: &str) -> &'static str {
+    match code {
+        "22001" => "a value is too long for its type",
+        "22003" => "a number is out of range",
+        "22007" | "22008" | "22009" => "a time is not one, or out of range",
+        "22021" | "22P05" => "a character does not fit an encoding",
+        "22P02" | "22P03" => "a value has not the form that its type takes",
+        _ => "a value is refused",
+    }
+}
+
+/// `a row of table "t" violates the check constraint "c"`
+fn constraint(said: Said<'_>) -> String {
+    let table = said.table.map(|it| format!(" of table {it:?}")).unwrap_or_default();
+    let kind = match said.code {
+        "23502" => "a not-null constraint",
+        "23503" => "the foreign key",
+        "23505" => "the unique constraint",
+        "23514" => "the check constraint",
+        "23P01" => "the exclusion constraint",
+        _ => "a constraint",
+    };
+    match (said.constraint, said.column) {
+        (Some(name), _) => format!("a row{table} violates {kind} {name:?}"),
+        (None, Some(column)) => format!("a row{table} violates {kind} of column {column:?}"),
+        (None, None) => format!("a row{table} violates {kind}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_not_shown_and_names_are() {
+        let secret = r#"invalid input syntax for type integer: "s3cr3t""#;
+        let said = |code: &'static str| Said { code, message: secret, ..Said::default() };
+        for (said, expected) in [
+            (
+                said("22P02"),
+                "a value has not the form that its type takes, and the database's log says which",
+            ),
+            (said("22003"), "a number is out of range, and the database's log says which"),
+            (said("22999"), "a value is refused, and the database's log says which"),
+            (
+                Said { table: Some("t"), constraint: Some("c"), ..said("23514") },
+                r#"a row of table "t" violates the check constraint "c""#,
+            ),
+            (
+                Said { table: Some("t"), column: Some("x"), ..said("23502") },
+                r#"a row of table "t" violates a not-null constraint of column "x""#,
+            ),
+            (said("23505"), "a row violates the unique constraint"),
+            (said("38000"), "a function of the table's own failed, and the database's log says why"),
+        ] {
+            assert_eq!(of(said), expected, "{said:?}");
+        }
+    }
+
+    #[test]
+    fn what_fails_inside_a_function_is_not_shown_whatever_it_is() {
+        let secret = "syntax error in tsquery: \"s3cr3t\"";
+        for (code, routine, expected) in [
+            ("42601", "makepol", "a function of the table's own failed"),
+            ("42P01", "RangeVarGetRelidExtended", "a function of the table's own failed"),
+            ("42704", "typenameType", "a function of the table's own failed"),
+            ("0A000", "timestamptz_trunc", "a function of the table's own failed"),
+            ("XX000", "plperl_call", "a function of the table's own failed"),
+            // What another server says, in its words and under its code.
+            ("08003", "dblink_conn_not_avail", "a function of the table's own failed"),
+            ("55P03", "dblink_res_error", "a function of the table's own failed"),
+            ("P0001", "dblink_res_error", "a function of the table's own failed"),
+            ("57014", "pgfdw_report_error", "a function of the table's own failed"),
+            ("58P01", "read_binary_file", "the server lacks something, or its system failed"),
+            ("22P02", "boolin", "a value has not the form that its type takes"),
+            ("23514", "ExecConstraints", "a row violates the check constraint"),
+        ] {
+            let routine = Some(routine);
+            let said =
+                Said { code, routine, message: secret, is_inside: true, is_placed: true, ..Said::default() };
+            assert!(of(said).starts_with(expected), "{said:?}: {}", of(said));
+        }
+        let said = |is_placed| Said { code: "42601", message: secret, is_placed, ..Said::default() };
+        // As a CHECK may have it; as a statement of ours might.
+        assert!(!of(said(false)).contains("s3cr3t"));
+        assert_eq!(of(said(true)), secret);
+    }
+
+    #[test]
+    fn what_is_not_about_values_and_what_the_application_says_itself_is_kept() {
+        for (code, routine, is_inside) in [
+            ("42P07", None, false),
+            ("53100", Some("mdextend"), false),
+            ("57014", Some("ProcessInterrupts"), false),
+            ("57014", Some("ProcessInterrupts"), true),
+            ("40P01", Some("DeadLockReport"), true),
+            ("42501", Some("aclcheck_error"), true),
+            ("25006", Some("PreventCommandIfReadOnly"), true),
+            ("P0001", Some("exec_stmt_raise"), true),
+            ("22023", Some("exec_stmt_raise"), true),
+            ("23514", Some("exec_stmt_raise"), true),
+            ("P0004", Some("exec_stmt_assert"), true),
+        ] {
+            let said = Said { code, routine, is_inside, message: "its words", ..Said::default() };
+            assert_eq!(of(said), "its words", "{said:?}");
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Whether both servers are usable, and since when not.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use crate::clock;
+use crate::error::{Error, Kind, Server};
+
+use super::line::Line;
+use super::trouble::Report;
+
+/// What keeps a server from being used, or the relay from using it. While it lasts nothing is claimed and no attempt is
+/// spent.
+#[derive(Debug, Clone)]
+pub struct Trouble {
+    /// The last error: what failed, and what to do about it where something can be done. Its
+    /// [kind](Error::kind) says which server.
+    pub error: Error,
+    /// When this relay first met trouble with this server, by this machine's clock.
+    pub since: SystemTime,
+    first: Instant,
+}
+
+/// Between two tries while a server is in trouble that may pass.
+const RETRY_FIRST: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// What is known of both servers.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    broker: Record,
+    database: Record,
+    /// Whose trouble the last tick met.
+    in_trouble: Option<Server>,
+    failures_in_a_row: u32,
+}
+
+/// The trouble with one server, and what the log says of it.
+#[derive(Debug, Default)]
+struct Record {
+    trouble: Option<Trouble>,
+    report: Report,
+}
+
+/// What a tick changed, and what the log is to say of it.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) news: News,
+    lines: Vec<Line>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum News {
+    None,
+    /// Trouble, where there was none, or another kind of it.
+    Began(Error),
+    /// The same trouble.
+    Goes,
+    /// No trouble any more.
+    Ended,
+}
+
+impl Health {
+    /// Notes how a tick went. Whoever met trouble with the database may know that the broker is well.
+    pub(crate) fn note(&mut self, result: Result<(), Error>, broker_is_well: bool) -> Change {
+        let now = clock::now();
+        let Err(error) = result else {
+            self.failures_in_a_row = 0;
+            let news = self.in_trouble.take().map_or(News::None, |_| News::Ended);
+            let lines = [&mut self.broker, &mut self.database].into_iter().filter_map(|it| it.ended(now));
+            return Change { news, lines: lines.collect() };
+        };
+        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        let is_same = self.trouble().is_some_and(|before| before.error.kind() == error.kind());
+        let news = if is_same { News::Goes } else { News::Began(error.clone()) };
+        let server = error.kind().server();
+        self.in_trouble = Some(server);
+        let (over, record) = match server {
+            Server::Broker => (None, &mut self.broker),
+            Server::Database => (Some(&mut self.broker).filter(|_| broker_is_well), &mut self.database),
+        };
+        let over = over.and_then(|it| it.ended(now));
+        Change { news, lines: over.into_iter().chain([record.met(error, now)]).collect() }
+    }
+
+    /// The trouble that the last tick met, if it met any.
+    pub(crate) fn trouble(&self) -> Option<&Trouble> {
+        match self.in_trouble? {
+            Server::Broker => self.broker.trouble.as_ref(),
+            Server::Database => self.database.trouble.as_ref(),
+        }
+    }
+
+    /// How long to wait before the next try; none without trouble. What does not pass by itself waits for the beat.
+    pub(crate) fn retry_after(&self, interval: Duration) -> Option<Duration> {
+        let trouble = self.trouble()?;
+        // The broker's client cannot tell a refused login from one that a restart cut short.
+        let may_pass = trouble.error.is_transient() || trouble.error.kind() == Kind::Denied(Server::Broker);
+        if !may_pass {
+            return Some(interval);
+        }
+        let doublings = self.failures_in_a_row.saturating_sub(1).min(10);
+        Some(RETRY_FIRST.saturating_mul(1 << doublings).min(RETRY_MAX).min(interval))
+    }
+}
+
+impl Record {
+    fn met(&mut self, error: Error, now: Instant) -> Line {
+        let line = self.report.met(&error, now);
+        match &mut self.trouble {
+            Some(trouble) => trouble.error = error,
+            None => self.trouble = Some(Trouble { error, since: SystemTime::now(), first: now }),
+        }
+        line
+    }
+
+    fn ended(&mut self, now: Instant) -> Option<Line> {
+        let trouble = self.trouble.take()?;
+        self.report.ended(&trouble.error, now.saturating_duration_since(trouble.first))
+    }
+}
+
+impl Change {
+    /// What is new is told to everybody, that it is as before to those who debug.
+    pub(crate) fn log(&self) {
+        self.lines.iter().for_each(Line::log);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::relay::report::trouble::BEGAN;
+
+    fn broker() -> Result<(), Error> {
+        Err(Error::new(Kind::Unavailable(Server::Broker), "gone"))
+    }
+
+    #[test]
+    fn tries_slow_down_and_start_over() {
+        let mut health = Health::default();
+        let minute = Duration::from_secs(60);
+        assert_eq!(health.retry_after(minute), None);
+        assert!(matches!(health.note(broker(), false).news, News::Began(_)));
+        let since = health.trouble().map(|it| it.since);
+        let mut waits = vec![health.retry_after(minute).unwrap()];
+        for _ in 0..6 {
+            assert_eq!(health.note(broker(), false).news, News::Goes);
+            assert_eq!(health.trouble().map(|it| it.since), since, "the first time counts");
+            waits.push(health.retry_after(minute).unwrap());
+        }
+        assert_eq!(
+            waits.iter().map(Duration::as_millis).collect::<Vec<_>>(),
+            [200, 400, 800, 1600, 3200, 5000, 5000]
+        );
+        assert_eq!(health.note(Ok(()), true).news, News::Ended);
+        assert!(health.trouble().is_none());
+        assert_eq!(health.retry_after(minute), None);
+    }
+
+    #[test]
+    fn what_does_not_pass_waits_for_the_beat() {
+        let mut health = Health::default();
+        health.note(Err(Error::new(Kind::Configuration, "no table")), true);
+        assert_eq!(health.retry_after(Duration::from_secs(30)), Some(Duration::from_secs(30)));
+    }
+
+    /// One server's trouble neither ends another's nor hides it.
+    #[test]
+    fn each_server_has_its_own_trouble_and_its_own_end() {
+        let database = || Err(Error::new(Kind::Unavailable(Server::Database), "refused"));
+        let mut health = Health::default();
+        let mut words = |result: Result<(), Error>, broker_is_well: bool| -> Vec<String> {
+            let lines = health.note(result, broker_is_well).lines;
+            lines.iter().map(|line| line.to_string().split(" lasted=").next().unwrap().to_owned()).collect()
+        };
+        let began = |error: &str| format!("{BEGAN} error={error}");
+        assert_eq!(words(database(), false), [began("refused")]);
+        assert_eq!(words(broker(), false), [began("gone")]);
+        assert_eq!(words(database(), false), ["still in trouble error=refused"]);
+        let back = "the broker is usable again after trouble";
+        assert_eq!(words(database(), true), [back, "still in trouble error=refused"]);
+        assert_eq!(words(Ok(()), true), ["the database is usable again after trouble"]);
+        assert_eq!(words(Ok(()), true), Vec::<String>::new());
+    }
+}
