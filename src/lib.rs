@@ -176,6 +176,7 @@ pub mod config;
 pub mod confirm;
 pub mod error;
 pub mod event;
+mod last_error;
 pub mod message;
 #[cfg(feature = "mutants")]
 mod mutants;
@@ -186,6 +187,7 @@ pub mod policy;
 #[doc(hidden)]
 pub mod properties;
 pub mod publisher;
+mod reason;
 pub mod relay;
 pub mod remedy;
 pub mod route;

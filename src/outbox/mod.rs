@@ -140,10 +140,10 @@ impl Ready {
         let mut session = opening.open(database)?;
         let table = database.table.clone();
         let begin = session.begin();
-        let payload = session
-            .call("looking at the table", move |client| table::shape::complete(client, &begin, &table))?;
+        let fit =
+            session.call("looking at the table", move |client| table::shape::fit(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
-        let statements = Arc::new(Statements::new(database, on_dead, payload.as_text()));
+        let statements = Arc::new(Statements::new(database, on_dead, fit));
         let rows_max = claim.map_or(1, |it| it.batch_rows);
         Ok(Self { session, statements, opened: Instant::now(), rows_max })
     }

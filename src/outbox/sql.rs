@@ -2,8 +2,6 @@
 //!
 //! The one place where identifiers become SQL. Values are always parameters, except those that SET LOCAL cannot take as one.
 
-use std::time::Duration;
-
 use crate::config::{Database, OnDead, TableName};
 
 /// The text of a file under `sql/`.
@@ -17,8 +15,9 @@ pub(super) use sql;
 /// PostgreSQL's limit on an identifier, in bytes; it cuts longer ones.
 const IDENTIFIER_MAX: usize = 63;
 
-/// What `{name}` stands for in a statement. A part may use those above it.
+/// What `{name}` stands for in a statement. A part may use others.
 const PARTS: &[(&str, &str)] = &[
+    ("wire", sql!("part/wire")),
     ("due", sql!("part/due")),
     ("size", sql!("part/size")),
     ("identity", sql!("part/identity")),
@@ -32,23 +31,39 @@ const PARTS: &[(&str, &str)] = &[
     ("page", sql!("part/page")),
 ];
 
+/// What the statements need to know of a table's columns.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Fit {
+    /// The payload as an expression whose length is that of the published bytes.
+    pub(super) payload_text: &'static str,
+    /// How many characters `last_error` takes.
+    pub(super) last_error_max: usize,
+}
+
+impl Default for Fit {
+    fn default() -> Self {
+        Self { payload_text: "payload", last_error_max: 1 << 30 }
+    }
+}
+
 /// Fits statements to one table.
 #[derive(Debug, Clone)]
 pub(super) struct Statements {
+    pub(super) fit: Fit,
     values: Vec<(&'static str, String)>,
 }
 
 impl Statements {
-    /// `payload_text` is the payload column as an expression whose length is that of the published bytes.
-    pub(super) fn new(database: &Database, on_dead: OnDead, payload_text: &str) -> Self {
+    pub(super) fn new(database: &Database, on_dead: OnDead, fit: Fit) -> Self {
         let values = vec![
             ("table", quoted_table(&database.table)),
             ("holding", holding(on_dead).into()),
-            ("payload_text", payload_text.into()),
+            ("payload_text", fit.payload_text.into()),
+            ("last_error_max", fit.last_error_max.to_string()),
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];
-        Self { values }
+        Self { fit, values }
     }
 
     /// The statement for this table. Its pages go from the lowest id up.
@@ -100,12 +115,6 @@ fn holding(on_dead: OnDead) -> &'static str {
 /// A part of several statements, without its comments.
 pub(super) fn part(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with("--")).collect::<Vec<_>>().join("\n")
-}
-
-/// Begins to write a part of some rows, each statement of which may take so long.
-pub(super) fn settle_part(limit: Duration) -> String {
-    let milliseconds = limit.as_millis().to_string();
-    part(sql!("query/settle_part")).replace("{milliseconds}", &milliseconds)
 }
 
 /// Opens a transaction for anything but a claim.
@@ -199,7 +208,7 @@ mod tests {
         let of = |name: &str| {
             let database = Database { table: table(name), ..database(None) };
             let all: String = PARTS.iter().map(|(name, _)| format!("{{{name}}} ")).collect();
-            Statements::new(&database, OnDead::Block, "payload").of(&all)
+            Statements::new(&database, OnDead::Block, Fit::default()).of(&all)
         };
         assert!(!of("zz").contains('{') && !of("zz").contains("--"), "{}", of("zz"));
         for odd in ["{time_zone}", "{table}", "{due}{page}"] {

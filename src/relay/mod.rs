@@ -62,6 +62,7 @@ use crate::config::Config;
 use crate::event::Tally;
 use crate::outbox::Outbox;
 
+pub use crate::reason::Reason;
 pub use host::background::{RelayHandle, Status, Stopped};
 pub use host::preview::{Plan, Preview, Previewed, preview};
 pub use host::stage1::{Answer, Stage1};
@@ -69,7 +70,6 @@ pub use host::wake::WakeUp;
 pub use report::health::Trouble;
 pub use report::link::Contact;
 pub use report::observer::Happening;
-pub use report::reason::Reason;
 pub use stop::Stop;
 
 use drain::End;

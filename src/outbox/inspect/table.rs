@@ -212,7 +212,11 @@ impl Inspector {
 
     fn statements(&self) -> Arc<Statements> {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Arc::new(Statements::new(&database, self.claim.on_dead, self.payload.as_text()))
+        Arc::new(Statements::new(
+            &database,
+            self.claim.on_dead,
+            crate::outbox::sql::Fit { payload_text: self.payload.as_text(), ..Default::default() },
+        ))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::policy::Settlement;
 use super::write::{WHAT, storable, write};
 use crate::outbox::claim::take::count;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{Statements, settle_part, sql};
+use crate::outbox::sql::{Statements, filled, sql};
 
 /// How long one call writes and makes halves: rows that are refused together after that stay together. What is under way by
 /// then comes on top. It leaves what is written a chance to be committed within the default `grace` of 10 s.
@@ -244,7 +244,7 @@ fn attempt<T>(
     let mark = |client: &mut Client, sql: &str| {
         client.batch_execute(sql).map_err(|error| failure("writing rows apart", &error))
     };
-    mark(client, &settle_part(limit))?;
+    mark(client, &filled(sql!("query/settle_part"), &[("milliseconds", &limit.as_millis().to_string())]))?;
     match write(client) {
         Ok(written) => mark(client, "release savepoint part").map(|()| Ok(written)),
         Err(error) => match mark(client, "rollback to savepoint part; release savepoint part") {

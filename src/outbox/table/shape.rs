@@ -10,7 +10,7 @@ use crate::error::{Error, Kind, Result};
 use crate::remedy;
 
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::sql::{Fit, quoted_table, sql};
 
 /// What the payload column holds; decides how its text and its length are written in SQL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -170,6 +170,14 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
             .with_remedy(format!("add what is missing with: {}", init(table)))),
         Shape::Foreign(reasons) => Err(foreign(table, &reasons)),
     }
+}
+
+/// What the statements need to know of a complete table.
+///
+/// # Errors
+/// As [`complete`].
+pub(crate) fn fit(client: &mut Client, begin: &str, table: &TableName) -> Result<Fit> {
+    Ok(Fit { payload_text: complete(client, begin, table)?.as_text(), ..Fit::default() })
 }
 
 /// The command that makes the table.

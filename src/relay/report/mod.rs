@@ -6,6 +6,5 @@ pub(super) mod health;
 pub(super) mod line;
 pub(super) mod link;
 pub(super) mod observer;
-pub(super) mod reason;
 pub(super) mod summary;
 pub(super) mod trouble;
