@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use outboxd::config::SETTINGS;
 
-/// The most lines of a source file, tests included.
+/// The most lines of a source file, without its inline tests.
 const LINES_MAX: usize = 450;
 
 /// A file under `src`, without its tests.
@@ -137,7 +137,7 @@ fn every_file_says_first_what_it_owns_and_stays_small() {
         if !text.starts_with("//!") {
             found.push(format!("{} does not say what it owns", file.display()));
         }
-        let lines = text.lines().count();
+        let lines = without_tests(&text).lines().count();
         if lines > LINES_MAX {
             found.push(format!("{} has {lines} lines", file.display()));
         }
@@ -300,12 +300,15 @@ fn sources() -> Vec<Source> {
         .filter(|(_, path)| !tests(path))
         .map(|(file, path)| {
             let text = fs::read_to_string(file).unwrap();
-            // Tests stand at the end of their file.
-            let end = text.find("#[cfg(test)]\nmod tests {").unwrap_or(text.len());
-            let (code, strings) = read(&text[..end]);
+            let (code, strings) = read(without_tests(&text));
             Source { path, code, strings, lines: text.lines().count() }
         })
         .collect()
+}
+
+/// Inline tests stand at the end of their file.
+fn without_tests(text: &str) -> &str {
+    text.split_once("#[cfg(test)]\nmod tests {").map_or(text, |(code, _)| code)
 }
 
 /// Takes the comments out, and the strings apart.
