@@ -171,6 +171,21 @@ impl Config {
         self
     }
 
+    /// Gives both copies of `max_failures`, and both of `payload_max`, one value. The claim's copy counts only while the
+    /// other is at its default.
+    pub(crate) fn reconciled(mut self) -> Self {
+        let mut defaults = Reader::new(&[]);
+        if Some(self.retry.max_failures) == read_max_failures(&mut defaults) {
+            self.retry.max_failures = self.claim.max_failures;
+        }
+        if Some(self.routing.payload_max) == read_payload_max(&mut defaults) {
+            self.routing.payload_max = self.claim.payload_max;
+        }
+        self.claim.max_failures = self.retry.max_failures;
+        self.claim.payload_max = self.routing.payload_max;
+        self
+    }
+
     /// Decides every value from what was given for it: code before flag before environment before file before
     /// default. Only the value that wins is looked at, but a name that means nothing is reported wherever it
     /// stands.

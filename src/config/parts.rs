@@ -57,6 +57,7 @@ impl Parts {
 
 impl From<Config> for Parts {
     fn from(config: Config) -> Self {
+        let config = config.reconciled();
         Self {
             database: Some(config.database),
             claim: Some(config.claim),
