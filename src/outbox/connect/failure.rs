@@ -7,7 +7,7 @@ use postgres::error::{DbError, SqlState};
 
 use crate::error::{Error, Kind, Server};
 
-use super::words::{is_inside, words};
+use super::words::{REPLICA_IDENTITY_CHECK, is_inside, words};
 use crate::outbox::sql::quoted;
 
 /// The command that completes a table. Which one it is, is not known here.
@@ -79,6 +79,14 @@ fn told(what: &str, error: &postgres::Error, words: impl Fn(&DbError) -> Cow<'_,
     let text = format!("{what} failed: {} (SQLSTATE {})", words(db), db.code().code());
     let error = Error::new(kind_of(db.code()), text);
     match *db.code() {
+        _ if lacks_replica_identity(db) => error.of_kind(Kind::Configuration).with_remedy(replica_identity(db)),
+        SqlState::DISK_FULL => error.with_remedy("the database's disk is full: free some space there"),
+        SqlState::OUT_OF_MEMORY => {
+            error.with_remedy("the database is out of memory: its log says which limit to raise")
+        }
+        _ if db.code().code().starts_with("53") => {
+            error.with_remedy("the database has run out of a resource: its log says which")
+        }
         SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(right_for(what)),
         SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; pg_locks says which"),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_FUNCTION
@@ -121,6 +129,26 @@ fn told(what: &str, error: &postgres::Error, words: impl Fn(&DbError) -> Cow<'_,
         }
         _ => error,
     }
+}
+
+/// Whether a published table refuses every update because of its replica identity.
+pub(crate) fn lacks_replica_identity(db: &DbError) -> bool {
+    db.routine() == Some(REPLICA_IDENTITY_CHECK)
+}
+
+/// How to mend that. The server names the table only in its message.
+fn replica_identity(db: &DbError) -> String {
+    let table = db.message().split('"').nth(1).map_or_else(|| "TABLE".into(), quoted);
+    if *db.code() == SqlState::INVALID_COLUMN_REFERENCE {
+        return format!(
+            "a publication's column list or row filter does not fit the table's replica identity; add the identity's \
+             columns to the list, or for a filter run: alter table {table} replica identity full"
+        );
+    }
+    format!(
+        "a published table needs a replica identity; run: alter table {table} replica identity default \
+         (full, if it has no primary key)"
+    )
 }
 
 /// Why TLS could not be agreed on; none when it is something else.

@@ -12,7 +12,7 @@ use postgres::error::DbError;
 
 /// The functions of the server whose words hold nothing of a row, wherever they say them. Unlike words, names of functions
 /// are never translated.
-const HARMLESS: [&str; 7] = [
+const HARMLESS: [&str; 8] = [
     // A RAISE or an ASSERT: the application's own words, whatever code it gives them.
     "exec_stmt_raise",
     "exec_stmt_assert",
@@ -24,7 +24,11 @@ const HARMLESS: [&str; 7] = [
     "aclcheck_error_col",
     // A standby.
     "PreventCommandIfReadOnly",
+    REPLICA_IDENTITY_CHECK,
 ];
+
+/// The server's function that refuses to change a published table whose replica identity does not fit.
+pub(super) const REPLICA_IDENTITY_CHECK: &str = "CheckCmdReplicaIdentity";
 
 /// Names and syntax that are in no statement, and so in a value: a type's, a table's, a full-text query's.
 const SPELLED: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
