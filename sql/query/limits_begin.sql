@@ -1,7 +1,7 @@
--- Opens a transaction for anything but a claim, within limits: what someone else's lock holds up gives up and
--- is tried again, instead of keeping the relay from settling what it holds itself.
+-- Opens a transaction for anything but a claim, with time limits. A statement that waits for another session's lock
+-- fails soon, so that the relay can go on and settle its own claims.
 -- SET LOCAL, because a transaction pooler drops or refuses settings of the session.
--- The zone is that of columns whose times have none; times with a zone do not depend on it.
+-- The time zone matters only for columns of type timestamp without time zone.
 begin isolation level read committed;
 set local statement_timeout = '15s';
 set local lock_timeout = '2s';

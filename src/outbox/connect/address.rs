@@ -1,4 +1,4 @@
-//! Where the database is and how it is spoken to: the URL, what it leaves out, and the connecting itself.
+//! The database's address: built from the URL and the `PG*` variables, and used to connect.
 
 use std::error::Error as _;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use postgres::config::{SslMode, TargetSessionAttrs};
+use postgres::config::SslMode;
 use postgres::{Client, NoTls};
 
 use crate::config::{Database, Fallback};
@@ -16,7 +16,8 @@ use super::failure::opening_failure;
 #[cfg(feature = "tls")]
 use super::late_tls::LateTls;
 use super::parameters::{self, FORM, Parameters};
-use super::passfile::{self, Login};
+use super::passfile::{self, PasswordKey};
+use super::target::Target;
 use super::tls::{Mode, Tls};
 
 /// How the session appears in `pg_stat_activity`, unless the URL says otherwise.
@@ -30,7 +31,6 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
 
 const PORT: u16 = 5432;
 
-/// What the client says of a connection.
 type Connected = std::result::Result<Client, postgres::Error>;
 
 /// Everything that sessions are opened with.
@@ -38,9 +38,10 @@ type Connected = std::result::Result<Client, postgres::Error>;
 pub(crate) struct Address {
     /// The places to try, in this order.
     pub(crate) places: Vec<Place>,
-    /// The longest that one place may take, when it was said.
+    /// The time limit for one place, if the URL sets one.
     pub(crate) connect_timeout: Option<Duration>,
-    /// All but place and password.
+    pub(super) target: Target,
+    /// The client's options, without place and password.
     options: postgres::Config,
     tls: Tls,
     password: Option<String>,
@@ -54,7 +55,7 @@ pub(crate) struct Address {
 pub(crate) struct Place {
     /// A name, an address, or the folder of a socket.
     host: String,
-    /// Where to connect to, when that was said; the host is then only who it must be.
+    /// `hostaddr`: where to connect. The host is then only the name that TLS verifies.
     address: Option<IpAddr>,
     port: u16,
 }
@@ -98,8 +99,9 @@ impl Address {
             }
         }
         let mut address = Self::read(parameters).map_err(|reason| {
-            let named = used.iter().filter(|(keyword, _)| reason.contains(keyword));
-            match named.map(|(_, variable)| *variable).collect::<Vec<_>>().as_slice() {
+            // A password and its file never make an address invalid.
+            let suspects = used.iter().filter(|(keyword, _)| !matches!(*keyword, "password" | "passfile"));
+            match suspects.map(|(_, variable)| *variable).collect::<Vec<_>>().as_slice() {
                 [] => reason,
                 named => format!("{reason} (in effect from the environment: {})", named.join(", ")),
             }
@@ -112,8 +114,8 @@ impl Address {
     fn read(mut parameters: Parameters) -> std::result::Result<Self, String> {
         let places = places(&mut parameters)?;
         let mut tls = Tls::take(&mut parameters)?;
-        // There is no TLS over the socket of a folder, and nobody to be mistaken for another.
-        if places.iter().all(Place::is_folder) {
+        // PostgreSQL has no TLS on unix sockets.
+        if places.iter().all(Place::is_socket) {
             tls.mode = Mode::Disable;
         }
         let password = parameters.remove("password");
@@ -121,14 +123,7 @@ impl Address {
         if parameters.remove("load_balance_hosts").is_some_and(|it| it != "disable") {
             return Err("load_balance_hosts: hosts are tried in their order; expected disable".into());
         }
-        match parameters.get("target_session_attrs").map(String::as_str) {
-            // The crate's word for it.
-            Some("primary") => _ = parameters.insert("target_session_attrs", "read-write".into()),
-            Some("any" | "read-write" | "read-only") | None => {}
-            Some(_) => {
-                return Err("target_session_attrs: expected any, read-write, primary or read-only".into());
-            }
-        }
+        let target = Target::parse(parameters.remove("target_session_attrs").as_deref(), places.len())?;
         if let Some(count) = parameters.remove("keepalives_count") {
             parameters.insert("keepalives_retries", count);
         }
@@ -152,22 +147,27 @@ impl Address {
         if !given("keepalives_retries") {
             options.keepalives_retries(KEEPALIVE_RETRIES);
         }
-        // Of several servers all but one are standbys, and events can be relayed only where they can be settled.
-        if !given("target_session_attrs") && places.len() > 1 {
-            options.target_session_attrs(TargetSessionAttrs::ReadWrite);
-        }
         options.ssl_mode(match tls.mode {
             Mode::Disable => SslMode::Disable,
             Mode::Prefer => SslMode::Prefer,
             Mode::Require | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
         });
-        // What a trigger says by the way (RAISE NOTICE) may be a payload, and the client would log it.
+        // A trigger's RAISE NOTICE may hold a payload, and the client would log it.
         options.notice_callback(drop);
         let connect_timeout = options.get_connect_timeout().copied();
-        Ok(Self { places, connect_timeout, options, tls, password, password_variable: None, password_file })
+        Ok(Self {
+            places,
+            connect_timeout,
+            target,
+            options,
+            tls,
+            password,
+            password_variable: None,
+            password_file,
+        })
     }
 
-    /// The same, with a mark on its sessions that a pooler refuses or drops; see `direct.sql`.
+    /// Adds a session option that a pooler refuses or drops; see `direct.sql`.
     pub(crate) fn marked(mut self) -> Self {
         let options = self.options.get_options().unwrap_or_default();
         let options = format!("{options} -c outboxd.direct=on");
@@ -175,27 +175,26 @@ impl Address {
         self
     }
 
-    /// Connects to one of the places, on the calling thread, which may wait for longer than `limit`: that ends only
-    /// the wait for a connection. `what` says what is being done, for the error.
+    /// Connects to one of the places, on the calling thread. `limit` bounds only the TCP connect, not the login.
     ///
     /// # Errors
-    /// Why it cannot be used; a file that cannot be.
+    /// Why `what` failed: the server's reason, or a certificate file that cannot be used.
     pub(crate) fn connect(&self, place: &Place, limit: Duration, what: &str) -> Result<Client> {
         let mut options = self.options.clone();
         options.host(&place.host).port(place.port).connect_timeout(limit);
         if let Some(address) = place.address {
             options.hostaddr(address);
-        } else if !place.is_folder() {
+        } else if !place.is_socket() {
             // The limit is for each of a name's addresses, and a dead one must leave time for the next.
             let addresses = (place.host.as_str(), place.port).to_socket_addrs().map_or(1, Iterator::count);
             options.connect_timeout(limit / u32::try_from(addresses.max(1)).unwrap_or(1));
         }
-        let mut note = None;
+        let mut hint = None;
         if let Some(password) = &self.password {
             options.password(password);
-            note = self.password_variable.map(|variable| format!("the password is that of {variable}"));
+            hint = self.password_variable.map(|variable| format!("the password is that of {variable}"));
         } else if let Some(path) = &self.password_file {
-            let login = Login {
+            let login = PasswordKey {
                 host: &place.host,
                 port: place.port,
                 database: self.database(),
@@ -204,32 +203,27 @@ impl Address {
             match passfile::password(path, &login) {
                 Ok(Some(password)) => {
                     options.password(password);
-                    note = Some(format!("the password is that of the password file {}", path.display()));
+                    hint = Some(format!("the password is that of the password file {}", path.display()));
                 }
                 Ok(None) => {}
-                Err(why) => note = Some(why),
+                Err(why) => hint = Some(why),
             }
         }
-        self.connect_with(&mut options, place, what).map_err(|error| match (note, error.kind()) {
+        self.connect_with(&mut options, place, what).map_err(|error| match (hint, error.kind()) {
             (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
             _ => error,
         })
     }
 
     fn connect_with(&self, options: &mut postgres::Config, place: &Place, what: &str) -> Result<Client> {
-        let connected = if place.is_folder() || self.tls.mode == Mode::Disable {
+        let connected = if place.is_socket() || self.tls.mode == Mode::Disable {
             options.ssl_mode(SslMode::Disable).connect(NoTls)
         } else {
             self.connect_with_tls(options)?
         };
+        let role = options.get_user().unwrap_or_default();
         connected.map_err(|error| {
-            let role = options.get_user().unwrap_or_default();
-            let error = opening_failure(what, &error, self.database(), role);
-            // A server that refuses our certificate says so, and closes so soon that its word may be lost.
-            if self.tls.shows_certificate() && error.is_transient() && error.to_string().contains("reset") {
-                return error.with_remedy("does the server take the certificate in sslcert?");
-            }
-            error
+            opening_failure(what, &error, self.database(), role, self.tls.shows_certificate())
         })
     }
 
@@ -253,7 +247,7 @@ impl Address {
 }
 
 impl Place {
-    fn is_folder(&self) -> bool {
+    fn is_socket(&self) -> bool {
         self.host.starts_with('/')
     }
 }
@@ -267,7 +261,7 @@ fn places(parameters: &mut Parameters) -> std::result::Result<Vec<Place>, String
     };
     let (hosts, addresses, ports) = (list("host"), list("hostaddr"), list("port"));
     let count = hosts.len().max(addresses.len());
-    // libpq would take the server next door.
+    // libpq would guess the local server. We do not.
     if count == 0 {
         return Err(format!("names no host: {FORM}"));
     }
@@ -395,12 +389,12 @@ mod tests {
     #[test]
     fn of_several_servers_one_that_can_be_written_is_taken() {
         for (url, expected) in [
-            ("postgres://h/d", TargetSessionAttrs::Any),
-            ("postgres://h1,h2/d", TargetSessionAttrs::ReadWrite),
-            ("postgres://h1,h2/d?target_session_attrs=any", TargetSessionAttrs::Any),
-            ("postgres://h/d?target_session_attrs=primary", TargetSessionAttrs::ReadWrite),
+            ("postgres://h/d", Target::Any),
+            ("postgres://h1,h2/d", Target::ReadWrite),
+            ("postgres://h1,h2/d?target_session_attrs=any", Target::Any),
+            ("postgres://h/d?target_session_attrs=primary", Target::Primary),
         ] {
-            assert_eq!(parse(url).unwrap().options.get_target_session_attrs(), expected, "{url}");
+            assert_eq!(parse(url).unwrap().target, expected, "{url}");
         }
     }
 }

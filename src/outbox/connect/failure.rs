@@ -1,6 +1,6 @@
-//! The client's errors as ours: who can fix it, in one line without a secret.
+//! Turns the client's errors into ours: a kind, one line without secrets, and a remedy. The only place that reads the
+//! client's and the server's error texts.
 
-use std::borrow::Cow;
 use std::error::Error as _;
 
 use postgres::error::{DbError, SqlState};
@@ -10,28 +10,57 @@ use crate::error::{Error, Kind, Server};
 use super::words::{REPLICA_IDENTITY_CHECK, is_inside, words};
 use crate::outbox::sql::quoted;
 
-/// The command that completes a table. Which one it is, is not known here.
+/// The command that completes a table. The table's name is not known here.
 const INIT: &str = "outboxd init (with --table, unless it is event_outbox)";
 
-/// An error of ours from one of the client's. `what` says what was being done, and on what.
+const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
+
+const STANDBY: &str = "the server takes no writes; is it a standby?";
+
+/// Our error for one of the client's. `what` names the operation and its object.
 ///
-/// What the server says is left out where it can hold a value, and with it a payload.
+/// The server's message is left out where it may quote a payload.
 pub(crate) fn failure(what: &str, error: &postgres::Error) -> Error {
-    told(what, error, words)
+    match error.as_db_error() {
+        Some(db) => server_failure(what, db, &words(db)),
+        None => client_failure(what, &with_causes(error)),
+    }
 }
 
-/// The same of a session that is not open yet: what is wrong with a value there is wrong with the address.
-pub(crate) fn opening_failure(what: &str, error: &postgres::Error, database: &str, role: &str) -> Error {
-    let ours = told(what, error, |db| db.message().into());
+/// Like [`failure`], for an operation that needs more rights than the relay. `remedy` says how to get them.
+pub(crate) fn failure_needing(what: &str, error: &postgres::Error, remedy: &str) -> Error {
     match error.code() {
-        Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+        Some(&SqlState::INSUFFICIENT_PRIVILEGE) => failure(what, error).with_remedy(remedy),
+        _ => failure(what, error),
+    }
+}
+
+/// Like [`failure`], while connecting. No row has been read yet, so the server's message is safe to show.
+pub(super) fn opening_failure(
+    what: &str,
+    error: &postgres::Error,
+    database: &str,
+    role: &str,
+    shows_certificate: bool,
+) -> Error {
+    let Some(db) = error.as_db_error() else {
+        let reason = with_causes(error);
+        return match client_failure(what, &reason) {
+            ours if !ours.is_transient() => ours,
+            // A server that refuses our certificate may close before its alert arrives.
+            ours if shows_certificate && reason.contains("reset") => {
+                ours.with_remedy("does the server take the certificate in sslcert?")
+            }
+            ours => ours.with_remedy("is it running? check host and port in DATABASE_URL"),
+        };
+    };
+    let ours = server_failure(what, db, db.message());
+    match *db.code() {
+        SqlState::INSUFFICIENT_PRIVILEGE => {
             ours.with_remedy(format!("grant connect on database {} to {}", quoted(database), quoted(role)))
         }
-        Some(&SqlState::TOO_MANY_CONNECTIONS) => {
+        SqlState::TOO_MANY_CONNECTIONS => {
             ours.with_remedy("end some that nobody needs, or allow more; a relay has two to four")
-        }
-        None if ours.remedy().is_none() && ours.is_transient() => {
-            ours.with_remedy("is it running? check host and port in DATABASE_URL")
         }
         _ => ours,
     }
@@ -50,33 +79,38 @@ fn right_for(what: &str) -> &'static str {
     }
 }
 
-fn told(what: &str, error: &postgres::Error, words: impl Fn(&DbError) -> Cow<'_, str>) -> Error {
-    let Some(db) = error.as_db_error() else {
-        let mut reason = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            let text = cause.to_string();
-            if !reason.contains(&text) {
-                reason = format!("{reason}: {text}");
-            }
-            source = cause.source();
-        }
-        // Without a SQLSTATE it is the connection, or a value that we could not read.
-        let is_conversion = reason.contains("deserializing") || reason.contains("serializing parameter");
-        if reason.contains("password missing") {
-            return Error::new(
-                Kind::Denied(Server::Database),
-                format!("{what} failed: the server asks for a password"),
-            )
-            .with_remedy("give one in DATABASE_URL, PGPASSWORD or a password file");
-        }
-        if let Some(error) = tls_failure(what, &reason) {
-            return error;
-        }
-        let kind = if is_conversion { Kind::Internal } else { Kind::Unavailable(Server::Database) };
-        return Error::new(kind, format!("{what} failed: {reason}"));
-    };
-    let text = format!("{what} failed: {} (SQLSTATE {})", words(db), db.code().code());
+/// The error's text, followed by each cause that adds something.
+fn with_causes(error: &postgres::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string);
+    causes.fold(
+        error.to_string(),
+        |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") },
+    )
+}
+
+/// An error without a SQLSTATE. The client keeps its kinds private, so its text has to decide.
+fn client_failure(what: &str, reason: &str) -> Error {
+    let error = |kind| Error::new(kind, format!("{what} failed: {reason}"));
+    let misconfigured = |remedy| error(Kind::Configuration).with_remedy(remedy);
+    if reason.contains("password missing") {
+        Error::new(Kind::Denied(Server::Database), format!("{what} failed: the server asks for a password"))
+            .with_remedy("give one in DATABASE_URL, PGPASSWORD or a password file")
+    } else if reason.contains("server does not support TLS") {
+        misconfigured("set ssl = on there, or ask for less with sslmode")
+    } else if reason.contains(" alert ") {
+        // With TLS 1.3 the server refuses our certificate after the handshake.
+        misconfigured("the server wants another client certificate: see sslcert and sslkey")
+    } else if reason.contains("TLS handshake") && reason.contains("certificate") {
+        misconfigured("check the server's certificate, and sslrootcert")
+    } else if reason.contains("deserializing") || reason.contains("serializing parameter") {
+        error(Kind::Internal)
+    } else {
+        error(UNAVAILABLE)
+    }
+}
+
+fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
+    let text = format!("{what} failed: {message} (SQLSTATE {})", db.code().code());
     let error = Error::new(kind_of(db.code()), text);
     match *db.code() {
         _ if lacks_replica_identity(db) => error.of_kind(Kind::Configuration).with_remedy(replica_identity(db)),
@@ -107,23 +141,18 @@ fn told(what: &str, error: &postgres::Error, words: impl Fn(&DbError) -> Cow<'_,
             error.with_remedy("the table takes only JSON there")
         }
         SqlState::INVALID_CATALOG_NAME => error.with_remedy("check the database's name in DATABASE_URL"),
-        SqlState::READ_ONLY_SQL_TRANSACTION => {
-            error.with_remedy("the server takes no writes; is it a standby?")
-        }
+        SqlState::READ_ONLY_SQL_TRANSACTION => error.with_remedy(STANDBY),
         // Names of parameters are the same in every language.
         SqlState::INVALID_PARAMETER_VALUE if db.message().contains("TimeZone") => {
             error.with_remedy("the server does not know the zone: check time_zone")
         }
-        SqlState::FEATURE_NOT_SUPPORTED if is_standby(db) => {
-            Error::new(Kind::Unavailable(Server::Database), error.to_string())
-                .with_remedy("the server takes no writes; is it a standby?")
-        }
+        SqlState::FEATURE_NOT_SUPPORTED if is_standby(db) => error.of_kind(UNAVAILABLE).with_remedy(STANDBY),
         SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
             error.with_remedy("check user and password in DATABASE_URL")
         }
         // PgBouncer's own words, which are not translated.
         _ if db.message().contains("startup parameter") => {
-            Error::new(Kind::Configuration, error.to_string()).with_remedy(
+            error.of_kind(Kind::Configuration).with_remedy(
                 "a pooler refuses it: init has to reach the server directly, and for the rest leave it out of the address",
             )
         }
@@ -151,27 +180,7 @@ fn replica_identity(db: &DbError) -> String {
     )
 }
 
-/// Why TLS could not be agreed on; none when it is something else.
-fn tls_failure(what: &str, reason: &str) -> Option<Error> {
-    let configuration = || Error::new(Kind::Configuration, format!("{what} failed: {reason}"));
-    if reason.contains("server does not support TLS") {
-        return Some(configuration().with_remedy("set ssl = on there, or ask for less with sslmode"));
-    }
-    // With TLS 1.3 the server refuses our certificate after the handshake.
-    if reason.contains(" alert ") {
-        return Some(
-            configuration()
-                .with_remedy("the server wants another client certificate: see sslcert and sslkey"),
-        );
-    }
-    if reason.contains("TLS handshake") && reason.contains("certificate") {
-        return Some(configuration().with_remedy("check the server's certificate, and sslrootcert"));
-    }
-    None
-}
-
-/// A standby refuses a transaction that is to write with the code for everything that is not supported. What names the
-/// place in its source is not translated.
+/// A standby refuses READ WRITE with the general code for unsupported features. The routine's name is never translated.
 fn is_standby(db: &DbError) -> bool {
     db.message().contains("recovery") || db.routine().is_some_and(|it| it.contains("check_hook"))
 }
@@ -179,12 +188,12 @@ fn is_standby(db: &DbError) -> bool {
 fn kind_of(code: &SqlState) -> Kind {
     match code.code().get(..2).unwrap_or_default() {
         "28" => Kind::Denied(Server::Database),
-        // P0 is what a trigger or function of the table's own raises, 38 and 39 what one in another language dies of.
+        // P0, 38 and 39 come from the application's own triggers and functions.
         "3D" | "3F" | "22" | "23" | "38" | "39" | "P0" => Kind::Configuration,
-        // The server ended a claim that had been idle for too long, or an idle session: the lease's own end.
-        "25" if matches!(code.code(), "25P03" | "25P04" | "25006") => Kind::Unavailable(Server::Database),
+        // A transaction's time limit, or a server that has become read-only.
+        "25" if matches!(code.code(), "25P03" | "25P04" | "25006") => UNAVAILABLE,
         // Connections, resources, operator intervention, system errors, deadlocks and locks: these pass.
-        "08" | "53" | "55" | "57" | "58" | "40" => Kind::Unavailable(Server::Database),
+        "08" | "53" | "55" | "57" | "58" | "40" => UNAVAILABLE,
         _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => Kind::Denied(Server::Database),
         "42" => Kind::Configuration,
         _ => Kind::Internal,

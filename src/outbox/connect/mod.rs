@@ -1,4 +1,4 @@
-//! Sessions on the database: where it is, how one is opened, and what its errors mean.
+//! Database sessions: where the server is, how a session is opened, and what its errors mean.
 
 pub(super) mod address;
 pub(super) mod failure;
@@ -7,5 +7,6 @@ mod late_tls;
 mod parameters;
 mod passfile;
 pub(super) mod session;
-pub(super) mod tls;
+mod target;
+mod tls;
 pub(super) mod words;

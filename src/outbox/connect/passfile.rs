@@ -9,8 +9,11 @@ use std::path::Path;
 /// Far more than a password file has.
 const FILE_MAX: u64 = 1024 * 1024;
 
+/// libpq's default folder for sockets is one of these, depending on its build.
+const DEFAULT_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
+
 /// Whose password is looked for.
-pub(crate) struct Login<'a> {
+pub(crate) struct PasswordKey<'a> {
     pub(crate) host: &'a str,
     pub(crate) port: u16,
     pub(crate) database: &'a str,
@@ -20,8 +23,8 @@ pub(crate) struct Login<'a> {
 /// The password of the first line that fits; none when there is no file.
 ///
 /// # Errors
-/// Why there is none: no line fits, or the file is not used. As libpq does, one that others may read is left alone.
-pub(crate) fn password(path: &Path, login: &Login<'_>) -> Result<Option<String>, String> {
+/// No line fits, or the file is ignored. Like libpq, we ignore a file that others may read.
+pub(crate) fn password(path: &Path, login: &PasswordKey<'_>) -> Result<Option<String>, String> {
     let ignored = |why: String| format!("the password file {} is ignored: {why}", path.display());
     // Looked at before it is opened: opening a pipe would wait for a writer.
     let about = match fs::metadata(path) {
@@ -38,9 +41,10 @@ pub(crate) fn password(path: &Path, login: &Login<'_>) -> Result<Option<String>,
     if about.permissions().mode() & 0o077 != 0 {
         return Err(ignored("others may read it; its mode must be 0600".into()));
     }
-    let mut text = String::new();
-    file.take(FILE_MAX).read_to_string(&mut text).map_err(|error| ignored(error.to_string()))?;
-    match find(&text, login) {
+    let mut bytes = Vec::new();
+    file.take(FILE_MAX).read_to_end(&mut bytes).map_err(|error| ignored(error.to_string()))?;
+    // A comment in another encoding must not spoil the other lines.
+    match find(&String::from_utf8_lossy(&bytes), login) {
         Some(password) => Ok(Some(password)),
         None => Err(format!(
             "no line of the password file {} is for host {}, port {}, database {} and user {}",
@@ -53,9 +57,16 @@ pub(crate) fn password(path: &Path, login: &Login<'_>) -> Result<Option<String>,
     }
 }
 
-fn find(text: &str, login: &Login<'_>) -> Option<String> {
-    // libpq asks for `localhost` when the host is a folder with a socket.
-    let host = if login.host.starts_with('/') { "localhost" } else { login.host };
+fn find(text: &str, login: &PasswordKey<'_>) -> Option<String> {
+    // libpq looks up a socket by its folder, and the default folder as `localhost`.
+    let is_named = text.lines().any(|line| field(line).0 == login.host);
+    let is_default = DEFAULT_FOLDERS.contains(&login.host) && !is_named;
+    let found = find_host(text, if is_default { "localhost" } else { login.host }, login);
+    // Files that say `localhost` for another folder keep working.
+    found.or_else(|| find_host(text, "localhost", login).filter(|_| login.host.starts_with('/')))
+}
+
+fn find_host(text: &str, host: &str, login: &PasswordKey<'_>) -> Option<String> {
     let port = login.port.to_string();
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let mut rest = line;
@@ -103,7 +114,7 @@ mod tests {
     #[test]
     fn what_is_no_file_is_not_opened() {
         // Opening a pipe, or what never ends, would wait for ever.
-        let login = Login { host: "h", port: 1, database: "d", user: "u" };
+        let login = PasswordKey { host: "h", port: 1, database: "d", user: "u" };
         assert!(password(Path::new("/dev/zero"), &login).unwrap_err().contains("no plain file"));
         assert_eq!(password(Path::new("/nowhere/at/all"), &login), Ok(None));
     }
@@ -122,7 +133,7 @@ mod tests {
             ("anywhere", 1, "x", "other", Some("any")),
         ];
         for (host, port, database, user, expected) in cases {
-            let login = Login { host, port, database, user };
+            let login = PasswordKey { host, port, database, user };
             assert_eq!(find(FILE, &login).as_deref(), expected, "{host}:{port}");
         }
     }

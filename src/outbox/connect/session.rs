@@ -1,9 +1,8 @@
-//! A database session: a thread of its own that holds the client and does what it is told.
+//! A database session: a thread that owns the client and runs calls on it.
 //!
-//! The client waits for its server without end wherever the server does not end the wait itself: while it opens, while
-//! the backend is frozen, while a COMMIT waits for a standby. So nobody but this thread ever waits for the client;
-//! whoever waits for the thread has a deadline. A session that misses one is given up, and its thread is left behind
-//! until the operating system tells it that the connection is gone.
+//! The client can wait for ever: while it connects, while the backend is frozen, while a COMMIT waits for a standby. So
+//! only this thread waits for the client, and callers wait for the thread with a deadline. A session that misses its
+//! deadline is given up. Its thread stays until the operating system reports that the connection is gone.
 
 use std::sync::Arc;
 use std::thread;
@@ -17,44 +16,40 @@ use crate::error::{Error, Kind, Result, Server};
 
 use super::address::{Address, Place};
 use super::failure::failure;
+use super::target::Probe;
 use crate::outbox::sql::{limits_begin, part, sql};
 
 /// The longest wait for one call. Statements end after 15 s at most by the server's own limit; what takes longer is a
 /// COMMIT, or a server that does not answer at all.
 const CALL_MAX: Duration = Duration::from_secs(20);
 
-/// Something to be done with the client.
+/// Work for a session's thread.
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
 
-type Opened = Result<()>;
-
-/// The opening of sessions. When one takes too long, the next try waits for the same attempt: at most one thread per
-/// server of the list is left behind by servers that accept connections and say nothing.
+/// Opens sessions. An attempt that takes too long is kept, and the next try waits for it again. So a server that accepts
+/// connections and stays silent costs one thread at most.
 #[derive(Default)]
 pub(crate) struct Opening {
-    attempts: Vec<Attempt>,
+    pending: Vec<Connecting>,
 }
 
-/// An attempt to connect that goes on.
-struct Attempt {
+/// A session's thread that has not connected yet.
+struct Connecting {
     place: Place,
-    opened: Receiver<Opened>,
+    opened: Receiver<Result<Probe>>,
     calls: Sender<Call>,
 }
 
 impl Opening {
-    /// Opens a session within `open_timeout`, on the first server of the list that can be used.
+    /// Opens a session within `open_timeout`, on the first suitable server of the list.
     ///
     /// # Errors
-    /// Names the servers and the reasons; never the URL.
+    /// Names each server and its reason; never the URL.
     pub(crate) fn open(&mut self, database: &Database) -> Result<Session> {
         self.open_at(&Address::of(database)?, database)
     }
 
-    /// The same, on a session that shows whether a pooler is in between.
-    ///
-    /// # Errors
-    /// As [`Opening::open`].
+    /// Like [`Opening::open`], with a mark that shows whether a pooler is in between.
     pub(crate) fn open_marked(&mut self, database: &Database) -> Result<Session> {
         self.open_at(&Address::of(database)?.marked(), database)
     }
@@ -62,78 +57,85 @@ impl Opening {
     fn open_at(&mut self, address: &Address, database: &Database) -> Result<Session> {
         let what = format!("opening a session on database {address}");
         let started = Instant::now();
-        let mut failures = Vec::new();
+        let (mut failures, mut passed_over) = (Vec::new(), Vec::new());
         let count = address.places.len();
         for (n, place) in address.places.iter().enumerate() {
-            // A server that swallows everything must leave time for those behind it.
+            // A silent server must leave time for the next ones.
             let left = database.open_timeout.saturating_sub(started.elapsed());
             let share = left / u32::try_from(count - n).unwrap_or(1);
             let limit = address.connect_timeout.map_or(share, |it| it.min(share));
             let named = if count == 1 { what.clone() } else { place.to_string() };
             match self.attempt(address, place, limit, &named) {
-                Ok(Some(calls)) => {
-                    let begin = Arc::from(limits_begin(database));
-                    return Ok(Session { calls: Some(calls), begin });
+                Ok(Some((calls, probe))) => {
+                    let session = Session::new(calls, database, probe);
+                    let Some(why) = address.target.objection(probe.access) else { return Ok(session) };
+                    failures.push(unavailable(format!("{named} failed: {why}")));
+                    passed_over.push((session, probe.access));
                 }
-                Ok(None) => failures.push(late(&named, limit, database.open_timeout)),
+                Ok(None) => failures.push(timed_out(&named, limit, database.open_timeout)),
                 Err(error) => failures.push(error),
             }
         }
-        Err(of_all(failures, &what))
+        let all_answered = passed_over.len() == count;
+        passed_over
+            .into_iter()
+            .find_map(|(session, access)| {
+                address.target.falls_back_to(access, all_answered).then_some(session)
+            })
+            .ok_or_else(|| combined(&failures, &what))
     }
 
-    /// Tries one server; none when it took too long.
+    /// Tries one server; `None` if it takes longer than `limit`.
     fn attempt(
         &mut self,
         address: &Address,
         place: &Place,
         limit: Duration,
         what: &str,
-    ) -> Result<Option<Sender<Call>>> {
-        let attempt = match self.attempts.iter().position(|it| it.place == *place) {
-            Some(at) => self.attempts.swap_remove(at),
-            None => begin(address, place, limit, what)?,
+    ) -> Result<Option<(Sender<Call>, Probe)>> {
+        let attempt = match self.pending.iter().position(|it| it.place == *place) {
+            Some(at) => self.pending.swap_remove(at),
+            None => spawn(address, place, limit, what)?,
         };
         match attempt.opened.recv_timeout(limit) {
-            Ok(opened) => opened.map(|()| Some(attempt.calls)),
+            Ok(probe) => Ok(Some((attempt.calls, probe?))),
             Err(RecvTimeoutError::Timeout) => {
-                self.attempts.push(attempt);
+                self.pending.push(attempt);
                 Ok(None)
             }
-            Err(RecvTimeoutError::Disconnected) => {
-                Err(Error::new(Kind::Internal, format!("{what} ended without a result")))
-            }
+            Err(RecvTimeoutError::Disconnected) => Err(thread_gone(what)),
         }
     }
 }
 
-fn late(what: &str, limit: Duration, open_timeout: Duration) -> Error {
-    // What little the rounding and the way here took off is not worth a word.
-    let whole = limit + Duration::from_millis(500) > open_timeout;
-    let text = if whole {
-        format!("{what} took longer than open_timeout {open_timeout:?}")
-    } else {
-        format!("{what} took longer than {limit:.1?}")
-    };
+fn unavailable(text: String) -> Error {
     Error::new(Kind::Unavailable(Server::Database), text)
 }
 
-/// One error of all servers' failures. It may pass when one of them may.
-fn of_all(mut failures: Vec<Error>, what: &str) -> Error {
-    match (failures.pop(), failures.is_empty()) {
-        (Some(only), true) => only,
-        (last, _) => {
-            failures.extend(last);
-            let decisive = failures.iter().find(|it| it.is_transient()).or(failures.first());
-            let kind = decisive.map_or(Kind::Internal, Error::kind);
-            let reasons: Vec<_> = failures.iter().map(Error::to_string).collect();
-            Error::new(kind, format!("{what} failed: {}", reasons.join("; ")))
-        }
-    }
+fn thread_gone(what: &str) -> Error {
+    Error::new(Kind::Internal, format!("{what} failed: the session's thread is gone"))
 }
 
-/// Starts a session's thread. It ends, and the client with it, when nobody can call it any more.
-fn begin(address: &Address, place: &Place, limit: Duration, what: &str) -> Result<Attempt> {
+/// Names `open_timeout` if this server had nearly all of it.
+fn timed_out(what: &str, limit: Duration, open_timeout: Duration) -> Error {
+    if limit + Duration::from_millis(500) > open_timeout {
+        return unavailable(format!("{what} took longer than open_timeout {open_timeout:?}"));
+    }
+    unavailable(format!("{what} took longer than {limit:.1?}"))
+}
+
+/// One error for all servers. It is transient if any of them is.
+fn combined(failures: &[Error], what: &str) -> Error {
+    if let [only] = failures {
+        return only.clone();
+    }
+    let decisive = failures.iter().find(|it| it.is_transient()).or(failures.first());
+    let reasons: Vec<_> = failures.iter().map(Error::to_string).collect();
+    Error::new(decisive.map_or(Kind::Internal, Error::kind), format!("{what} failed: {}", reasons.join("; ")))
+}
+
+/// Starts a session's thread. The thread closes the client and ends when the sender of its calls is dropped.
+fn spawn(address: &Address, place: &Place, limit: Duration, what: &str) -> Result<Connecting> {
     let (tell, opened) = bounded(1);
     let (calls, todo) = bounded::<Call>(1);
     let (address, theirs, what) = (address.clone(), place.clone(), what.to_owned());
@@ -141,7 +143,7 @@ fn begin(address: &Address, place: &Place, limit: Duration, what: &str) -> Resul
         .name("outboxd-db".into())
         .spawn(move || match address.connect(&theirs, limit, &what) {
             Ok(mut client) => {
-                let _ = tell.send(Ok(()));
+                let _ = tell.send(Probe::run(&mut client).map_err(|error| failure(&what, &error)));
                 todo.into_iter().for_each(|call| call(&mut client));
             }
             Err(error) => {
@@ -149,19 +151,26 @@ fn begin(address: &Address, place: &Place, limit: Duration, what: &str) -> Resul
             }
         })
         .map_err(|error| Error::new(Kind::Internal, format!("starting a thread failed: {error}")))?;
-    Ok(Attempt { place: place.clone(), opened, calls })
+    Ok(Connecting { place: place.clone(), opened, calls })
 }
 
-/// One session. Dropping it never blocks: the client ends on the session's own thread.
+/// One session. Dropping it never blocks: the client is closed on the session's own thread.
 pub(crate) struct Session {
-    /// None once a call took too long.
+    /// `None` once a call took too long.
     calls: Option<Sender<Call>>,
-    /// What opens a transaction within limits.
     begin: Arc<str>,
 }
 
 impl Session {
-    /// What opens a transaction within limits, for [`within_limits`].
+    fn new(calls: Sender<Call>, database: &Database, probe: Probe) -> Self {
+        let mut begin = limits_begin(database);
+        if probe.has_transaction_timeout {
+            begin = format!("{begin};\n{}", sql!("query/limits_transaction"));
+        }
+        Self { calls: Some(calls), begin: begin.into() }
+    }
+
+    /// The SQL that opens a transaction with time limits, for [`within_limits`].
     pub(crate) fn begin(&self) -> Arc<str> {
         Arc::clone(&self.begin)
     }
@@ -169,7 +178,7 @@ impl Session {
     /// Does `work` with the client, and waits for it.
     ///
     /// # Errors
-    /// Those of `work`; that it took longer than [`CALL_MAX`], after which the session is of no use any more.
+    /// The error of `work`, or a timeout after [`CALL_MAX`]. A timeout makes the session unusable.
     pub(crate) fn call<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -178,10 +187,7 @@ impl Session {
         self.call_for(CALL_MAX, what, work)
     }
 
-    /// The same with another deadline.
-    ///
-    /// # Errors
-    /// As [`Session::call`].
+    /// Like [`Session::call`], with another deadline.
     pub(crate) fn call_for<T: Send + 'static>(
         &mut self,
         limit: Duration,
@@ -190,34 +196,25 @@ impl Session {
     ) -> Result<T> {
         let (answer, answered) = bounded(1);
         let call: Call = Box::new(move |client| {
-            // Whoever asked may have gone on without the answer.
+            // The caller may have timed out.
             let _ = answer.send(work(client));
         });
-        let unavailable =
-            |how: String| Error::new(Kind::Unavailable(Server::Database), format!("{what} {how}"));
-        let calls =
-            self.calls.take().ok_or_else(|| unavailable("failed: the session was given up".into()))?;
-        if calls.send(call).is_err() {
-            return Err(Error::new(Kind::Internal, format!("{what} failed: the session's thread is gone")));
-        }
+        let given_up = || unavailable(format!("{what} failed: the session was given up"));
+        let calls = self.calls.take().ok_or_else(given_up)?;
+        calls.send(call).map_err(|_| thread_gone(what))?;
         match answered.recv_timeout(limit) {
             Ok(result) => {
                 self.calls = Some(calls);
                 result
             }
             Err(RecvTimeoutError::Timeout) => {
-                Err(unavailable(format!("failed: the server did not answer within {limit:?}")))
+                Err(unavailable(format!("{what} failed: the server did not answer within {limit:?}")))
             }
-            Err(RecvTimeoutError::Disconnected) => {
-                Err(Error::new(Kind::Internal, format!("{what} failed: the session's thread is gone")))
-            }
+            Err(RecvTimeoutError::Disconnected) => Err(thread_gone(what)),
         }
     }
 
-    /// Writes in a transaction of its own, within time limits, whatever the role's default is.
-    ///
-    /// # Errors
-    /// As [`Session::within_limits`].
+    /// Like [`Session::within_limits`], and may write even if the role is read-only by default.
     pub(crate) fn write_within_limits<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -228,10 +225,7 @@ impl Session {
         })
     }
 
-    /// The same for work that takes a transaction, and has its own errors.
-    ///
-    /// # Errors
-    /// Those of `work`; `what`, and why the database did not begin or commit.
+    /// Like [`Session::write_within_limits`], for work that needs a [`Transaction`] and returns our errors.
     pub(crate) fn transact<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -242,7 +236,7 @@ impl Session {
             let failed = |error: postgres::Error| failure(&name, &error);
             let begun = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
             let mut transaction = begun.read_only(false).start().map_err(failed)?;
-            // It is open already; the limits follow.
+            // The transaction is open already, so skip the BEGIN.
             let limits = part(&begin);
             let limits = limits.split_once(';').map_or("", |(_, limits)| limits);
             transaction.batch_execute(limits).map_err(failed)?;
@@ -255,8 +249,7 @@ impl Session {
     /// Does `work` in a transaction of its own, within time limits.
     ///
     /// # Errors
-    /// `what`, and why the database did not do it. The session is not worth keeping then: it may be in the middle of
-    /// the transaction.
+    /// Why `what` failed. Drop the session then: its transaction may still be open.
     pub(crate) fn within_limits<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -267,10 +260,7 @@ impl Session {
     }
 }
 
-/// Does `work` in a transaction of its own, within time limits, on the session's own thread.
-///
-/// # Errors
-/// As [`Session::within_limits`].
+/// [`Session::within_limits`] for code that already runs on the session's thread.
 pub(crate) fn within_limits<T>(
     client: &mut Client,
     begin: &str,

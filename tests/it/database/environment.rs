@@ -127,11 +127,20 @@ fn a_password_file_is_read_where_psql_finds_it() {
     let file = home.file().to_str().unwrap().to_owned();
     enqueue(&[("DATABASE_URL", &url), ("PGPASSFILE", &file)], 0);
     enqueue(&[("DATABASE_URL", &format!("{url}?passfile={file}"))], 0);
-    // The socket's folder is `localhost` in the file.
+    // A socket is looked up by its folder, and then as `localhost`.
     let socket =
         format!("host={} port={port} user=app dbname={}", server.folder().display(), world.database.name);
-    home.write("localhost:*:*:app:right");
-    enqueue(&[("DATABASE_URL", &socket), ("HOME", home.path())], 0);
+    for text in [
+        "localhost:*:*:app:right",
+        "FOLDER:*:*:app:right\r\n",
+        "localhost:*:*:app:wrong\nFOLDER/other:*:*:app:wrong\nFOLDER:*:*:app:right",
+        "localhost:*:*:app:wrong\n*:*:*:app:right",
+    ] {
+        home.write(&text.replace("FOLDER", server.folder().to_str().unwrap()));
+        enqueue(&[("DATABASE_URL", &socket), ("HOME", home.path())], 0);
+    }
+    fs::write(home.file(), b"# f\xfcr alle\n*:*:*:app:right").unwrap();
+    enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
 
     home.write(&line);
     home.mode(0o644);
@@ -199,4 +208,21 @@ fn what_psql_would_look_at_and_this_does_not_is_named() {
         "{output:?}"
     );
     assert!(!output.stderr.contains("PGSSLCRL") && output.stderr.contains("PGHOST"), "{output:?}");
+}
+
+/// `transaction_timeout` is among them from PostgreSQL 17 on, which `make matrix` runs.
+#[test]
+fn time_limits_of_the_database_give_way_to_ours() {
+    let mut world = World::new();
+    let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(1.2); return new; end';
+        create trigger slow before insert or update on event_outbox for each row execute function slow()";
+    world.client.batch_execute(slow).unwrap();
+    let limits = "select format('alter database %I set %s = 1000', current_database(), name) from pg_settings
+        where name in ('statement_timeout', 'transaction_timeout')";
+    for row in world.client.query(limits, &[]).unwrap() {
+        world.client.batch_execute(row.get(0)).unwrap();
+    }
+    let event = enqueue(&[("DATABASE_URL", &world.database.url)], 0).stdout;
+    let output = world.outboxd(&["skip", "--id", event.trim()]);
+    assert_eq!((output.code, world.count("SKIPPED")), (Some(0), 1), "{output:?}");
 }

@@ -60,6 +60,47 @@ fn a_standby_alone_is_told_from_a_server_that_is_ill() {
         assert_eq!(output.code, Some(69), "{output:?}");
         assert!(output.stderr.contains("the server takes no writes; is it a standby?"), "{output:?}");
     }
+    let url = format!("{url}?target_session_attrs=read-write");
+    let output = Proc::run(OUTBOXD, &["enqueue", "x"], &[("DATABASE_URL", &url)], DEADLINE);
+    assert!(output.stderr.contains("it is a standby") && !output.stderr.contains("running"), "{output:?}");
+}
+
+#[test]
+fn a_primary_that_is_read_only_by_default_is_used_when_there_is_no_better_server() {
+    let mut world = World::new();
+    let (queue, name, open) = (world.queue(), world.database.name.clone(), port(&world.database.url));
+    world
+        .client
+        .batch_execute(&format!("alter database {name} set default_transaction_read_only = on"))
+        .unwrap();
+    for (ports, query) in [
+        (&[free_port(), open][..], ""),
+        (&[open, free_port()], ""),
+        (&[open], "?target_session_attrs=read-write"),
+        (&[open], "?target_session_attrs=primary"),
+    ] {
+        world.database.url = list(ports, &name) + query;
+        assert_eq!(world.outboxd(&["enqueue", &queue]).code, Some(0), "{ports:?} {query}");
+        world.once(&["--min-age", "0s"], 0);
+        assert_eq!(world.arrivals(&queue).len(), 1);
+    }
+}
+
+/// The server that does not answer may be the new primary.
+#[test]
+fn a_server_that_is_closed_for_writing_is_not_used_while_another_does_not_answer() {
+    let mut server = Postgres::start(&PostgresOptions::default());
+    let database = server.database_from("outbox", init);
+    database.connect().batch_execute("alter system set default_transaction_read_only = on").unwrap();
+    server.restart();
+    for (other, query, code) in
+        [(free_port(), "", 69), (free_port(), "?target_session_attrs=primary", 0), (server.port(), "", 0)]
+    {
+        let url = list(&[server.port(), other], &database.name) + query;
+        let output = Proc::run(OUTBOXD, &["enqueue", "x"], &[("DATABASE_URL", &url)], DEADLINE);
+        assert_eq!(output.code, Some(code), "{url}: {output:?}");
+        assert_eq!(output.stderr.contains("default_transaction_read_only"), code != 0, "{output:?}");
+    }
 }
 
 /// It answers, and would even let itself be overruled, but an operator has closed it for writing.

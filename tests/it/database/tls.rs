@@ -186,3 +186,15 @@ fn files_that_cannot_be_used_are_named() {
         assert!(output.stderr.contains(expected), "{expected}: {output:?}");
     }
 }
+
+#[test]
+fn every_authority_of_a_bundle_is_trusted() {
+    let certificates = Certificates::make();
+    let [ours, other] =
+        [certificates.ca(), certificates.other_ca()].map(|it| std::fs::read_to_string(it).unwrap());
+    let bundle = right().server.folder().join("bundle.pem");
+    for text in [format!("{ours}{other}"), format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")] {
+        std::fs::write(&bundle, text).unwrap();
+        right().enqueue("app", "localhost", &format!("sslmode=verify-full&{}", trusting(&bundle)), 0);
+    }
+}

@@ -1,0 +1,88 @@
+//! Which server of a list gets the session: libpq's `target_session_attrs`.
+//!
+//! The client's own check takes `default_transaction_read_only` for a standby. Our transactions ask for READ WRITE, so
+//! such a server can still be used when there is no better one.
+
+use postgres::Client;
+
+use crate::outbox::sql::sql;
+
+/// The kind of server that the address asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Target {
+    Any,
+    ReadWrite,
+    Primary,
+    ReadOnly,
+}
+
+/// Whether a server takes writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Writable,
+    /// A primary with `default_transaction_read_only` on for this role, database or session.
+    ReadOnlyByDefault,
+    /// A primary with that setting on for the whole server. Another server may have taken its place.
+    Fenced,
+    Standby,
+}
+
+/// What a new session learns about its server.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Probe {
+    pub(super) access: Access,
+    pub(super) has_transaction_timeout: bool,
+}
+
+impl Probe {
+    pub(super) fn run(client: &mut Client) -> Result<Self, postgres::Error> {
+        let row = client.query_typed_one(sql!("query/session_facts"), &[])?;
+        let mut is_fenced = || client.query_typed_one(sql!("query/session_fenced"), &[])?.try_get(0);
+        let access = match (row.try_get(0)?, row.try_get(1)?) {
+            (true, _) => Access::Standby,
+            (false, false) => Access::Writable,
+            // Some roles may not read pg_settings.
+            (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
+            (false, true) => Access::ReadOnlyByDefault,
+        };
+        Ok(Self { access, has_transaction_timeout: row.try_get(2)? })
+    }
+}
+
+impl Target {
+    /// Several servers mean `read-write` by default, because events cannot be settled on a standby.
+    pub(super) fn parse(text: Option<&str>, servers: usize) -> Result<Self, String> {
+        match text {
+            None if servers > 1 => Ok(Self::ReadWrite),
+            None | Some("any") => Ok(Self::Any),
+            Some("read-write") => Ok(Self::ReadWrite),
+            Some("primary") => Ok(Self::Primary),
+            Some("read-only") => Ok(Self::ReadOnly),
+            Some(_) => Err("target_session_attrs: expected any, read-write, primary or read-only".into()),
+        }
+    }
+
+    /// Why such a server is passed over; `None` if it is taken at once.
+    pub(super) fn objection(self, access: Access) -> Option<&'static str> {
+        match (self, access) {
+            (Self::ReadOnly, Access::Writable) => {
+                Some("database is not read only, as target_session_attrs demands")
+            }
+            (Self::Any | Self::ReadOnly, _) | (_, Access::Writable) => None,
+            (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
+            (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
+                "default_transaction_read_only is on for the whole server, and another host may have taken over: \
+                 to use it anyway, set target_session_attrs=primary",
+            ),
+        }
+    }
+
+    /// Whether a server that was passed over will do, now that no better one was found.
+    pub(super) fn falls_back_to(self, access: Access, all_answered: bool) -> bool {
+        match access {
+            Access::ReadOnlyByDefault => true,
+            Access::Fenced => all_answered || self == Self::Primary,
+            Access::Writable | Access::Standby => false,
+        }
+    }
+}
