@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build test chaos chaos-mutants fuzz demo servers page matrix bench plots size newest install deb clean
+.PHONY: help prepare build test semver chaos chaos-mutants fuzz demo servers page matrix bench plots size newest install deb clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -27,6 +27,11 @@ test: prepare ## check format and lints, run all tests against real servers, che
 	PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) * 2))}" \
 		$(CARGO) test --locked
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --locked
+
+# Always as a patch release: before 1.0 the tool lets a minor version break anything. Cargo.toml switches some lints off.
+semver: ## compare the public API with that of the first release; needs cargo-semver-checks
+	@$(CARGO) semver-checks --version || { echo "run: cargo install --locked cargo-semver-checks"; exit 1; }
+	$(CARGO) semver-checks --baseline-rev b8339dc --release-type patch --default-features
 
 # Without optimisation, as all tests are: arithmetic is checked. PROFILE=release for the binary as it is used.
 chaos: prepare ## prove it under faults by chance: SECONDS_MAX=180 SEED=7, both as you like
