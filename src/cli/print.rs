@@ -1,59 +1,42 @@
 //! Lines for people and scripts: results on standard output, errors on standard error.
 //!
-//! A reader that went away has read what it wanted. Anything else that keeps a result from being written, such as a full
-//! disk, ends the command with an error, once it has done what it does in the servers.
+//! A closed pipe is no error: its reader has what it wanted. Any other failure to write, such as a full disk, makes the
+//! command end with an error after it has done its work.
 
 use std::fmt::Display;
-use std::io::{self, ErrorKind, Write, stdout};
+use std::fs::File;
+use std::io::{self, ErrorKind, stdout};
+use std::os::fd::AsFd;
 use std::sync::OnceLock;
 
 use super::exit::Exit;
 use super::logging;
 
-/// Why a part of the results is lost; the first reason.
+pub(crate) use logging::{is_hidden, one_line};
+
+/// The first error that lost output.
 static LOST: OnceLock<io::Error> = OnceLock::new();
 
-/// A result.
+/// Prints a line of results.
 pub(crate) fn line(text: impl Display) {
-    note(writeln!(stdout(), "{text}"));
-}
-
-fn note(written: io::Result<()>) {
-    if let Err(error) = written {
-        if error.kind() != ErrorKind::BrokenPipe {
-            // Only the first reason is told.
-            let _ = LOST.set(error);
-        }
+    // `Stdout` itself reports success on a descriptor that is not open for writing.
+    let out = stdout().as_fd().try_clone_to_owned().map(File::from);
+    match out.and_then(|mut out| logging::write_until_taken(&mut out, format!("{text}\n").as_bytes())) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => drop(LOST.set(error)),
+        _ => {}
     }
 }
 
-/// After the last result: how the command ends, which is no success if any was lost.
+/// Reports lost output, and turns a success into a failure then. Call it after the last result.
 pub(crate) fn end(exit: Exit) -> Exit {
-    note(stdout().flush());
     let Some(reason) = LOST.get() else { return exit };
     error(format_args!("standard output could not be written in full: {reason}"));
     if exit == Exit::Done { Exit::Lost } else { exit }
 }
 
-/// An error: for a person a line with the program's name before it, whatever a server said; where the log is JSON, one of
-/// its lines. What was logged before comes before it, and nobody waits for a reader for long.
+/// Prints an error as one line, after the log lines that are waiting. With a JSON log it is a log line.
 pub(crate) fn error(text: impl Display) {
     logging::say(&text.to_string());
-}
-
-/// Hidden characters as their escapes: what a row holds must not look like another line or text, or move the cursor.
-pub(crate) fn one_line(text: &str) -> String {
-    if !text.contains(is_hidden) {
-        return text.into();
-    }
-    text.chars().flat_map(|it| if is_hidden(it) { it.escape_default().collect() } else { vec![it] }).collect()
-}
-
-/// Whether a character shows as nothing and changes how others show: one that controls the terminal, ends a line, or turns
-/// the direction of writing, which makes a text read as another one. All of them are in the first plane.
-pub(crate) fn is_hidden(c: char) -> bool {
-    let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
 }
 
 #[cfg(test)]

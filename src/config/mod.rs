@@ -414,6 +414,10 @@ fn url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Result<Secret,
     if text.trim().is_empty() {
         return Err(Some("is empty".into()));
     }
+    // In a URL a quote is percent-encoded. In `keyword=value` text it may end a value.
+    if text.contains("://") && text.ends_with('"') {
+        return Err(pasted::around(text));
+    }
     let checked = check(text);
     // What was copied along is the reason, whatever else it makes of the address.
     pasted::bare(text, |text| checked.is_ok().then(|| Secret::new(text))).map_err(|why| why.or(checked.err()))

@@ -1,1 +1,143 @@
 //! What people type, paste and pipe.
+
+use std::fs;
+
+use outboxd::config::Config;
+use outboxd::relay::{Relay, Stop};
+
+use crate::harness::{Output, Proc};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+const URLS: [(&str, &str); 3] = [
+    ("DATABASE_URL", "postgres://app:hunter2@127.0.0.1:1/app"),
+    ("AMQP_URL", "amqp://app:hunter2@127.0.0.1:1/shop"),
+    ("OUTBOXD_LISTEN_URL", "host=127.0.0.1 port=1 password=hunter2"),
+];
+
+/// Runs `once` with `given` in place of one URL, and expects an error that names the cause and hides the password.
+fn refuses(variable: &str, given: (&str, &str), cause: &str) {
+    let environment: Vec<_> = URLS.into_iter().filter(|(name, _)| *name != variable).chain([given]).collect();
+    let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
+    assert_eq!(output.code, Some(78), "{given:?}: {output:?}");
+    assert!(output.stderr.contains(given.0) && output.stderr.contains(cause), "{given:?}: {output:?}");
+    assert!(!output.stderr.contains("hunter2"), "{output:?}");
+}
+
+#[test]
+fn what_was_pasted_along_with_a_url_is_named() {
+    for (variable, url) in URLS {
+        for (before, after, cause) in [
+            ("\"", "\"", "begins and ends with a quote"),
+            ("'", "'\r\n", "a quote"),
+            ("“", "”", "a quote"),
+            ("<", ">", "an angle bracket"),
+            ("\u{feff}", "", "byte order mark"),
+            ("", "\u{200b}", "cannot be seen"),
+        ] {
+            refuses(variable, (variable, &format!("{before}{url}{after}")), cause);
+        }
+    }
+    for (variable, url) in &URLS[..2] {
+        refuses(variable, (variable, &format!("{url}\"")), "ends with a quote");
+    }
+    refuses("AMQP_URL", ("AMQP_URL", &format!("{}\r\n", URLS[1].1)), "ends with a line end");
+}
+
+#[test]
+fn a_secret_that_an_editor_saved_is_read_or_its_fault_is_named() {
+    let world = World::new();
+    let file = world.config_path();
+    for (variable, url) in &URLS[..2] {
+        let utf16 = format!("\u{feff}{url}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (bytes, cause) in [
+            (utf16, "UTF-16"),
+            (format!("\u{feff}{url}\r\n").into_bytes(), "byte order mark"),
+            (format!("\"{url}\" \r\n").into_bytes(), "a quote"),
+            (format!("{url}\n{url}\n").into_bytes(), "more than one line"),
+        ] {
+            fs::write(file, bytes).unwrap();
+            refuses(variable, (&format!("{variable}_FILE"), file), cause);
+        }
+    }
+    fs::write(file, format!("{} \r\n\r\n", world.amqp_url)).unwrap();
+    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL_FILE", file)];
+    let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+/// Runs the binary in a shell; `line` has its arguments and redirections.
+fn shell(world: &World, line: &str) -> Output {
+    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    Proc::run("bash", &["-o", "pipefail", "-c", &format!("\"$0\" {line}"), OUTBOXD], &environment, DEADLINE)
+}
+
+#[test]
+fn lost_output_is_an_error_and_the_work_is_still_done() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 3);
+    for line in [
+        "--help >/dev/full",
+        "--version >/dev/full",
+        "init --print >/dev/full",
+        "init --print 1</dev/null",
+        "init --print --inbox >/dev/full",
+        "list --json >/dev/full",
+        "show 1 --payload >/dev/full",
+        "once --dry-run >/dev/full",
+        "once --json >/dev/full",
+        "status --json >/dev/full",
+        "check >/dev/full",
+        "enqueue x >/dev/full",
+    ] {
+        let output = shell(&world, line);
+        assert_eq!(output.code, Some(74), "{line}: {output:?}");
+        assert!(output.stderr.contains("standard output could not be written"), "{line}: {output:?}");
+    }
+    assert_eq!((world.count("PUBLISHED"), world.count("WAITING")), (3, 1));
+}
+
+#[test]
+fn a_reader_that_leaves_early_is_no_error() {
+    let mut world = World::new();
+    world.insert_many("x", 2000);
+    let output = shell(&world, "list --limit 2000 --json | head -c 1");
+    assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""));
+}
+
+/// One tick of a host's relay, whose configuration `change` has edited.
+fn tick(world: &World, change: fn(&mut Config)) {
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    change(&mut config);
+    Relay::new(config).tick(&Stop::new());
+}
+
+#[test]
+fn a_host_may_set_either_copy_of_max_failures() {
+    let changes: [fn(&mut Config); 3] = [
+        |it| it.retry.max_failures = 10,
+        |it| it.claim.max_failures = 10,
+        |it| (it.retry.max_failures, it.claim.max_failures) = (10, 2),
+    ];
+    let mut world = World::new();
+    let queue = world.queue();
+    for change in changes {
+        let columns = "status, fail_count, available_at";
+        let backs_off = world.insert_with(&queue, "{}", columns, "'FAILED', 3, now() + interval '1 hour'");
+        let due = world.insert_with(&queue, "{}", columns, "'FAILED', 3, now()");
+        tick(&world, change);
+        assert_eq!([world.row(backs_off).status, world.row(due).status], ["FAILED", "PUBLISHED"]);
+    }
+}
+
+#[test]
+fn a_host_may_set_either_copy_of_payload_max() {
+    let mut world = World::new();
+    let (queue, payload) = (world.queue(), "x".repeat(2000));
+    let id = world.insert(&queue, &payload);
+    tick(&world, |it| (it.routing.payload_max, it.claim.payload_max) = (4096, 1024));
+    assert_eq!(world.row(id).status, "PUBLISHED");
+    let id = world.insert(&queue, &payload);
+    tick(&world, |it| it.claim.payload_max = 1024);
+    assert!(world.row(id).last_error.unwrap().contains("payload_max is 1024"));
+}

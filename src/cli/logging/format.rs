@@ -9,8 +9,6 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource, VisitValue};
 use log::{Level, Record};
 
-use super::super::print::{is_hidden, one_line};
-
 /// Most characters of one text. What needs more has it in the table.
 const TEXT_MAX: usize = 2000;
 
@@ -130,6 +128,21 @@ fn priority(level: Level) -> u8 {
 /// Whether a value may stand without quotes that holds this.
 fn is_plain(c: char) -> bool {
     !c.is_whitespace() && !is_hidden(c) && !"=\"\\".contains(c)
+}
+
+/// Hidden characters as their escapes: what a row holds must not look like another line or text, or move the cursor.
+pub(crate) fn one_line(text: &str) -> String {
+    if !text.contains(is_hidden) {
+        return text.into();
+    }
+    text.chars().flat_map(|it| if is_hidden(it) { it.escape_default().collect() } else { vec![it] }).collect()
+}
+
+/// Whether a character shows as nothing and changes how others show: one that controls the terminal, ends a line, or turns
+/// the direction of writing, which makes a text read as another one. All of them are in the first plane.
+pub(crate) fn is_hidden(c: char) -> bool {
+    let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
 }
 
 fn cut(text: &str) -> Cow<'_, str> {

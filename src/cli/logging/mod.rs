@@ -18,9 +18,11 @@ use log::{Level, LevelFilter, Record};
 use outboxd::config::LogFormat;
 
 use format::{Style, dropped};
-use queue::{Queue, write_until_taken};
+pub(crate) use format::{is_hidden, one_line};
+use queue::Queue;
+pub(crate) use queue::write_until_taken;
 
-use super::{print, progress};
+use super::progress;
 
 /// The clients of both servers. Their own lines say nothing that ours do not, and can hold payloads and passwords:
 /// not written, whatever `RUST_LOG` says.
@@ -64,7 +66,7 @@ pub(crate) fn start(verbose: u8) {
     });
     let writer = writer.map(|_| LINES.set(lines));
     if logger.is_err() || writer.is_err() {
-        print::error("there is no log: no thread for it, or it was started before");
+        say("starting the log failed: no thread could be started, or a logger is already set");
     }
     // One line instead of a trace; where it happened is what a report of the bug needs. What it says may hold anything.
     std::panic::set_hook(Box::new(|info| {

@@ -115,7 +115,7 @@ impl State {
 ///
 /// # Errors
 /// There is no reader any more.
-pub(super) fn write_until_taken(out: &mut dyn Write, mut line: &[u8]) -> Result<()> {
+pub(crate) fn write_until_taken(out: &mut dyn Write, mut line: &[u8]) -> Result<()> {
     while !line.is_empty() {
         match out.write(line) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
