@@ -183,6 +183,8 @@ mod mutants;
 mod new_event;
 pub mod outbox;
 pub mod policy;
+#[doc(hidden)]
+pub mod problem;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod properties;
