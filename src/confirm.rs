@@ -20,7 +20,7 @@ pub enum Verdict {
     Confirmed(Receipt),
     /// Acknowledged after it was returned, with the broker's reason.
     Returned(String),
-    /// Negatively acknowledged: the broker did not take it.
+    /// Negatively acknowledged: at least one queue did not take it.
     Nacked,
 }
 
@@ -44,18 +44,18 @@ impl<T> Default for Ledger<T> {
 }
 
 impl<T> Ledger<T> {
-    /// Notes that `item` is the next message published on the channel.
+    /// Records that `item` is the next message published on the channel.
     pub fn sent(&mut self, item: T) {
         self.last_tag += 1;
         self.outstanding.insert(self.last_tag, Entry { item, returned: None });
     }
 
     /// The messages without a verdict, in the order in which they were published.
-    pub fn outstanding(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn outstanding(&self) -> impl Iterator<Item = &T> {
         self.outstanding.values().map(|entry| &entry.item)
     }
 
-    /// Notes a return. A return carries no tag; `is_it` recognises the message.
+    /// Records a return. A return carries no tag; `is_it` recognises the message.
     ///
     /// Should it recognise several, all count as returned: none may pass as published.
     pub fn returned(&mut self, is_it: impl Fn(&T) -> bool, reason: &str) {

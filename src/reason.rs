@@ -1,9 +1,41 @@
-//! Why an attempt did not end in a confirm, as one of a few classes that can be counted. Reads the reasons that the
-//! rows are given, and decides nothing.
+//! Why an attempt did not end in a confirm, as a value that can be counted. Pure.
 
-use crate::policy::{Settlement, refusal};
+use crate::confirm::Receipt;
+use crate::event::Outcome;
 
-/// The class of the reason why an attempt did not end in a confirm.
+/// How one attempt to send an event ended. Whoever finds the outcome also names its reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Attempt {
+    pub(crate) outcome: Outcome,
+    /// None when the event was confirmed or not sent.
+    pub(crate) reason: Option<Reason>,
+}
+
+impl Attempt {
+    pub(crate) const UNSENT: Self = Self { outcome: Outcome::Unsent, reason: None };
+
+    pub(crate) fn confirmed(receipt: Receipt) -> Self {
+        Self { outcome: Outcome::Confirmed(receipt), reason: None }
+    }
+
+    pub(crate) fn refused(reason: Reason, text: impl Into<String>) -> Self {
+        Self { outcome: Outcome::Refused(text.into()), reason: Some(reason) }
+    }
+
+    pub(crate) fn busy(text: impl Into<String>) -> Self {
+        Self { outcome: Outcome::Busy(text.into()), reason: Some(Reason::Nacked) }
+    }
+
+    pub(crate) fn invalid(text: impl Into<String>) -> Self {
+        Self { outcome: Outcome::Invalid(text.into()), reason: Some(Reason::Invalid) }
+    }
+
+    pub(crate) fn unknown(reason: Reason, text: impl Into<String>) -> Self {
+        Self { outcome: Outcome::Unknown(text.into()), reason: Some(reason) }
+    }
+}
+
+/// Why an attempt did not end in a confirm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Reason {
@@ -29,26 +61,6 @@ pub enum Reason {
     Other,
 }
 
-/// What reasons contain, and their class; the first that fits. A test holds them together with those who write them.
-const MARKS: [(&str, Reason); 16] = [
-    ("payload_max is ", Reason::TooLarge),
-    ("message size ", Reason::TooLarge),
-    ("NO_ROUTE", Reason::Unroutable),
-    ("nacked by the broker", Reason::Nacked),
-    ("(404)", Reason::NoExchange),
-    ("(403)", Reason::Denied),
-    ("its route", Reason::Route),
-    ("connection lost", Reason::Connection),
-    ("connection was lost", Reason::Connection),
-    ("its channel was closed", Reason::Connection),
-    ("asking for its exchange", Reason::Connection),
-    ("no confirm", Reason::NoConfirm),
-    ("payload is null", Reason::Invalid),
-    ("header", Reason::Invalid),
-    ("is empty", Reason::Invalid),
-    ("bytes long", Reason::Invalid),
-];
-
 impl Reason {
     /// All of them.
     pub const ALL: [Self; 10] = [
@@ -63,22 +75,6 @@ impl Reason {
         Self::Connection,
         Self::Other,
     ];
-
-    /// The class of a settlement's reason; none for one that has no failed attempt behind it.
-    pub fn of(settlement: &Settlement) -> Option<Self> {
-        match settlement {
-            Settlement::Failed { reason, .. } | Settlement::Dead { reason, .. } => {
-                // The last attempt of an event that is over its limit may have been another one.
-                Some(Self::read(reason)).map(|it| if it.leaves_doubt() { Self::Other } else { it })
-            }
-            // Whatever its text: it was sent, and nothing was refused.
-            Settlement::Unconfirmed { reason, .. } => {
-                let connection = Self::read(reason) == Self::Connection;
-                Some(if connection { Self::Connection } else { Self::NoConfirm })
-            }
-            Settlement::Published(_) | Settlement::Expired { .. } | Settlement::Released => None,
-        }
-    }
 
     /// Whether the event may have arrived all the same.
     pub fn leaves_doubt(self) -> bool {
@@ -100,11 +96,6 @@ impl Reason {
             Self::Other => "other",
         }
     }
-
-    fn read(text: &str) -> Self {
-        let text = refusal(text).unwrap_or(text);
-        MARKS.iter().find(|(mark, _)| text.contains(mark)).map_or(Self::Other, |(_, reason)| *reason)
-    }
 }
 
 #[cfg(test)]
@@ -112,7 +103,8 @@ mod tests {
     use super::*;
     use crate::config::{Config, Given, Origin};
     use crate::event::{Event, Headers, Outcome, Payload};
-    use crate::message;
+    use crate::message::{self, Message};
+    use crate::policy::Settlement;
 
     fn event() -> Event {
         Event::new(1, "01", "t")
@@ -146,6 +138,8 @@ mod tests {
             (event(), Payload::TooLarge(11), Reason::TooLarge),
         ];
         for (event, payload, expected) in cases {
+            let attempt = Message::of(&event, payload.clone(), &config.routing).unwrap_err();
+            assert_eq!(attempt.reason, Some(expected), "{attempt:?}");
             let outcome = message::encode(&event, payload, &config.routing);
             let Err(Outcome::Invalid(reason) | Outcome::Refused(reason)) = outcome else {
                 panic!("{event:?}: {outcome:?}")

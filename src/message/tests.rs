@@ -1,6 +1,10 @@
 //! Events into messages, and what cannot be one.
 
+use std::time::Duration;
+
+use super::headers::VALUES_MAX;
 use super::*;
+use crate::event::Headers;
 use crate::route::{CONTENT_TYPE, Destination, Pattern, Route, Template, Unroutable};
 
 fn event() -> Event {
@@ -134,6 +138,13 @@ fn a_message_that_may_be_a_second_one_says_so() {
         let message = encoded(&event).unwrap();
         assert_eq!(message.headers.get(POSSIBLE_DUPLICATE), Some(&Value::Bool(true)), "{last_error}");
     }
+}
+
+#[test]
+fn headers_that_fit_once_fit_again_with_the_duplicate_header() {
+    let sized = |size| with_headers(&format!(r#"{{"a": "{}"}}"#, "x".repeat(size)));
+    let largest = (130_000..131_000).rev().map(sized).find(|event| encoded(event).is_ok()).unwrap();
+    assert!(encoded(&Event { last_error: Some("unconfirmed x1: reset".into()), ..largest }).is_ok());
 }
 
 #[test]

@@ -59,13 +59,13 @@ impl Contents {
                     return at;
                 }
                 // basic.publish
-                (METHOD, [0, 60, 0, 40, ..], _) => self.note(head.channel, Missing::Header),
+                (METHOD, [0, 60, 0, 40, ..], _) => self.set_missing(head.channel, Missing::Header),
                 (HEADER, [_, _, _, _, size @ ..], _) => {
                     let size = size.first_chunk().copied().map_or(0, u64::from_be_bytes);
-                    self.note(head.channel, Missing::Body(size));
+                    self.set_missing(head.channel, Missing::Body(size));
                 }
                 (BODY, _, Some(Missing::Body(left))) => {
-                    self.note(head.channel, Missing::Body(left.saturating_sub(head.size.into())));
+                    self.set_missing(head.channel, Missing::Body(left.saturating_sub(head.size.into())));
                 }
                 _ => {}
             }
@@ -74,7 +74,7 @@ impl Contents {
         bytes.len()
     }
 
-    fn note(&mut self, channel: u16, missing: Missing) {
+    fn set_missing(&mut self, channel: u16, missing: Missing) {
         match missing {
             Missing::Body(0) => self.missing.remove(&channel),
             _ => self.missing.insert(channel, missing),

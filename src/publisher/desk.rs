@@ -1,42 +1,34 @@
-//! The whereabouts of every job of a session, from being handed over to its one outcome.
+//! Where each job of a session is, from being handed over to its outcome. Each comes out exactly once, however the
+//! connection ends.
 //!
-//! Pure: knows no connection, no lane and no clock. `dispatch.rs` does what it says and tells it what happened.
-//! However a connection ends, each job comes out exactly once.
+//! Pure: knows no connection, lane or clock. The session asks it what may be sent, and tells it what happened.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::confirm::Receipt;
 use crate::event::Outcome;
+use crate::reason::{Attempt, Reason};
 
-use super::{Job, JobId};
+use super::wire::ChannelError;
+use super::{Heard, Job, JobId};
 
-/// What a session has to tell.
-#[derive(Debug)]
-pub enum News {
-    /// A job's one outcome.
-    Outcome(JobId, Outcome),
-    /// The confirm of a job whose outcome was given as unknown before.
-    Late(JobId, Receipt),
-}
-
-/// What a channel's end tells of an exchange.
-#[derive(Debug, PartialEq, Eq)]
+/// What a closed channel tells about an exchange.
 pub(super) enum Lesson {
     /// It may be gone: to be asked for again before its next use.
     Ask(String),
     /// No message can go there, and why.
-    Unusable(String, String),
+    Unusable(String, ChannelError),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Desk {
     /// Whether the connection takes messages, as far as is known.
     open: bool,
-    /// Whether the broker has answered to a message; before that, one goes alone.
+    /// Whether the broker has answered a message. Until then only one is sent, because the broker tells its alarms
+    /// only to a connection that has published.
     proven: bool,
-    /// Whether that one is on its way.
+    /// Whether that first message is on its way.
     probing: bool,
-    /// While events that may have ended an earlier connection are tried, no others are put at risk.
+    /// Whether a suspect may have ended an earlier connection. Then nothing else is sent during its trial.
     careful: bool,
     /// Whether suspects are being tried.
     on_trial: bool,
@@ -44,11 +36,11 @@ pub(super) struct Desk {
     backlog: VecDeque<Job>,
     /// To be sent one at a time, because one of them may end a channel or a connection.
     suspects: VecDeque<Job>,
-    /// Without an outcome: those above, and those that the lanes have. In order, so that what is given up comes out in it.
+    /// All jobs without an outcome: backlog, suspects, and what the lanes have.
     outstanding: BTreeSet<JobId>,
     /// Given up as unknown; their confirm may still come.
     late: BTreeSet<JobId>,
-    news: VecDeque<News>,
+    heard: VecDeque<Heard>,
 }
 
 impl Desk {
@@ -65,9 +57,11 @@ impl Desk {
         self.backlog.extend(others);
     }
 
-    /// The outcome of a job that is not taken over.
-    pub(super) fn reject(&mut self, id: JobId, outcome: Outcome) {
-        self.news.push_back(News::Outcome(id, outcome));
+    /// Whether a job may be taken over. If there is an objection, that is the job's outcome.
+    pub(super) fn admits(&mut self, id: JobId, objection: Option<Attempt>) -> bool {
+        let Some(attempt) = objection else { return true };
+        self.heard.push_back(Heard::Attempt(id, attempt));
+        false
     }
 
     /// Whether the connection takes messages, from now on.
@@ -75,22 +69,22 @@ impl Desk {
         self.open = open;
     }
 
-    /// The next job for the lanes, if one may go now. What `refusal` has a reason against is refused instead.
-    pub(super) fn next(&mut self, refusal: impl Fn(&str) -> Option<String>) -> Option<Job> {
+    /// The next job for the lanes, if one may go now. Jobs whose exchange has a `refusal` get that outcome.
+    pub(super) fn next(&mut self, refusal: impl Fn(&str) -> Option<Attempt>) -> Option<Job> {
         while self.open && !self.careful && (self.proven || !self.probing) {
             let job = self.backlog.pop_front()?;
-            let Some(reason) = refusal(&job.message.exchange) else {
+            let Some(refused) = refusal(&job.message.exchange) else {
                 self.probing = !self.proven;
                 return Some(job);
             };
-            self.decide(job.id, Outcome::Refused(reason));
+            self.decide(job.id, refused);
         }
         None
     }
 
     /// The jobs to be tried one at a time, if a trial is to begin now.
     pub(super) fn begin_trial(&mut self) -> Vec<Job> {
-        // What may end the connection waits until nobody else is on it.
+        // A message that may end the connection waits until no other is in flight.
         if !self.open || self.on_trial || (self.careful && self.is_sending()) {
             return Vec::new();
         }
@@ -115,34 +109,32 @@ impl Desk {
     }
 
     /// The outcomes that the broker's verdicts brought.
-    pub(super) fn note(&mut self, outcomes: Vec<(JobId, Outcome)>) {
+    pub(super) fn answered(&mut self, attempts: Vec<(JobId, Attempt)>) {
         self.proven = true;
-        for (id, outcome) in outcomes {
-            self.decide(id, outcome);
+        for (id, attempt) in attempts {
+            self.decide(id, attempt);
         }
     }
 
     /// A job's outcome. The first one counts.
-    pub(super) fn decide(&mut self, id: JobId, outcome: Outcome) {
+    pub(super) fn decide(&mut self, id: JobId, attempt: Attempt) {
         if self.outstanding.remove(&id) {
-            self.news.push_back(News::Outcome(id, outcome));
+            self.heard.push_back(Heard::Attempt(id, attempt));
         } else if self.late.remove(&id) {
-            if let Outcome::Confirmed(receipt) = outcome {
-                self.news.push_back(News::Late(id, receipt));
+            if let Outcome::Confirmed(receipt) = attempt.outcome {
+                self.heard.push_back(Heard::Late(id, receipt));
             }
         }
     }
 
-    /// The broker closed a channel over one of these. Alone it is the guilty one; otherwise those whose exchange the
-    /// text names, or all, are suspects, and the others go again.
-    pub(super) fn blame(&mut self, mut in_flight: Vec<Job>, code: u16, text: &str) -> Vec<Lesson> {
+    /// The broker closed a channel over one of these jobs. A single one is guilty. Of several, all are suspects,
+    /// unless the error names an exchange: then the jobs for other exchanges are simply sent again.
+    pub(super) fn blame(&mut self, in_flight: Vec<Job>, error: &ChannelError) -> Vec<Lesson> {
         self.proven = true; // a broker that blocks would not have answered
-        let reason = format!("{text} ({code})");
-        let named = |job: &Job| names_exchange(code, text, &job.message.exchange);
-        if let [_] = in_flight.as_slice() {
-            let Some(job) = in_flight.pop() else { return Vec::new() };
-            let lesson = named(&job).then(|| Lesson::Unusable(job.message.exchange.clone(), reason.clone()));
-            self.decide(job.id, Outcome::Refused(reason));
+        let named = |job: &Job| error.is_about(&job.message.exchange);
+        if let [job] = in_flight.as_slice() {
+            let lesson = named(job).then(|| Lesson::Unusable(job.message.exchange.clone(), error.clone()));
+            self.decide(job.id, Attempt::refused(error.reason(), error.to_string()));
             return lesson.into_iter().collect();
         }
         let by_name = in_flight.iter().any(named);
@@ -161,8 +153,7 @@ impl Desk {
         lessons
     }
 
-    /// Hands back what no lane has: what was never sent as unsent, the rest as unknown. `untried` is what a trial has
-    /// not come to.
+    /// Hands back the jobs that no lane has, and a trial's `untried` ones. One that was sent before is unknown.
     pub(super) fn withdraw(&mut self, untried: Vec<Job>) {
         let mut jobs = std::mem::take(&mut self.backlog);
         jobs.append(&mut self.suspects);
@@ -179,7 +170,7 @@ impl Desk {
         let last = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
             self.late.insert(id);
-            self.news.push_back(News::Outcome(id, Outcome::Unknown(reason.into())));
+            self.heard.push_back(Heard::Attempt(id, Attempt::unknown(Reason::NoConfirm, reason)));
         }
         last.map_or(0, |last| last.saturating_add(1))
     }
@@ -189,13 +180,16 @@ impl Desk {
         self.open = false;
         self.late.clear();
         for id in std::mem::take(&mut self.outstanding) {
-            self.news.push_back(News::Outcome(id, Outcome::Unknown(format!("connection lost: {reason}"))));
+            self.heard.push_back(Heard::Attempt(
+                id,
+                Attempt::unknown(Reason::Connection, format!("connection lost: {reason}")),
+            ));
         }
     }
 
-    /// The next news, oldest first.
-    pub(super) fn news(&mut self) -> Option<News> {
-        self.news.pop_front()
+    /// The next outcome or late confirm, oldest first.
+    pub(super) fn heard(&mut self) -> Option<Heard> {
+        self.heard.pop_front()
     }
 
     /// Whether a job has no outcome yet.
@@ -217,14 +211,6 @@ impl Desk {
     pub(super) fn is_sending(&self) -> bool {
         self.outstanding.len() > self.backlog.len() + self.suspects.len()
     }
-}
-
-/// Whether the broker closed a channel over the exchange as such: it is missing, internal, or not ours to write to.
-/// A refused topic names its exchange too, and is about one routing key.
-fn names_exchange(code: u16, text: &str, exchange: &str) -> bool {
-    let name = if exchange.is_empty() { "amq.default" } else { exchange };
-    let named = text.contains(&format!("exchange '{name}'"));
-    matches!(code, 403 | 404) && named && !text.contains("access to topic")
 }
 
 #[cfg(test)]

@@ -1,39 +1,51 @@
 //! The broker: one connection, a channel in confirm mode per worker, and one outcome for each message handed over.
-//! The only user of `amiquip`; decides nothing about retries.
+//! The only user of `amiquip`; decides nothing about retries. No call waits without a deadline.
 //!
-//! A [`Session`] never blocks its caller without a deadline, in whatever state the broker is: our own socket under
-//! the client, a kill switch on it, and a watchdog that pulls it. What the client does when the broker stalls,
-//! blocks or dies is otherwise to wait, in places without end.
+//! The main path is `session.rs` (hand messages over, hear their outcomes) and `lane.rs` (a worker publishes and reads
+//! confirms). Beside it:
 //!
-//! Replacing the client takes another `open.rs`, `guard.rs`, `lane.rs`, `queue.rs` and `wire.rs`, and in `session.rs`
-//! what asks the `Connection`: a way to open a channel in confirm mode on our own socket, to publish on it without
-//! waiting, and a stream of acks, nacks and returns in the order of the wire. Nothing of it shows outside this folder.
+//! | file | job |
+//! |---|---|
+//! | `desk.rs` | where each job is, so that it gets exactly one outcome |
+//! | `screen.rs` | checks before sending: the exchange exists, the headers fit a frame |
+//! | `returns.rs` | which message the broker returned, and what to do about it |
+//! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
+//! | `state.rs` | open, blocked by an alarm, or lost |
+//! | `open.rs`, `url.rs`, `tls.rs`, `socket.rs` | opening and closing a session |
+//! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |
+//! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
 
+mod client;
 mod content;
 mod desk;
-mod dispatch;
 mod guard;
 mod lane;
 mod open;
-mod queue;
+mod recover;
+mod returns;
+mod screen;
 mod session;
 mod socket;
+mod state;
 #[cfg(feature = "tls")]
 mod tls;
 mod url;
-mod watchdog;
 mod wire;
 
-pub use desk::News;
-pub use session::{Alarms, BrokerInfo, Session, State, blocked, lost};
+pub use client::BrokerInfo;
+pub use session::Session;
+pub use state::{Alarms, State, blocked, lost};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use {amiquip::FieldTable, url::Address, wire::table};
 
 use std::time::{Duration, Instant};
 
-use crate::event::Outcome;
+use crate::confirm::Receipt;
+use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
+use crate::policy;
+use crate::reason::{Attempt, Reason};
 
 /// Which event of which claim a message carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -67,12 +79,13 @@ impl Job {
         Self { id, message, alone: false, risky: false, in_doubt: false, sent_at: None }
     }
 
-    /// What it takes of a window.
-    fn size(&self) -> usize {
-        self.message.body.len()
+    /// The job for an event of this claim.
+    pub(crate) fn of(claim: u64, event: &Event, message: Message) -> Self {
+        let job = Self::new(JobId { claim, row: event.id }, message);
+        Self { alone: policy::goes_alone(event), risky: policy::is_risky(event), ..job }
     }
 
-    /// The same, for a message that may have arrived already.
+    /// Marks the message as a possible duplicate, before it is sent again.
     fn again(mut self) -> Self {
         self.message.headers.insert(POSSIBLE_DUPLICATE.into(), true.into());
         self.in_doubt = true;
@@ -80,11 +93,38 @@ impl Job {
     }
 
     /// Its outcome when it is not sent (again).
-    fn withdrawn(&self) -> Outcome {
+    fn withdrawn(&self) -> Attempt {
         if self.in_doubt {
-            Outcome::Unknown("its channel was closed before its confirm".into())
+            Attempt::unknown(Reason::Connection, "its channel was closed before its confirm")
         } else {
-            Outcome::Unsent
+            Attempt::UNSENT
+        }
+    }
+}
+
+/// What the relay hears from a session.
+#[derive(Debug)]
+pub(crate) enum Heard {
+    /// A job's one outcome, with its reason.
+    Attempt(JobId, Attempt),
+    /// The confirm of a job whose outcome was given as unknown before.
+    Late(JobId, Receipt),
+}
+
+/// What [`Session::wait`] returns.
+#[derive(Debug)]
+pub enum News {
+    /// A job's one outcome.
+    Outcome(JobId, Outcome),
+    /// The confirm of a job whose outcome was given as unknown before.
+    Late(JobId, Receipt),
+}
+
+impl Heard {
+    fn without_reason(self) -> News {
+        match self {
+            Self::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
+            Self::Late(id, receipt) => News::Late(id, receipt),
         }
     }
 }
@@ -105,8 +145,7 @@ pub fn cut_off(text: &str) -> Option<Duration> {
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))
 }
 
-/// Who we are to the broker that a URL names, and whether the way there is encrypted. None when the certificate says
-/// who we are.
+/// The user that a URL names, and whether it asks for TLS. No user when the client certificate names one.
 pub fn login(text: &str) -> (Option<String>, bool) {
     url::Address::parse(text).map_or((None, false), |address| {
         let is_encrypted = address.tls.is_some();

@@ -1,23 +1,31 @@
-//! Opening a connection: name resolution, TCP, TLS and the AMQP handshake, all within one deadline.
+//! Opening and closing a session. Name resolution, TCP, TLS, login and channels share one deadline.
 
+use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use amiquip::{Auth, Connection, ConnectionBlockedNotification, ConnectionOptions, ConnectionTuning};
-use crossbeam_channel::{Receiver, Sender, bounded};
+use amiquip::{Auth, Connection, ConnectionOptions, ConnectionTuning};
+use crossbeam_channel::{Sender, bounded, unbounded};
+use rayon::ThreadPoolBuilder;
 
+use crate::config::Broker;
 use crate::error::{Error, Kind, Result, Server};
 use crate::message::FRAME_MAX;
 
+use super::client::Client;
+use super::desk::Desk;
 use super::guard::{Guard, Plain};
+use super::lane::{Duty, Shared, Update};
+use super::screen::Exchanges;
 use super::socket::{self, KillSwitch};
 #[cfg(feature = "tls")]
 use super::tls;
 use super::url::Address;
 use super::wire::opening_failed;
+use super::{BrokerInfo, Session, State};
 
 /// Channels are numbered up to this. The client would hang once the numbers ran over.
 const CHANNEL_MAX: u16 = 64;
@@ -25,55 +33,109 @@ const CHANNEL_MAX: u16 = 64;
 /// By how much the client's own deadline comes after ours.
 const CLIENT_MARGIN: Duration = Duration::from_secs(5);
 
-/// A connection just opened.
-pub(super) struct Opened {
-    pub(super) connection: Connection,
-    pub(super) alarms: Receiver<ConnectionBlockedNotification>,
-    pub(super) kill: Arc<KillSwitch>,
-    /// The largest frame that both sides agreed on, in bytes.
-    pub(super) frame_max: u32,
+impl Session {
+    /// Opens a connection and its channels within `open_timeout`, name resolution included.
+    ///
+    /// # Errors
+    /// Names the broker and the reason; never the URL.
+    pub fn open(config: &Broker) -> Result<Self> {
+        let address = Address::parse(config.url.expose())
+            .map_err(|reason| Error::new(Kind::Configuration, format!("amqp_url: {reason}")))?;
+        let deadline = Instant::now() + config.open_timeout;
+        let client = connect_within(&address, config.open_timeout)?;
+        // One more than the workers: suspects are tried on a lane of their own.
+        let pool = ThreadPoolBuilder::new()
+            .num_threads(config.workers + 1)
+            .thread_name(|n| format!("outboxd-lane-{n}"))
+            .panic_handler(|_| {})
+            .build()
+            .map_err(no_thread)?;
+        let (feed, fed) = unbounded();
+        let (sender, updates) = unbounded();
+        let mut session = Self {
+            config: config.clone(),
+            state: State::Open,
+            client,
+            exchanges: Exchanges::default(),
+            desk: Desk::new(),
+            pool,
+            lanes: 0,
+            shared: Arc::new(Shared::new(sender)),
+            feed: Some(feed),
+            fed,
+            trial: None,
+            updates,
+            last_update: Instant::now(),
+            answers: Vec::new(),
+        };
+        for _ in 0..config.workers {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if let Err(error) = session.start_lane(Duty::Window, session.fed.clone(), left) {
+                // At a channel limit the broker closes the connection, and only that error names the limit.
+                let closed = session
+                    .client
+                    .end_reason()
+                    .filter(|it| matches!(it, amiquip::Error::ServerClosedConnection { .. }));
+                return Err(opening_failed(&address, &closed.unwrap_or(error)));
+            }
+        }
+        Ok(session)
+    }
+
+    /// What the broker says of itself.
+    pub fn broker(&self) -> BrokerInfo {
+        self.client.broker()
+    }
+
+    /// Ends the connection in order, in at most `limit`; by force after that.
+    pub fn close(mut self, limit: Duration) {
+        self.feed = None;
+        let deadline = Instant::now() + limit / 2;
+        while self.lanes > 0 && self.state == State::Open {
+            match self.updates.recv_deadline(deadline) {
+                Ok(Update::Exited(_)) => self.lanes -= 1,
+                Ok(Update::Answered(..)) => {}
+                Err(_) => return, // the drop forces it
+            }
+        }
+        self.client.close(limit / 2);
+    }
 }
 
-/// Opens a connection on a thread of its own, which is left behind when the time is over: name resolution cannot
-/// be ended, and everything after it is ended by the kill switch.
-pub(super) fn open_within(address: &Address, limit: Duration) -> Result<Opened> {
+fn no_thread(error: impl Display) -> Error {
+    Error::new(Kind::Internal, format!("starting a thread failed: {error}"))
+}
+
+/// Connects on a thread of its own, which is left behind after `limit`: name resolution cannot be interrupted.
+fn connect_within(address: &Address, limit: Duration) -> Result<Client> {
     let (kill_sender, kill) = bounded(1);
-    let (sender, opened) = bounded(1);
+    let (sender, connected) = bounded(1);
     let deadline = Instant::now() + limit;
     let theirs = address.clone();
     thread::Builder::new()
         .name("outboxd-broker-open".into())
-        .spawn(move || {
-            let _ = sender.send(open(&theirs, deadline, &kill_sender));
-        })
-        .map_err(|error| Error::new(Kind::Internal, format!("starting a thread failed: {error}")))?;
-    match opened.recv_deadline(deadline) {
-        Ok(result) => result,
-        Err(_) => {
-            let phase = match kill.try_recv() {
-                Ok(kill) => {
-                    KillSwitch::pull(&kill);
-                    "the broker's answer to the connection"
-                }
-                Err(_) => "its address to answer",
-            };
-            Err(Error::new(
-                Kind::Unavailable(Server::Broker),
-                format!(
-                    "opening a session on broker {address} waited longer than open_timeout {limit:?} for {phase}"
-                ),
-            ))
-        }
+        .spawn(move || drop(sender.send(connect(&theirs, deadline, &kill_sender))))
+        .map_err(no_thread)?;
+    if let Ok(result) = connected.recv_deadline(deadline) {
+        return result;
     }
+    let phase = match kill.try_recv() {
+        Ok(kill) => {
+            KillSwitch::pull(&kill);
+            "the broker's answer to the connection"
+        }
+        Err(_) => "its address to answer",
+    };
+    let what = format!(
+        "opening a session on broker {address} waited longer than open_timeout {limit:?} for {phase}"
+    );
+    Err(Error::new(Kind::Unavailable(Server::Broker), what))
 }
 
-fn open(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSwitch>>) -> Result<Opened> {
-    let shown = address.to_string();
+fn connect(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSwitch>>) -> Result<Client> {
     let unavailable = |reason: String| {
-        Error::new(
-            Kind::Unavailable(Server::Broker),
-            format!("opening a session on broker {shown} failed: {reason}"),
-        )
+        let what = format!("opening a session on broker {address} failed: {reason}");
+        Error::new(Kind::Unavailable(Server::Broker), what)
     };
     #[cfg(feature = "tls")]
     let connector = address.tls.as_ref().map(tls::connector).transpose()?;
@@ -89,7 +151,7 @@ fn open(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSwitc
     let stream = match connector {
         Some(connector) => {
             let named = address.tls.as_ref().and_then(|it| it.server_name.as_ref()).unwrap_or(&address.host);
-            tls::shake_hands(&connector, named, stream).map_err(|error| opening_failed(&shown, &error))?
+            tls::shake_hands(&connector, named, stream).map_err(|error| opening_failed(address, &error))?
         }
         None => stream,
     };
@@ -103,22 +165,12 @@ fn open(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSwitc
         .heartbeat(address.heartbeat_s)
         .channel_max(CHANNEL_MAX)
         .frame_max(FRAME_MAX)
-        // Longer than ours, which then ends it: the client would call a silent broker a refused login.
+        // Our deadline must come first: the client would report a silent broker as a refused login.
         .connection_timeout(Some(deadline.saturating_duration_since(Instant::now()) + CLIENT_MARGIN));
-    let connection = Connection::insecure_open_stream(guard, options, ConnectionTuning::default());
-    let opened = connection.and_then(|mut connection| {
-        let alarms = connection.listen_for_connection_blocked()?;
-        Ok((connection, alarms))
-    });
-    match opened {
-        Ok((connection, alarms)) => {
-            Ok(Opened { connection, alarms, kill, frame_max: frame_max.load(Ordering::Relaxed) })
-        }
-        Err(error) => {
-            kill.pull();
-            Err(opening_failed(&shown, &error))
-        }
-    }
+    Connection::insecure_open_stream(guard, options, ConnectionTuning::default())
+        .and_then(|connection| Client::new(connection, Arc::clone(&kill), frame_max.load(Ordering::Relaxed)))
+        .inspect_err(|_| kill.pull())
+        .map_err(|error| opening_failed(address, &error))
 }
 
 fn auth(address: &Address) -> Auth {

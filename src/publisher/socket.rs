@@ -67,10 +67,6 @@ impl KillSwitch {
 
     /// Ends the connection. Fails only when it has ended already.
     pub(super) fn pull(&self) {
-        #[cfg(feature = "mutants")]
-        if crate::mutants::is("kill-switch-off") {
-            return;
-        }
         let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         let _ = self.stream.shutdown(Shutdown::Read);
     }

@@ -1,10 +1,14 @@
-//! From our message to the client's, and from its errors to our words.
+//! The border to the client: our message as its message, and its errors as our values. Only this file looks into
+//! the texts of the broker and of the TLS library.
 
-use amiquip::{AmqpProperties, AmqpValue, Channel, FieldTable, Publish, Return};
+use amiquip::{AmqpProperties, AmqpValue, Channel, FieldTable, Publish};
 use serde_json::{Map, Value};
 
 use crate::error::{Error, Kind, Server};
 use crate::message::{APP_ID, Message};
+use crate::reason::Reason;
+
+use super::url::Address;
 
 /// AMQP's code for a message that the broker writes to disk before it confirms it.
 const PERSISTENT: u8 = 2;
@@ -38,23 +42,6 @@ pub(super) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<(
     )
 }
 
-/// How much a returned message is like one of ours, beginning with what matters most. The id alone does not tell: an event
-/// may have a row for each destination, and an exchange may route by headers.
-pub(super) fn likeness(returned: &Return, message: &Message) -> [bool; 4] {
-    let has_id = returned.properties.message_id().as_ref() == Some(&message.message_id);
-    let went_there = returned.exchange == message.exchange && returned.routing_key == message.routing_key;
-    [message.mandatory, has_id, went_there, has_id && went_there && has_headers(returned, message)]
-}
-
-fn has_headers(returned: &Return, message: &Message) -> bool {
-    let (mut theirs, mut ours) =
-        (returned.properties.headers().clone().unwrap_or_default(), table(&message.headers));
-    // The broker keeps these keys to itself.
-    theirs.remove("BCC");
-    ours.remove("BCC");
-    theirs == ours
-}
-
 /// Headers as the client takes them.
 pub(crate) fn table(object: &Map<String, Value>) -> FieldTable {
     object.iter().map(|(name, value)| (name.clone(), field(value))).collect()
@@ -76,89 +63,121 @@ fn field(value: &Value) -> AmqpValue {
     }
 }
 
-/// How a channel or a connection ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// The broker closed the channel over something published on it.
-    Channel { code: u16, text: String },
-    /// The connection is gone, and why as far as it is known.
+/// What was closed, and why.
+pub(crate) enum Closed {
+    Channel(ChannelError),
     Connection(String),
 }
 
-impl Ending {
+impl Closed {
     pub(super) fn of(error: &amiquip::Error) -> Self {
         match error {
             amiquip::Error::ServerClosedChannel { code, message, .. } => {
-                Self::Channel { code: *code, text: message.clone() }
+                Self::Channel(ChannelError { code: *code, text: message.clone() })
             }
             other => Self::Connection(in_words(other)),
         }
     }
 }
 
-/// The client's errors that hold a URL come from its own opening by URL, which we never use.
+/// The broker's code and text for closing a channel.
+#[derive(Debug, Clone)]
+pub(crate) struct ChannelError {
+    pub(super) code: u16,
+    pub(super) text: String,
+}
+
+impl ChannelError {
+    pub(super) fn reason(&self) -> Reason {
+        match self.code {
+            403 => Reason::Denied,
+            404 => Reason::NoExchange,
+            _ if self.text.contains("message size ") => Reason::TooLarge,
+            _ => Reason::Other,
+        }
+    }
+
+    /// Whether no message can go to this exchange: it is missing, internal, or not ours to write to. A refused topic
+    /// names its exchange too, but is about one routing key.
+    pub(super) fn is_about(&self, exchange: &str) -> bool {
+        let name = if exchange.is_empty() { "amq.default" } else { exchange };
+        let is_named = self.text.contains(&format!("exchange '{name}'"));
+        matches!(self.code, 403 | 404) && is_named && !self.text.contains("access to topic")
+    }
+}
+
+impl std::fmt::Display for ChannelError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ({})", self.text, self.code)
+    }
+}
+
+/// The client's error as a text. It holds no URL, because the client is never given one.
 pub(super) fn in_words(error: &amiquip::Error) -> String {
     match error {
         amiquip::Error::ServerClosedConnection { code, message } => format!("{message} ({code})"),
         amiquip::Error::ServerClosedChannel { code, message, .. } => format!("{message} ({code})"),
-        // Our own guard's words.
+        // From our own stream.
         amiquip::Error::IoErrorReadingSocket { source }
             if source.kind() == std::io::ErrorKind::InvalidData =>
         {
             source.to_string()
         }
+        amiquip::Error::ExhaustedChannelIds => "the broker's channel limit (channel_max) is reached".into(),
         amiquip::Error::EventLoopDropped => "the connection ended".into(),
         amiquip::Error::IoThreadPanic => "the client's I/O thread ended by a panic".into(),
         other => other.to_string(),
     }
 }
 
-/// An error of ours for a session that could not be opened on the broker at `address`.
-pub(super) fn opening_failed(address: &str, error: &amiquip::Error) -> Error {
-    let what = |reason: &str| format!("opening a session on broker {address} failed: {reason}");
+/// Our error for a session that could not be opened.
+pub(super) fn opening_failed(address: &Address, error: &amiquip::Error) -> Error {
+    use amiquip::Error::*;
+    const AT_LIMIT: &str =
+        "raise the limit, or close what is not needed; the relay needs workers + 2 channels";
+    let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
+    let failed =
+        |kind, why: &str| Error::new(kind, format!("opening a session on broker {address} failed: {why}"));
+    let vhost = &address.vhost;
     match error {
-        // Says the client also when the broker ended, or fell silent, during the login.
-        amiquip::Error::InvalidCredentials => Error::new(
-            Kind::Denied(Server::Broker),
-            what("login refused, or the broker ended the connection during the login"),
-        )
-        .with_remedy("check user and password in AMQP_URL"),
-        amiquip::Error::ServerClosedConnection { code: 530, message } if is_for_now(message) => {
-            Error::new(Kind::Unavailable(Server::Broker), what(message))
-                .with_remedy("raise the limit, or end connections that are not needed")
+        // The client also says this when the broker ends the connection during the login.
+        InvalidCredentials => {
+            failed(denied, "login refused, or the broker ended the connection during the login")
+                .with_remedy(format!("check user and password in AMQP_URL; its virtual host is {vhost:?}"))
         }
-        amiquip::Error::ServerClosedConnection { code: 530 | 403, message } => {
-            Error::new(Kind::Denied(Server::Broker), what(message)).with_remedy(
-                "check the virtual host in AMQP_URL (/ where it names none) and the user's permissions on it",
-            )
+        ServerClosedConnection { code: 530, message } if names_limit(message) => {
+            failed(unavailable, message).with_remedy(AT_LIMIT)
         }
+        ExhaustedChannelIds => failed(unavailable, &in_words(error)).with_remedy(AT_LIMIT),
+        ServerClosedConnection { code: 530 | 403, message } => failed(denied, message).with_remedy(format!(
+            "check the virtual host in AMQP_URL, read as {vhost:?}, and the user's permissions on it"
+        )),
         #[cfg(feature = "tls")]
-        amiquip::Error::TlsHandshake { source } if source.to_string().contains("certificate") => {
-            Error::new(Kind::Configuration, what(&source.to_string()))
+        TlsHandshake { source } if source.to_string().contains("certificate") => {
+            failed(Kind::Configuration, &source.to_string())
                 .with_remedy("check the broker's certificate, and cacertfile in AMQP_URL")
         }
         #[cfg(feature = "tls")]
-        amiquip::Error::TlsHandshake { source } => {
-            Error::new(Kind::Unavailable(Server::Broker), what(&format!("the TLS handshake: {source}")))
-                .with_remedy("is it a port for TLS?")
+        TlsHandshake { source } => {
+            failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy("is it a port for TLS?")
         }
         // With TLS 1.3 the broker refuses our certificate after the handshake.
-        amiquip::Error::IoErrorReadingSocket { source } if source.to_string().contains("alert") => {
-            Error::new(Kind::Configuration, what(&source.to_string())).with_remedy(
+        IoErrorReadingSocket { source } if source.to_string().contains("alert") => {
+            failed(Kind::Configuration, &source.to_string()).with_remedy(
                 "the broker wants another client certificate: see certfile and keyfile in AMQP_URL",
             )
         }
-        amiquip::Error::UnexpectedSocketClose | amiquip::Error::MalformedFrame => {
-            Error::new(Kind::Unavailable(Server::Broker), what(&in_words(error)))
-                .with_remedy("is it RabbitMQ's port, and one without TLS?")
+        UnexpectedSocketClose | MalformedFrame => {
+            failed(unavailable, &in_words(error)).with_remedy("is it RabbitMQ's port, and one without TLS?")
         }
-        other => Error::new(Kind::Unavailable(Server::Broker), what(&in_words(other))),
+        ForkFailed { .. } => failed(Kind::Internal, &in_words(error)),
+        _ => failed(unavailable, &in_words(error)),
     }
 }
 
-/// Whether the broker refuses a connection only because a limit is reached. Names stand in quotes, and may say anything.
-fn is_for_now(message: &str) -> bool {
-    message.rsplit('\'').next().is_some_and(|text| text.contains("limit"))
+/// Whether a 530 is about a limit on connections or channels. The word "limit" alone may be part of a name.
+fn names_limit(text: &str) -> bool {
+    ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
 }
 
 #[cfg(test)]

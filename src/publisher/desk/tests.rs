@@ -83,7 +83,7 @@ fn the_first_job_of_a_connection_goes_alone() {
     desk.take((1..=3).map(job).collect());
     assert_eq!(desk.next(|_| None).map(|job| job.id.row), Some(1));
     assert!(desk.next(|_| None).is_none());
-    desk.note(vec![(JobId { claim: 1, row: 1 }, Outcome::Busy("nacked".into()))]);
+    desk.answered(vec![(JobId { claim: 1, row: 1 }, Attempt::busy("nacked"))]);
     assert_eq!(desk.next(|_| None).map(|job| job.id.row), Some(2));
     assert_eq!(desk.next(|_| None).map(|job| job.id.row), Some(3));
 }
@@ -103,8 +103,8 @@ fn an_exchange_is_blamed_when_the_broker_names_it() {
         (406, "PRECONDITION_FAILED - message size 9 is larger than configured max size 8", false),
     ];
     for (code, text, expected) in cases {
-        assert_eq!(names_exchange(code, text, "a"), expected, "{text}");
+        assert_eq!(ChannelError { code, text: text.into() }.is_about("a"), expected, "{text}");
     }
     let text = "ACCESS_REFUSED - access to exchange 'amq.default' in vhost '/' refused for user 'u'";
-    assert_eq!(["", "a"].map(|it| names_exchange(403, text, it)), [true, false]);
+    assert_eq!(["", "a"].map(|it| ChannelError { code: 403, text: text.into() }.is_about(it)), [true, false]);
 }

@@ -1,17 +1,20 @@
 //! A connection to the modelled broker, with the real desk and a real ledger for each of its lanes. What lanes and
-//! session do with them, in `lane.rs` and `dispatch.rs`, is modelled here without threads and sockets.
+//! session do with them, in `lane.rs`, `session.rs` and `recover.rs`, is modelled here without threads and sockets.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 
-use crate::confirm::{Ledger, Verdict};
-use crate::event::Outcome;
+use crate::confirm::Ledger;
 use crate::message::Message;
+use crate::reason::{Attempt, Reason};
 
 use super::broker::{Broker, Nature};
-use crate::publisher::desk::{Desk, Lesson, News};
-use crate::publisher::{Job, State};
+use crate::publisher::desk::Desk;
+use crate::publisher::lane::attempt;
+use crate::publisher::screen::{Exchanges, Presence};
+use crate::publisher::wire::ChannelError;
+use crate::publisher::{Heard, Job, State};
 
-/// How many times its timeout a lane waits while others have confirms; as in `lane.rs`.
+/// How many times its timeout a lane waits while others have confirms; as in `lane/life.rs`.
 const PATIENCE: u64 = 8;
 
 /// A lane: what it published, what the broker has not looked at, and what it has decided and not told.
@@ -51,12 +54,12 @@ impl Lane {
 pub(crate) struct Connection {
     pub(crate) relay: usize,
     pub(in crate::publisher) desk: Desk,
-    news: VecDeque<News>,
+    news: VecDeque<Heard>,
     /// The state has changed since somebody waited last.
     pub(crate) has_changed: bool,
     pub(crate) state: State,
     /// What is known of exchanges.
-    pub(crate) exchanges: HashMap<String, Result<(), String>>,
+    pub(super) exchanges: Exchanges,
     feed: VecDeque<Job>,
     lanes: Vec<Lane>,
     trial: Option<(Lane, VecDeque<Job>)>,
@@ -76,7 +79,7 @@ impl Connection {
             news: VecDeque::new(),
             has_changed: false,
             state: State::Open,
-            exchanges: HashMap::new(),
+            exchanges: Exchanges::default(),
             feed: VecDeque::new(),
             lanes: (0..workers).map(|_| Lane::new(window, now)).collect(),
             trial: None,
@@ -133,7 +136,7 @@ impl Connection {
         self.desk.put_back(unsent);
     }
 
-    /// What `dispatch.rs` does after everything that may have changed something.
+    /// What `session.rs` does after everything that may have changed something.
     pub(crate) fn flow(&mut self, broker: &mut Broker, now: u64) {
         loop {
             let jobs = self.desk.begin_trial();
@@ -142,9 +145,9 @@ impl Connection {
             }
             let mut queue = VecDeque::new();
             for job in jobs {
-                match self.check_exchange(broker, &job.message) {
-                    Err(reason) => self.desk.decide(job.id, Outcome::Refused(reason)),
-                    Ok(()) => queue.push_back(job),
+                match self.find_exchange(broker, &job.message).refusal() {
+                    Some(refusal) => self.desk.decide(job.id, refusal),
+                    None => queue.push_back(job),
                 }
             }
             if !queue.is_empty() {
@@ -153,23 +156,24 @@ impl Connection {
             }
             self.desk.end_trial([]);
         }
-        let exchanges = &self.exchanges;
-        let refusal = |name: &str| exchanges.get(name).and_then(|known| known.as_ref().err().cloned());
-        while let Some(job) = self.desk.next(refusal) {
+        while let Some(job) = self.desk.next(|exchange| self.exchanges.refusal(exchange)) {
             self.feed.push_back(job);
         }
     }
 
     /// What the broker says of a message's exchange, unless that is known.
-    pub(crate) fn check_exchange(&mut self, broker: &Broker, message: &Message) -> Result<(), String> {
+    pub(crate) fn find_exchange(&mut self, broker: &Broker, message: &Message) -> Presence {
         let exchange = &message.exchange;
         if exchange.is_empty() {
-            return Ok(());
+            return Presence::There;
         }
-        let known = self.exchanges.entry(exchange.clone());
+        let known = self.exchanges.known.entry(exchange.clone());
         let ask = || match broker.nature(message) {
-            Nature::NoExchange => Err(format!("NOT_FOUND - no exchange '{exchange}' in vhost '/' (404)")),
-            _ => Ok(()),
+            Nature::NoExchange => Presence::Unusable(
+                Reason::NoExchange,
+                format!("NOT_FOUND - no exchange '{exchange}' in vhost '/' (404)"),
+            ),
+            _ => Presence::There,
         };
         known.or_insert_with(ask).clone()
     }
@@ -296,11 +300,8 @@ impl Connection {
             },
         };
         broker.copies_max += u64::try_from(lane.ledger.len()).unwrap();
-        for lesson in self.desk.blame(lane.ledger.abandon(), code, text) {
-            match lesson {
-                Lesson::Ask(exchange) => self.exchanges.remove(&exchange),
-                Lesson::Unusable(exchange, reason) => self.exchanges.insert(exchange, Err(reason)),
-            };
+        for lesson in self.desk.blame(lane.ledger.abandon(), &ChannelError { code, text: text.into() }) {
+            self.exchanges.learn(lesson);
         }
         if let Some(queue) = queue {
             self.desk.end_trial(queue);
@@ -340,16 +341,9 @@ impl Connection {
             lane.ledger.returned(|job| job.message.message_id == id, "NO_ROUTE");
         }
         let verdicts = if ack { lane.ledger.ack(tag, multiple) } else { lane.ledger.nack(tag, multiple) };
-        let outcomes = verdicts.into_iter().map(|(job, verdict)| {
-            let outcome = match verdict {
-                Verdict::Confirmed(receipt) => Outcome::Confirmed(receipt),
-                Verdict::Returned(reason) => Outcome::Refused(reason),
-                Verdict::Nacked => Outcome::Busy("nacked".into()),
-            };
-            (job.id, outcome)
-        });
+        let outcomes = verdicts.into_iter().map(|(job, verdict)| (job.id, attempt(&job, verdict)));
         self.last_confirm = now;
-        self.desk.note(outcomes.collect());
+        self.desk.answered(outcomes.collect());
         self.flow(broker, now);
     }
 
@@ -369,7 +363,10 @@ impl Connection {
         }
         if let Some((mut lane, queue)) = self.trial.take_if(|(lane, _)| is_stalled(lane, 2 * timeout)) {
             for job in lane.ledger.abandon() {
-                self.desk.decide(job.id, Outcome::Unknown("no confirm within twice the time, alone".into()));
+                self.desk.decide(
+                    job.id,
+                    Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time, alone"),
+                );
             }
             broker.ghosts.extend(lane.wire.into_iter().map(|(_, message)| message));
             broker.copies_max += 1;
@@ -407,14 +404,14 @@ impl Connection {
         self.desk.lose(reason);
     }
 
-    pub(crate) fn news(&mut self) -> Option<News> {
+    pub(crate) fn news(&mut self) -> Option<Heard> {
         self.has_news();
         self.news.pop_front()
     }
 
     /// Whether somebody who waits need not wait any longer.
     pub(crate) fn has_news(&mut self) -> bool {
-        self.news.extend(std::iter::from_fn(|| self.desk.news()));
+        self.news.extend(std::iter::from_fn(|| self.desk.heard()));
         !self.news.is_empty() || self.has_changed || self.is_lost()
     }
 }

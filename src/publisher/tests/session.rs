@@ -13,7 +13,8 @@ use crate::simulated::{Pause, Wish};
 
 use super::broker::Broker;
 use super::connection::Connection;
-use crate::publisher::{Job, News, State, lost};
+use crate::publisher::screen::{Presence, objection};
+use crate::publisher::{Heard, Job, State, lost};
 
 /// The broker with the connections that are open on it.
 pub(crate) struct Hub {
@@ -83,27 +84,30 @@ impl Session<'_> {
         &self.state
     }
 
-    pub(crate) fn check_exchange(&mut self, exchange: &str) -> Result<std::result::Result<(), String>> {
-        if exchange.is_empty() || self.with(|it, _, _| it.exchanges.contains_key(exchange)) {
-            return Ok(self.with(|it, _, _| it.exchanges.get(exchange).cloned().unwrap_or(Ok(()))));
+    fn find_exchange(&mut self, exchange: &str) -> Result<Presence> {
+        let known = self.with(|it, _, _| it.exchanges.known.get(exchange).cloned());
+        if exchange.is_empty() || known.is_some() {
+            return Ok(known.unwrap_or(Presence::There));
         }
         (self.pause)(Wish::Time(Duration::from_millis(1)));
         if let State::Lost(reason) = self.state() {
             return Err(lost(reason));
         }
         let message = Message { exchange: exchange.into(), ..Message::probe() };
-        Ok(self.with(|it, broker, _| it.check_exchange(broker, &message)))
+        Ok(self.with(|it, broker, _| it.find_exchange(broker, &message)))
     }
 
-    pub(crate) fn forget_missing(&mut self) {
-        self.with(|it, _, _| it.exchanges.retain(|_, known| known.is_ok()));
-    }
-
-    pub(crate) fn send(&mut self, jobs: Vec<Job>) {
+    pub(crate) fn publish(&mut self, mut jobs: Vec<Job>) {
+        jobs.retain(|job| {
+            self.with(|it, _, _| it.exchanges.saw_claim(job.id.claim));
+            let was_open = *self.state() == State::Open;
+            let found = self.find_exchange(&job.message.exchange);
+            self.with(|it, _, _| it.desk.admits(job.id, objection(found, was_open)))
+        });
         self.with(|it, broker, now| it.send(broker, jobs, now));
     }
 
-    pub(crate) fn wait(&mut self, deadline: Instant) -> Option<News> {
+    pub(crate) fn hear(&mut self, deadline: Instant) -> Option<Heard> {
         let before = discriminant(&self.state);
         loop {
             if let Some(news) = self.with(|it, _, _| it.news()) {
@@ -132,6 +136,25 @@ impl Session<'_> {
 
     pub(crate) fn awaits_late(&self) -> bool {
         self.with(|it, _, _| it.desk.awaits_late())
+    }
+}
+
+/// The released calls.
+impl Session<'_> {
+    pub(crate) fn check_exchange(&mut self, exchange: &str) -> Result<std::result::Result<(), String>> {
+        self.find_exchange(exchange).map(Presence::into_result)
+    }
+
+    pub(crate) fn forget_missing(&mut self) {
+        self.with(|it, _, _| it.exchanges.forget_unusable());
+    }
+
+    pub(crate) fn send(&mut self, jobs: Vec<Job>) {
+        self.with(|it, broker, now| it.send(broker, jobs, now));
+    }
+
+    pub(crate) fn wait(&mut self, deadline: Instant) -> Option<crate::publisher::News> {
+        self.hear(deadline).map(Heard::without_reason)
     }
 }
 

@@ -4,10 +4,9 @@ use std::collections::{HashMap, HashSet};
 
 use crate::event::Outcome;
 use crate::message::Message;
-use crate::publisher::desk::News;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
-use crate::publisher::{Job, JobId};
+use crate::publisher::{Job, JobId, News};
 use crate::simulated::Chance;
 
 const WORKERS: usize = 2;
@@ -106,7 +105,7 @@ impl World {
     fn hear(&mut self) {
         let taken: HashSet<&str> = self.broker.received.iter().map(String::as_str).collect();
         while let Some(news) = self.connection.news() {
-            match news {
+            match news.without_reason() {
                 News::Outcome(key, outcome) => {
                     check(key, self.natures[&key], &outcome, taken.contains(id(key).as_str()));
                     let before = self.outcomes.insert(key, outcome);

@@ -1,0 +1,112 @@
+//! Which headers a message can carry, and how many bytes they take. Pure.
+//!
+//! The broker closes the connection over a header name of 256 bytes (541), and over headers larger than a frame (501).
+
+use serde_json::{Map, Value};
+
+use crate::event::{Headers, Outcome};
+use crate::reason::Attempt;
+
+use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX};
+
+/// The largest frame that we negotiate, in bytes; RabbitMQ's default.
+pub const FRAME_MAX: u32 = 131_072;
+
+/// What a frame spends on its type, channel, size and end mark.
+const FRAME_OVERHEAD: usize = 8;
+
+/// The most bytes of JSON text that are fetched as headers. More cannot fit a frame, even if all of it is escapes.
+pub const HEADERS_TEXT_MAX: usize = 8 * FRAME_MAX as usize;
+
+/// The most values in a message's headers, at all depths together. The client's time to encode them grows with the
+/// square (measured: 0.1 s for 2,000, 6 s for 14,000).
+pub(super) const VALUES_MAX: usize = 2_000;
+
+/// The stored headers, or why no message can carry them.
+pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
+    let json = match stored {
+        Headers::None => return Ok(Map::new()),
+        Headers::TooLarge(size) => {
+            return Err(format!("headers have {size} bytes, more than a message can carry"));
+        }
+        Headers::Json(text) => serde_json::from_str(text).map_err(|_| "headers are not readable as JSON")?,
+    };
+    let headers = match json {
+        Value::Object(headers) => headers,
+        Value::Null => return Ok(Map::new()),
+        _ => return Err("headers are not a JSON object".into()),
+    };
+    let count = count_table(&headers)?;
+    if count > VALUES_MAX {
+        return Err(format!("headers hold {count} values, at most {VALUES_MAX} can be sent"));
+    }
+    // The broker reads these two as further routing keys, and closes the channel over anything else.
+    for name in ["CC", "BCC"] {
+        let is_key = |key: &Value| key.as_str().is_some_and(|key| key.len() <= SHORT_STRING_MAX);
+        let are_keys = |value: &Value| value.as_array().is_some_and(|keys| keys.iter().all(is_key));
+        if !headers.get(name).is_none_or(are_keys) {
+            return Err(format!("header {name} is not an array of routing keys"));
+        }
+    }
+    Ok(headers)
+}
+
+/// Counts a table's values at all depths, and checks the names on the way.
+fn count_table(table: &Map<String, Value>) -> Result<usize, String> {
+    if table.keys().any(|name| name.len() > SHORT_STRING_MAX) {
+        return Err(format!("a header's name is over {SHORT_STRING_MAX} bytes long"));
+    }
+    table.values().map(count_value).sum()
+}
+
+fn count_value(value: &Value) -> Result<usize, String> {
+    let inner = match value {
+        Value::Array(items) => items.iter().map(count_value).sum(),
+        Value::Object(table) => count_table(table),
+        _ => Ok(0),
+    };
+    Ok(1 + inner?)
+}
+
+/// Checks that the message's properties and headers fit one frame of `frame_max` bytes. AMQP cannot split them.
+pub(crate) fn check_frame(message: &Message, frame_max: u32) -> Result<(), Attempt> {
+    let size = content_header_size(message);
+    let limit = (frame_max as usize).saturating_sub(FRAME_OVERHEAD);
+    if size <= limit {
+        return Ok(());
+    }
+    Err(Attempt::invalid(format!("headers take {size} bytes, at most {limit} fit: frame_max is {frame_max}")))
+}
+
+/// The bytes that these headers take in a message, if it can carry them.
+pub(crate) fn headers_size(json: String) -> Result<usize, Outcome> {
+    parse(&Headers::Json(json)).map(|headers| table_size(&headers)).map_err(Outcome::Invalid)
+}
+
+/// The bytes of the message's content header: AMQP 0-9-1, section 4.2.6.1.
+fn content_header_size(message: &Message) -> usize {
+    const FIXED: usize = 2 + 2 + 8 + 2; // class, weight, body size, property flags
+    const TIMESTAMP_AND_DELIVERY_MODE: usize = 8 + 1;
+    const EXPIRATION: usize = 1 + 10; // the longest number of 32 bits
+    let shorts = [&message.content_type, &message.message_id, &message.event_type, APP_ID];
+    let shorts: usize = shorts.iter().map(|text| 1 + text.len()).sum();
+    // Room is kept for the duplicate header, so that a message that fits once fits again.
+    let is_marked = message.headers.get(POSSIBLE_DUPLICATE).is_some_and(Value::is_boolean);
+    let reserved = if is_marked { 0 } else { 1 + POSSIBLE_DUPLICATE.len() + value_size(&Value::Bool(true)) };
+    FIXED + TIMESTAMP_AND_DELIVERY_MODE + EXPIRATION + shorts + table_size(&message.headers) + reserved
+}
+
+fn table_size(table: &Map<String, Value>) -> usize {
+    4 + table.iter().map(|(name, value)| 1 + name.len() + value_size(value)).sum::<usize>()
+}
+
+fn value_size(value: &Value) -> usize {
+    1 + match value {
+        Value::Null => 0,
+        Value::Bool(_) => 1,
+        Value::Number(_) => 8,
+        Value::String(text) => 4 + text.len(),
+        Value::Array(items) => 4 + items.iter().map(value_size).sum::<usize>(),
+        Value::Object(inner) => table_size(inner),
+    }
+}

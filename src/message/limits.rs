@@ -1,0 +1,66 @@
+//! The limits on a message's names, body and expiration. Pure.
+//!
+//! The broker enforces them by closing the channel or the connection, which would hit other events too. On RabbitMQ
+//! 3.10 a routing key of 256 bytes closes the connection with 501, and a message id of 256 bytes with 541.
+
+use std::time::Duration;
+
+use crate::event::{Event, Payload};
+use crate::reason::{Attempt, Reason};
+use crate::route::Template;
+
+/// The longest AMQP short string, in bytes: its length is one byte on the wire.
+pub const SHORT_STRING_MAX: usize = 255;
+
+/// The longest exchange name, in bytes. The broker's refusals repeat the name, and are cut at 255 bytes.
+pub const EXCHANGE_MAX: usize = 200;
+
+/// Checks the texts that a message takes from the row as they are.
+pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
+    let short = |column: &str, text: &str, max: usize| match text.len() > max {
+        true => Err(Attempt::invalid(format!("{column} is over {max} bytes long"))),
+        false => Ok(()),
+    };
+    for (column, text) in [("event_id", &event.event_id), ("event_type", &event.event_type)] {
+        if text.is_empty() {
+            return Err(Attempt::invalid(format!("{column} is empty")));
+        }
+        short(column, text, SHORT_STRING_MAX)?;
+    }
+    short("exchange", event.exchange.as_deref().unwrap_or_default(), EXCHANGE_MAX)?;
+    short("routing_key", event.routing_key.as_deref().unwrap_or_default(), SHORT_STRING_MAX)
+}
+
+/// The row's own routing key, or else its route's.
+pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, Attempt> {
+    if let Some(key) = &event.routing_key {
+        return Ok(key.clone());
+    }
+    let why = match template.fill(&event.event_type, event.ordering_key.as_deref()) {
+        Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),
+        Ok(key) => {
+            format!("its route makes a routing key of {} bytes, AMQP allows {SHORT_STRING_MAX}", key.len())
+        }
+        Err(name) => format!("its route's routing key needs {{{name}}} and the event has none"),
+    };
+    Err(Attempt::refused(Reason::Route, why))
+}
+
+pub(super) fn body(payload: Payload, payload_max: usize) -> Result<Vec<u8>, Attempt> {
+    let length = match payload {
+        Payload::Stored(bytes) if bytes.len() <= payload_max => return Ok(bytes),
+        Payload::Stored(bytes) => bytes.len(),
+        Payload::TooLarge(length) => length,
+        Payload::Missing => return Err(Attempt::invalid("payload is null")),
+    };
+    Err(Attempt::refused(
+        Reason::TooLarge,
+        format!("payload has {length} bytes, payload_max is {payload_max}"),
+    ))
+}
+
+/// The whole milliseconds left; none beyond the 32 bits that the broker reads. Never 0, which would mean "drop it
+/// unless a consumer waits".
+pub(super) fn expiration_ms(left: Duration) -> Option<u32> {
+    u32::try_from(left.as_millis().max(1)).ok()
+}

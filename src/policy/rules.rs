@@ -1,0 +1,77 @@
+//! The decisions before and after an attempt: what ends unsent, what goes alone, and what frees a key. Pure.
+
+use std::time::Duration;
+
+use crate::config::{OnDead, Retry};
+use crate::event::Event;
+use crate::last_error;
+use crate::reason::Reason;
+
+use super::Settlement;
+
+/// The settlement of an event that must not be sent: it has expired, or `max_failures` was lowered to its count.
+pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
+    let expired = |limit| {
+        let why = format!("{limit} passed before it was sent");
+        Some(Settlement::Expired { reason: last_error::keeping_doubt(event.last_error.as_deref(), why) })
+    };
+    if event.expires_in == Some(Duration::ZERO) {
+        return expired("expired_at");
+    }
+    if event.over_max_age {
+        return expired("max_age");
+    }
+    if event.failed && event.fail_count >= retry.max_failures {
+        let reason = format!("refused {} times, max_failures is {}", event.fail_count, retry.max_failures);
+        // The reason of its last refusal says more than ours.
+        let reason = event.last_error.clone().unwrap_or(reason);
+        return Some(Settlement::Dead { fail_count: event.fail_count, reason });
+    }
+    None
+}
+
+/// Whether the next event of the same key may be sent after this one.
+pub fn frees_key(settlement: &Settlement) -> bool {
+    matches!(settlement, Settlement::Published(_) | Settlement::Expired { .. })
+}
+
+/// Whether the next event of the same key may be sent once the settlement is committed.
+pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool {
+    // Not before, because a DEAD event whose settlement is lost is tried again.
+    frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
+}
+
+/// Whether an event goes with no other message in flight on its channel. It does after an attempt without a confirm:
+/// one of the messages in flight may have caused that, and sending each alone finds it.
+pub fn goes_alone(event: &Event) -> bool {
+    last_error::unconfirmed_in_a_row(event.last_error.as_deref()) > 0
+}
+
+/// Whether an event may have ended the connection that it was last sent on. A slow confirm is no sign of that.
+pub fn is_risky(event: &Event) -> bool {
+    goes_alone(event) && !last_error::timed_out(event.last_error.as_deref())
+}
+
+/// The settlement of a confirmed event that the table refuses to mark PUBLISHED. It has no back-off, which would hold
+/// its key back.
+pub fn unwritten(why: &str) -> Settlement {
+    Settlement::Unconfirmed { backoff: None, reason: last_error::unwritten(why) }
+}
+
+impl Reason {
+    /// The reason that a settlement's text names; none if no attempt failed.
+    pub fn of(settlement: &Settlement) -> Option<Self> {
+        match settlement {
+            Settlement::Failed { reason, .. } | Settlement::Dead { reason, .. } => {
+                // An event that a lowered `max_failures` ends keeps its old text, which may be no refusal.
+                Some(last_error::reason(reason)).map(|it| if it.leaves_doubt() { Self::Other } else { it })
+            }
+            // Whatever its text: it was sent, and nothing was refused.
+            Settlement::Unconfirmed { reason, .. } => {
+                let connection = last_error::reason(reason) == Self::Connection;
+                Some(if connection { Self::Connection } else { Self::NoConfirm })
+            }
+            Settlement::Published(_) | Settlement::Expired { .. } | Settlement::Released => None,
+        }
+    }
+}

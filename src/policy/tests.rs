@@ -1,0 +1,183 @@
+//! Outcomes into settlements.
+
+use super::*;
+use crate::config::OnDead;
+use crate::confirm::{Ledger, Verdict};
+use crate::last_error::in_doubt;
+
+const RETRY: Retry =
+    Retry { max_failures: 3, backoff_base: Duration::from_secs(30), backoff_max: Duration::from_secs(100) };
+
+fn event(fail_count: u32, last_error: Option<&str>) -> Event {
+    Event {
+        failed: fail_count > 0,
+        fail_count,
+        last_error: last_error.map(Into::into),
+        ..Event::new(1, "01", "t")
+    }
+}
+
+fn failed(fail_count: u32, backoff_s: u64) -> Settlement {
+    let backoff = Duration::from_secs(backoff_s);
+    Settlement::Failed { fail_count, backoff, reason: "why".into() }
+}
+
+fn dead(fail_count: u32) -> Settlement {
+    Settlement::Dead { fail_count, reason: "why".into() }
+}
+
+#[test]
+fn each_outcome_has_its_settlement() {
+    let why = || "why".to_string();
+    let cases = [
+        ("first refusal", 0, Outcome::Refused(why()), failed(1, 30)),
+        ("second refusal doubles", 1, Outcome::Refused(why()), failed(2, 60)),
+        ("the last refusal kills", 2, Outcome::Refused(why()), dead(3)),
+        ("beyond the limit", 7, Outcome::Refused(why()), dead(8)),
+        ("a nack backs off, uncounted", 0, Outcome::Busy(why()), failed(0, 30)),
+        ("a nack after refusals", 2, Outcome::Busy(why()), failed(2, 60)),
+        ("invalid dies at once, uncounted", 0, Outcome::Invalid(why()), dead(0)),
+        ("unsent", 2, Outcome::Unsent, Settlement::Released),
+    ];
+    for (name, fail_count, outcome, expected) in cases {
+        assert_eq!(settlement(&event(fail_count, None), outcome, &RETRY), expected, "{name}");
+    }
+}
+
+#[test]
+fn only_a_receipt_publishes() {
+    let mut ledger = Ledger::default();
+    ledger.sent(());
+    let (_, verdict) = ledger.ack(1, false).remove(0);
+    let Verdict::Confirmed(receipt) = verdict else { panic!("{verdict:?}") };
+    let published = settlement(&event(2, None), Outcome::Confirmed(receipt.clone()), &RETRY);
+    assert_eq!(published, Settlement::Published(receipt));
+}
+
+#[test]
+fn a_nack_backs_off_for_longer_each_time() {
+    for (last_s, expected_s) in [(0, 30), (20, 40), (45, 90), (70, 100)] {
+        let event = Event { last_backoff: Duration::from_secs(last_s), ..event(0, None) };
+        let settled = settlement(&event, Outcome::Busy("why".into()), &RETRY);
+        assert_eq!(settled, failed(0, expected_s), "{last_s}");
+    }
+}
+
+#[test]
+fn a_limit_of_one_leaves_no_second_attempt_to_refusals_but_to_nacks() {
+    let retry = Retry { max_failures: 1, ..RETRY };
+    assert_eq!(settlement(&event(0, None), Outcome::Refused("why".into()), &retry), dead(1));
+    assert_eq!(settlement(&event(0, None), Outcome::Busy("why".into()), &retry), failed(0, 30));
+}
+
+#[test]
+fn attempts_without_a_confirm_are_counted_in_a_row_and_back_off_from_the_third() {
+    let mut event = event(0, None);
+    assert!(!goes_alone(&event));
+    for (in_a_row, backoff_s) in [(1, None), (2, None), (3, Some(30)), (4, Some(60)), (5, Some(100))] {
+        let settled = settlement(&event, Outcome::Unknown("connection lost".into()), &RETRY);
+        let Settlement::Unconfirmed { backoff, reason } = settled else { panic!("{settled:?}") };
+        assert_eq!(unconfirmed_in_a_row(Some(&reason)), in_a_row);
+        assert_eq!(backoff, backoff_s.map(Duration::from_secs), "{in_a_row}");
+        event.last_error = Some(reason);
+        assert!(goes_alone(&event), "{in_a_row}");
+    }
+    for other in [None, Some(""), Some("NO_ROUTE"), Some("unconfirmed xx: y")] {
+        assert_eq!(unconfirmed_in_a_row(other), 0, "{other:?}");
+    }
+}
+
+#[test]
+fn what_is_over_is_ended_unsent() {
+    let sendable = event(2, Some("NO_ROUTE"));
+    assert_eq!(end(&sendable, &RETRY), None);
+    let alive = Event { expires_in: Some(Duration::from_millis(1)), ..sendable.clone() };
+    assert_eq!(end(&alive, &RETRY), None);
+    let expired = Event { expires_in: Some(Duration::ZERO), ..sendable.clone() };
+    assert!(matches!(end(&expired, &RETRY), Some(Settlement::Expired { .. })));
+    let old = Event { over_max_age: true, ..sendable.clone() };
+    assert!(matches!(end(&old, &RETRY), Some(Settlement::Expired { .. })));
+    let exhausted = Event { fail_count: 3, ..sendable.clone() };
+    assert_eq!(end(&exhausted, &RETRY), Some(Settlement::Dead { fail_count: 3, reason: "NO_ROUTE".into() }));
+    let waiting = Event { fail_count: 3, failed: false, ..sendable };
+    assert_eq!(end(&waiting, &RETRY), None);
+}
+
+#[test]
+fn followers_go_only_behind_what_is_over() {
+    let mut ledger = Ledger::default();
+    ledger.sent(());
+    let (_, verdict) = ledger.ack(1, false).remove(0);
+    let Verdict::Confirmed(receipt) = verdict else { panic!("{verdict:?}") };
+    let unconfirmed = Settlement::Unconfirmed { backoff: None, reason: "why".into() };
+    let cases = [
+        // At once; and once it is written, where a dead event blocks and where it is passed over.
+        (Settlement::Published(receipt), [true, true, true]),
+        (Settlement::Expired { reason: "why".into() }, [true, true, true]),
+        (dead(3), [false, false, true]),
+        (failed(1, 30), [false, false, false]),
+        (unconfirmed, [false, false, false]),
+        (Settlement::Released, [false, false, false]),
+    ];
+    for (settlement, expected) in cases {
+        let found = [
+            frees_key(&settlement),
+            frees_key_when_written(&settlement, OnDead::Block),
+            frees_key_when_written(&settlement, OnDead::Skip),
+        ];
+        assert_eq!(found, expected, "{settlement:?}");
+    }
+}
+
+#[test]
+fn backoff_never_overflows() {
+    let retry = Retry { max_failures: 1000, ..RETRY };
+    assert_eq!(backoff(u32::MAX, &retry), retry.backoff_max);
+    assert_eq!(backoff(0, &retry), retry.backoff_base);
+}
+
+#[test]
+fn what_is_sent_again_by_hand_may_be_a_duplicate_and_does_not_go_alone() {
+    for (last_error, duplicate, alone) in [
+        (None, false, false),
+        (Some("312 NO_ROUTE"), false, false),
+        (Some("retried by hand; was DEAD: 312 NO_ROUTE"), false, false),
+        (Some("re-sent by hand; was PUBLISHED"), true, false),
+        (Some("re-sent by hand; was DEAD: unconfirmed x2: connection lost"), true, false),
+        (Some("unconfirmed x1: connection lost"), true, true),
+        (Some("nacked by the broker: a queue is full"), true, false),
+        (Some("retried by hand; was FAILED: nacked by the broker: a queue is full"), true, false),
+        (Some(&in_doubt("NO_ROUTE")), true, false),
+    ] {
+        assert_eq!(may_be_duplicate(last_error), duplicate, "{last_error:?}");
+        assert_eq!(goes_alone(&event(0, last_error)), alone, "{last_error:?}");
+    }
+}
+
+#[test]
+fn only_a_confirm_ends_the_doubt() {
+    let why = || "why".to_string();
+    let reason = |settlement: Settlement| match settlement {
+        Settlement::Failed { reason, .. }
+        | Settlement::Dead { reason, .. }
+        | Settlement::Expired { reason } => reason,
+        other => panic!("{other:?}"),
+    };
+    for first in [Outcome::Busy(last_error::nacked()), Outcome::Unknown(why())] {
+        let mut event = event(0, None);
+        let (Settlement::Failed { reason: note, .. } | Settlement::Unconfirmed { reason: note, .. }) =
+            settlement(&event, first, &RETRY)
+        else {
+            panic!("neither")
+        };
+        for outcome in [Outcome::Refused(why()), Outcome::Busy(why()), Outcome::Invalid(why())] {
+            event.last_error = Some(note.clone());
+            let note = reason(settlement(&event, outcome, &RETRY));
+            assert_eq!(note, in_doubt("why"));
+            event.last_error = Some(note.clone());
+            assert_eq!(reason(settlement(&event, Outcome::Refused(why()), &RETRY)), note, "said once");
+        }
+        event.expires_in = Some(Duration::ZERO);
+        assert!(may_be_duplicate(Some(&reason(end(&event, &RETRY).unwrap()))));
+    }
+}

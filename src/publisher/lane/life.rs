@@ -1,0 +1,158 @@
+//! How a lane starts, when it counts as stalled, and what it hands back when it exits.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender};
+
+use crate::confirm::Ledger;
+use crate::publisher::wire::Closed;
+use crate::publisher::{Job, Session};
+
+use super::{Lane, Update};
+
+/// How many timeouts a lane waits for a confirm while other lanes get theirs.
+const PATIENCE: u32 = 8;
+
+/// What a lane is for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Duty {
+    /// It keeps a window of messages in flight.
+    Window,
+    /// It sends suspects one at a time.
+    Trial,
+}
+
+/// Why a lane exited, and the jobs that it still had.
+pub(crate) struct LaneExit {
+    pub(crate) duty: Duty,
+    pub(crate) cause: ExitCause,
+    /// Published, without a verdict.
+    pub(crate) in_flight: Vec<Job>,
+    /// Taken from the feed, not published.
+    pub(crate) held: Option<Job>,
+}
+
+pub(crate) enum ExitCause {
+    /// Its feed ended, and every message has its verdict.
+    Finished,
+    Closed(Closed),
+    /// No confirm came in time.
+    Stalled,
+    /// A bug of ours or of the client.
+    Panicked,
+}
+
+/// What a session shares with all its lanes.
+pub(crate) struct Shared {
+    pub(super) updates: Sender<Update>,
+    /// While the broker blocks the connection, no confirm is overdue.
+    pub(crate) blocked: AtomicBool,
+    /// Claims numbered below this are given up: nothing of them may be published any more.
+    pub(crate) void_below: AtomicU64,
+    started: Instant,
+    /// When any lane heard a confirm, in milliseconds since the start.
+    last_confirm_ms: AtomicU64,
+}
+
+impl Shared {
+    pub(in crate::publisher) fn new(updates: Sender<Update>) -> Self {
+        Self {
+            updates,
+            blocked: AtomicBool::new(false),
+            void_below: AtomicU64::new(0),
+            started: Instant::now(),
+            last_confirm_ms: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn saw_confirm(&self) {
+        let now_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.last_confirm_ms.fetch_max(now_ms, Ordering::Relaxed);
+    }
+
+    /// How long the connection has brought no confirm.
+    fn silence(&self) -> Duration {
+        let last = Duration::from_millis(self.last_confirm_ms.load(Ordering::Relaxed));
+        self.started.elapsed().saturating_sub(last)
+    }
+}
+
+impl Session {
+    /// Opens a channel within `limit`, and starts a lane on it.
+    pub(in crate::publisher) fn start_lane(
+        &mut self,
+        duty: Duty,
+        feed: Receiver<Job>,
+        limit: Duration,
+    ) -> amiquip::Result<()> {
+        let (window, timeout) = match duty {
+            Duty::Window => (self.config.window, self.config.publish_timeout),
+            // Twice the time, so that a slow message is not taken for the guilty one.
+            Duty::Trial => (1, 2 * self.config.publish_timeout),
+        };
+        let lane = self.client.on_new_channel(limit, |channel| {
+            // Both listeners come before the first publish: the client logs what nobody listens for.
+            let confirms = channel.listen_for_publisher_confirms()?;
+            let returns = channel.listen_for_returns()?;
+            channel.enable_publisher_confirms()?;
+            Ok(Lane {
+                confirms,
+                returns,
+                channel,
+                feed,
+                feed_ended: false,
+                shared: Arc::clone(&self.shared),
+                window,
+                window_bytes: self.config.window_bytes,
+                ledger: Ledger::default(),
+                bytes: 0,
+                held: None,
+                timeout,
+                waiting_since: Instant::now(),
+            })
+        })?;
+        self.pool.spawn(move || lane.run(duty));
+        self.lanes += 1;
+        Ok(())
+    }
+}
+
+impl Lane {
+    /// Works until it must exit. Then it hands back every job that has no outcome, even after a panic.
+    fn run(mut self, duty: Duty) {
+        let worked = catch_unwind(AssertUnwindSafe(|| {
+            let cause = self.work();
+            // Confirms that came before the end still count.
+            if let Ok(confirm) = self.confirms.try_recv() {
+                self.confirm(confirm);
+            }
+            cause
+        }));
+        let mut cause = worked.unwrap_or(ExitCause::Panicked);
+        // The client tells only once why a channel was closed. If no publish got that error, `close` gets it.
+        if let ExitCause::Closed(closed @ Closed::Connection(_)) = &mut cause {
+            match catch_unwind(AssertUnwindSafe(|| self.channel.close())) {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => *closed = Closed::of(&error),
+                Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
+            }
+        }
+        // Sent before an open channel is dropped, because the drop waits for the broker.
+        let exit = LaneExit { duty, cause, in_flight: self.ledger.abandon(), held: self.held };
+        let _ = self.shared.updates.send(Update::Exited(Box::new(exit)));
+    }
+
+    pub(super) fn is_stalled(&mut self) -> bool {
+        if self.shared.blocked.load(Ordering::Relaxed) {
+            self.waiting_since = Instant::now();
+        }
+        let waited = self.waiting_since.elapsed();
+        // On a slow link our messages queue behind those of other lanes, so their confirms count as progress. But not
+        // for ever: our destination may never confirm.
+        let is_silent = waited > self.timeout && self.shared.silence() > self.timeout;
+        !self.ledger.is_empty() && (is_silent || waited > PATIENCE * self.timeout)
+    }
+}
