@@ -11,7 +11,6 @@ use outboxd::error::Result;
 use outboxd::outbox::{Backlog, BlockedKeys, Outbox, Unfinished};
 
 use super::history::SAMPLE_EVERY;
-use super::process::Process;
 use super::{Shared, file, text};
 
 /// The least time between two looks at the table.
@@ -87,7 +86,8 @@ pub(super) fn start(shared: &Shared, config: &Config) -> std::io::Result<()> {
             }
             shared.lock().sample();
             if let Some(output) = &mut output {
-                output.write(&text::of_run(&shared.copy(), &Process::read()));
+                // The node exporter reads the file, and has `process_*` metrics of its own.
+                output.write(&text::of_run(&shared.copy(), None));
             }
             thread::sleep(rhythm.rest(Instant::now()));
         }

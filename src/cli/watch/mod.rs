@@ -117,7 +117,7 @@ impl Look {
             "/metrics" => Reply {
                 status: 200,
                 content_type: text::CONTENT_TYPE,
-                body: text::of_run(&numbers, &Process::read()),
+                body: text::of_run(&numbers, Some(&Process::read())),
             },
             "/healthz" => verdict(health::illness(&numbers, self.facts.silence_max, Instant::now())),
             "/readyz" => verdict(health::unreadiness(&numbers)),

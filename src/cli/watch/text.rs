@@ -32,7 +32,7 @@ pub(super) struct LastRun {
 }
 
 /// Everything that `run` has to say.
-pub(super) fn of_run(numbers: &Numbers, process: &Process) -> String {
+pub(super) fn of_run(numbers: &Numbers, process: Option<&Process>) -> String {
     let mut out = Text::default();
     out.build_info();
     out.single(&names::INTERVAL, numbers.interval.as_secs_f64());
@@ -72,7 +72,9 @@ pub(super) fn of_run(numbers: &Numbers, process: &Process) -> String {
     }
     out.single(&names::WAKEUPS, whole(numbers.wakeups));
     out.figures(numbers.figures.as_ref());
-    out.process(process, numbers.started);
+    if let Some(process) = process {
+        out.process(process, numbers.started);
+    }
     out.0
 }
 

@@ -148,4 +148,6 @@ fn a_relay_that_runs_writes_all_that_it_knows() {
         (samples(&text).get("outboxd_events_published_total") == Some(&1.0)).then_some(())
     });
     assert!(read(&path).contains_key("outboxd_confirm_duration_seconds_count"));
+    // They would clash with the node exporter's own.
+    assert!(!fs::read_to_string(&path).unwrap().contains("process_"));
 }

@@ -61,7 +61,7 @@ fn run() -> String {
         open_fds: Some(12.0),
         max_fds: Some(1024.0),
     };
-    of_run(&numbers, &process)
+    of_run(&numbers, Some(&process))
 }
 
 fn once() -> String {
@@ -91,7 +91,7 @@ fn the_text_is_what_it_was() {
 #[test]
 fn what_is_not_known_has_no_sample() {
     let mut numbers = Numbers::new();
-    let text = |numbers: &Numbers| of_run(numbers, &Process::default());
+    let text = |numbers: &Numbers| of_run(numbers, Some(&Process::default()));
     let families = |text: &str| text.lines().filter(|line| line.starts_with("# TYPE")).count();
     assert_eq!(families(&text(&numbers)), families(&run()));
     assert!(!text(&numbers).contains("\noutboxd_oldest_due_age_seconds "));
