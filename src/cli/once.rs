@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use humantime::format_duration;
 use outboxd::config::{Config, parse_duration};
 use outboxd::event::Tally;
 use outboxd::outbox::{Backlog, Outbox};
@@ -85,7 +86,7 @@ struct Report {
     leaves_work: bool,
     /// Why nothing was due, if nothing was.
     backlog: Option<Backlog>,
-    min_age: String,
+    min_age: Duration,
     error: Option<String>,
     exit: Exit,
 }
@@ -139,7 +140,6 @@ fn relay(config: Config, asked: &Once, leaving: &mut Leaving) -> Option<Report> 
         (None, None) if leaves_work => (None, Exit::Incomplete),
         (None, None) => (None, Exit::Done),
     };
-    let min_age = humantime::format_duration(min_age).to_string();
     Some(Report { tally, took, stopped, bound, leaves_work, backlog, min_age, error, exit })
 }
 
@@ -177,7 +177,7 @@ impl Once {
             (Some(events), None) => (format!("--max-events {events}"), MAX_EVENTS),
             (Some(events), _) if tally.claimed >= events => (format!("--max-events {events}"), MAX_EVENTS),
             (_, time) => {
-                let time = humantime::format_duration(time.unwrap_or_default()).to_string();
+                let time = format_duration(time.unwrap_or_default()).to_string();
                 (format!("--max-duration {time}"), MAX_DURATION)
             }
         }
@@ -199,7 +199,7 @@ impl Report {
 
     fn text(&self) -> Option<String> {
         match (&self.backlog, &self.bound) {
-            (Some(backlog), _) if self.error.is_none() => Some(nothing_due(backlog, &self.min_age)),
+            (Some(backlog), _) if self.error.is_none() => Some(nothing_due(backlog, self.min_age)),
             // The error says what kept it from looking.
             _ if self.tally.claimed == 0 && self.error.is_some() => None,
             (_, Some((flag, _))) => {
@@ -244,9 +244,13 @@ impl Report {
 }
 
 /// Why nothing was due, and what sends it.
-fn nothing_due(backlog: &Backlog, min_age: &str) -> String {
+fn nothing_due(backlog: &Backlog, min_age: Duration) -> String {
+    let young = match min_age {
+        Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),
+        _ => format!("younger than min_age {}: --min-age 0s sends it now", format_duration(min_age)),
+    };
     let reasons = [
-        (backlog.young, format!("younger than min_age {min_age}: --min-age 0s sends it now")),
+        (backlog.young, young),
         (backlog.backing_off, "failed and backing off".into()),
         (backlog.scheduled, "scheduled for later".into()),
         (backlog.held_back, "held back by the first event of their key: outboxd status names it".into()),
@@ -267,12 +271,12 @@ mod tests {
     fn what_is_not_due_says_why() {
         let backlog = Backlog { young: 1, ..Backlog::default() };
         assert_eq!(
-            nothing_due(&backlog, "30s"),
+            nothing_due(&backlog, Duration::from_secs(30)),
             "0 due; 1 younger than min_age 30s: --min-age 0s sends it now"
         );
         let backlog = Backlog { due: 4, backing_off: 2, scheduled: 3, ..Backlog::default() };
         assert_eq!(
-            nothing_due(&backlog, "30s"),
+            nothing_due(&backlog, Duration::from_secs(30)),
             "0 due; 2 failed and backing off; 3 scheduled for later; 4 held by another session"
         );
     }

@@ -57,11 +57,8 @@ fn a_waiting_event_is_due_from_min_age_on() {
 fn without_a_min_age_an_event_is_due_as_soon_as_it_is_written() {
     let cases = [
         sent("just written", "'WAITING', 0, clock_timestamp(), null, null"),
-        unsent(
-            "created in the future",
-            "'WAITING', 0, clock_timestamp() + interval '1 hour', null, null",
-            "WAITING",
-        ),
+        sent("created far ahead", "'WAITING', 0, clock_timestamp() + interval '1 hour', null, null"),
+        unsent("a little ahead", "'WAITING', 0, clock_timestamp() + interval '59 s', null, null", "WAITING"),
     ];
     check(&mut World::new(), &["--min-age", "0s"], 0, &cases);
 }
@@ -231,30 +228,28 @@ fn ids_use_all_their_64_bits() {
 }
 
 #[test]
-fn odd_creation_times_are_compared_like_any_other_and_sent_when_a_message_can_carry_them() {
+fn odd_creation_times_hold_no_event_back_and_are_sent_when_a_message_can_carry_them() {
     let mut world = World::new();
     let queue = world.queue();
     let mut timestamps = Vec::new();
-    for (status, created_at, sent, timestamp) in [
-        ("WAITING", "'infinity'", false, None),
-        ("WAITING", "'5000-01-01 00:00:00Z'", false, None),
-        ("WAITING", "'-infinity'", true, None),
-        ("WAITING", "'1969-12-31 23:59:59Z'", true, None),
-        ("WAITING", "'1970-01-01 00:00:00Z'", true, Some(0)),
-        ("FAILED", "'infinity'", true, None),
-        ("FAILED", "'5000-01-01 00:00:00Z'", true, Some(95_617_584_000)),
+    for (status, created_at, timestamp) in [
+        ("WAITING", "'infinity'", None),
+        ("WAITING", "'5000-01-01 00:00:00Z'", Some(95_617_584_000)),
+        ("WAITING", "'-infinity'", None),
+        ("WAITING", "'1969-12-31 23:59:59Z'", None),
+        ("WAITING", "'1970-01-01 00:00:00Z'", Some(0)),
+        ("FAILED", "'infinity'", None),
+        ("FAILED", "'5000-01-01 00:00:00Z'", Some(95_617_584_000)),
     ] {
         let values = format!("'{status}', 0, {created_at}, null, null");
         let id = world.insert_with(&queue, "{}", COLUMNS, &values);
-        if sent {
-            timestamps.push((world.row(id).event_id, timestamp));
-        }
+        timestamps.push((world.row(id).event_id, timestamp));
     }
     world.once(&["--workers", "1"], 0);
     let arrived = world.broker.drain_ready(&queue);
     let arrived: Vec<_> = arrived.iter().map(|it| (it.id().to_owned(), it.timestamp)).collect();
     assert_eq!(arrived, timestamps);
-    assert_eq!(world.count("WAITING"), 2);
+    assert_eq!(world.count("WAITING"), 0);
 }
 
 /// What must hold in every time zone: an event of a known moment, one too young, one scheduled, one over.

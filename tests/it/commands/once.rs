@@ -93,7 +93,7 @@ fn the_summary_says_how_a_run_went_and_why_nothing_was_due() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 3);
-    world.insert_with(&queue, "{}", "created_at", "clock_timestamp() + interval '1 hour'");
+    world.insert_with(&queue, "{}", "created_at", "clock_timestamp() + interval '59 s'");
     let document = summary(&world, &[], 0);
     let found = fields(&document, ["claimed", "published", "limit", "leaves_work", "not_due"]);
     assert_eq!(found, [json!(3), json!(3), Value::Null, json!(false), Value::Null]);

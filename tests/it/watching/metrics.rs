@@ -88,7 +88,7 @@ fn the_backlog_is_told_by_what_it_waits_for() {
     );
     world.insert_with("x", "{}", "created_at, ordering_key", &format!("{hour}, 'k'"));
     world.insert_with("x", "{}", "created_at, available_at", &format!("{hour}, now() + interval '1 hour'"));
-    world.insert_with("x", "{}", "created_at", "now() + interval '1 hour'");
+    world.insert_with("x", "{}", "created_at", "now() + interval '59 s'");
     world.insert_with(
         "x",
         "{}",
