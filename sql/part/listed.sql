@@ -1,11 +1,11 @@
--- What an operator sees of a row in a list. Times in UTC; texts cut, so that one odd row cannot fill the screen.
-outbox.id::bigint,
-left(outbox.event_id, 256),
-left(outbox.event_type, 256),
-left(outbox.ordering_key, 1024),
-outbox.status::text,
-coalesce(outbox.fail_count, 0)::bigint,
-{time outbox.created_at},
-extract(epoch from statement_timestamp() - case when isfinite(outbox.created_at) then outbox.created_at end)::float8,
-{time outbox.available_at},
-left(outbox.last_error, 1000)
+-- The columns of an event in a list. Parameters: that of `text`.
+id::bigint,
+{text event_id} as event_id,
+{text event_type} as event_type,
+{text ordering_key} as ordering_key,
+coalesce(convert_to({status}, 'UTF8'), {text status}) as status,
+coalesce(fail_count, 0)::bigint as fail_count,
+{time created_at} as created_at,
+{age created_at} as age,
+{time available_at} as available_at,
+{text last_error} as last_error

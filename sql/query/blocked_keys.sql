@@ -1,119 +1,49 @@
--- Keys whose first unfinished event cannot be sent now, and so holds others back: first those whose event is dead or
--- backs off, then those whose event is scheduled, each the longest blocked first.
--- Parameters: those of `due`; $5 how many keys to look at for scheduled events, and how many refused events; $6 how many
--- keys to return; $7 how many events to count behind each; $8 whether a DEAD event blocks its key; $9 and $10 how
--- last_error begins where an operator made the event due: that one waits for its turn, and is not in trouble.
--- Index: the one of refused events, which is looked at first: scheduled events, however many, must not hide them; the
--- partial ones of held events and of keys: one step in each per key, however many events a key has.
--- Locks: none.
-with recursive refused as materialized (
+-- The events that block their keys: dead ones and those that back off, then scheduled ones, the longest blocked first.
+-- Parameters: those of `due`; $5 how many candidates and how many refused events to look at; $6 how many events to return;
+-- $7 how many events to count behind each.
+-- Index: the one of refused events, so that many scheduled events cannot hide them; that of `candidates`; the one of keys.
+-- Locks: none. Returns at least one row.
+with recursive {candidates},
+refused as materialized (
     select (ordering_key collate "C") as key
     from {table}
     where status in ('FAILED', 'DEAD')
     order by id
     limit $5
 ),
-held (key, number) as (
-    (
-        select (ordering_key collate "C"), 1
-        from {table}
-        where ordering_key is not null
-            and status in ('WAITING', 'FAILED', 'DEAD')
-            and (status = 'DEAD' or available_at is not null)
-        order by (ordering_key collate "C"), id
-        limit 1
-    )
-    union all
-    select next.key, held.number + 1
-    from held
-    cross join lateral (
-        select (ordering_key collate "C") as key
-        from {table}
-        where ordering_key is not null
-            and status in ('WAITING', 'FAILED', 'DEAD')
-            and (status = 'DEAD' or available_at is not null)
-            and (ordering_key collate "C") > held.key
-        order by (ordering_key collate "C"), id
-        limit 1
-    ) as next
-    where held.number < $5
-),
-keys as materialized (
-    select key from refused where key is not null
-    union
-    select key from held
+unfinished as not materialized (
+    select
+        id,
+        (ordering_key collate "C") as key,
+        status,
+        {state} as state,
+        last_error is not null as has_error,
+        coalesce(last_retried_at, created_at) as since
+    from {table}
+    where status in ({holding})
 ),
 blocked as materialized (
-    select keys.key, head.*
-    from keys
-    cross join lateral (
-        select
-            id,
-            event_id,
-            event_type,
-            status,
-            last_error,
-            available_at,
-            coalesce(last_retried_at, created_at) as since,
-            {due} as due
-        from {table}
-        where ordering_key is not null
-            and (ordering_key collate "C") = keys.key
-            and status in ('WAITING', 'FAILED', 'DEAD')
-            and ($8 or status <> 'DEAD')
-        order by id
-        limit 1
-    ) as head
-    where head.status = 'DEAD'
-        or (
-            head.available_at > statement_timestamp()
-            and head.due is not true
-            and not coalesce(starts_with(head.last_error, $9) or starts_with(head.last_error, $10), false)
-            -- A scheduled event that nothing waits for blocks nobody.
-            and (
-                head.status = 'FAILED'
-                or exists (
-                    select
-                    from {table} as follower
-                    where follower.ordering_key is not null
-                        and (follower.ordering_key collate "C") = keys.key
-                        and follower.status in ('WAITING', 'FAILED', 'DEAD')
-                        and ($8 or follower.status <> 'DEAD')
-                        and follower.id > head.id
-                )
-            )
-        )
+    select head.*
+    from (select key from refused union select key from candidates) as keys
+    cross join lateral (select * from unfinished where key = keys.key order by id limit 1) as head
+    where case
+        when head.status = 'DEAD' then true
+        when head.state not in ('backing_off', 'scheduled') then false
+        -- An event that `retry` has scheduled only waits for its turn.
+        when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
+        else exists (select from unfinished where key = head.key and id > head.id)
+    end
 )
 select
-    bounds.more, bounds.blocked,
-    left(listed.key, 1024),
-    listed.id::bigint,
-    left(listed.event_id::text, 256),
-    left(listed.event_type::text, 256),
-    listed.status::text,
-    left(listed.last_error, 1000),
-    {time listed.available_at},
-    extract(epoch from statement_timestamp() - case when isfinite(listed.since) then listed.since end)::float8,
-    depth.events
+    totals.more,
+    totals.blocked,
+    head.id::bigint,
+    {age head.since} as age,
+    (select count(*) from (select from unfinished where key = head.key and id > head.id limit $7) as behind) as depth
 from (
     select
-        (select count(*) >= $5 from refused) or (select count(*) >= $5 from held) as more,
+        (select count(*) >= $5 from refused) or (select count(*) >= $5 from candidates) as more,
         (select count(*) from blocked) as blocked
-) as bounds
-left join (
-    select * from blocked order by status = 'WAITING', since, id limit $6
-) as listed on true
-left join lateral (
-    select count(*) as events
-    from (
-        select 1
-        from {table} as follower
-        where follower.ordering_key is not null
-            and (follower.ordering_key collate "C") = listed.key
-            and follower.status in ('WAITING', 'FAILED', 'DEAD')
-            and ($8 or follower.status <> 'DEAD')
-            and follower.id > listed.id
-        limit $7
-    ) as behind
-) as depth on true
-order by listed.status = 'WAITING', listed.since, listed.id
+) as totals
+left join (select * from blocked order by status = 'WAITING', since, id limit $6) as head on true
+order by head.status = 'WAITING', head.since, head.id

@@ -1,13 +1,20 @@
--- Whether any event is due, and not held back by its key.
--- Parameters and locks: those of the part.
--- Index: the one of unfinished rows, from its start to the first such event. Usually that is one of the first,
--- found in 3 ms among half a million, where the whole backlog took 800 ms.
-{judged}
-select count(*) > 0
-from (
-    select id
-    from judged
-    where due and not held
-    order by id
-    limit 1
-) as first
+-- Whether any event is due and not held back: it has no key, or is the first of its key.
+-- Parameters: those of `held`, which saves a look into the index for each event of a blocked key.
+-- Index: the one of unfinished rows, up to the first such event; the one of keys. Locks: none.
+select true
+from {table} as outbox
+where status in ('WAITING', 'FAILED')
+    and {due}
+    and case
+        when ordering_key is null then true
+        when (ordering_key::text collate "C") in ({held}) then false
+        else id = (
+            select head.id
+            from {table} as head
+            where (head.ordering_key collate "C") = outbox.ordering_key and head.status in ({holding})
+            order by head.id
+            limit 1
+        )
+    end
+order by id
+limit 1

@@ -1,12 +1,13 @@
--- The first event of a key, before this one, that holds it back: it is unfinished and cannot be sent now.
--- Parameters: those of `due`; $5 the key; $6 the event's id; $7 whether a DEAD event holds its key back.
+-- The earlier events of a row's key that may hold it back: the first that cannot be claimed now, and the first of all.
+-- Parameters: those of `due`; $5 the row id.
 -- Index: the partial one of keys. Locks: none.
-select id::bigint
-from {table}
-where ordering_key is not null
-    and (ordering_key collate "C") = $5
-    and status in ('WAITING', 'FAILED', 'DEAD')
-    and id < $6
-    and ((status = 'DEAD' and $7) or (status <> 'DEAD' and {due} is not true))
-order by id
-limit 1
+with earlier as not materialized (
+    select id, status = 'DEAD' or not {due} as blocks
+    from {table}
+    where (ordering_key collate "C") = (select ordering_key from {table} where id = $5)
+        and status in ({holding})
+        and id < $5
+)
+select
+    (select id from earlier where blocks order by id limit 1)::bigint as blocker,
+    (select id from earlier order by id limit 1)::bigint as head

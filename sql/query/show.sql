@@ -1,34 +1,30 @@
--- Everything about one event, and what decides whether it is due. Its payload only when it is asked for.
--- Parameters: those of `due`; $5 the row's id; $6 whether to fetch the payload; $7 the most text that can be headers, in
--- bytes; $8 the table's quoted name.
+-- Everything about one event, with its state.
+-- Parameters: those of `due`; $5 the row id; $6 the columns that cannot be read; $7 whether to fetch the payload; $8 the
+-- longest headers to fetch, in bytes; $9 the table's quoted name.
 -- Index: primary key. Locks: none.
 select
     {listed},
-    {time outbox.last_retried_at},
-    {time outbox.expired_at},
-    {time outbox.published_at},
-    octet_length(outbox.headers::text),
-    case when octet_length(outbox.headers::text) <= $7 then outbox.headers::text end,
-    left(outbox.exchange, 1000),
-    left(outbox.routing_key, 1000),
-    octet_length({payload_text})::bigint,
-    case when $6 then outbox.payload end,
-    coalesce(outbox.expired_at <= statement_timestamp(), false),
-    coalesce(outbox.created_at < statement_timestamp() - make_interval(secs => $2), false),
-    coalesce(outbox.fail_count, 0) >= $3,
-    -- What is left until it is due, in seconds.
-    extract(epoch from case
-        when outbox.available_at > statement_timestamp() and isfinite(outbox.available_at)
-            then outbox.available_at - statement_timestamp()
-    end)::float8,
-    coalesce(outbox.available_at > statement_timestamp(), false),
-    -- The same of one that is not due, until it is old enough.
-    case
-        when {due} is not true then
-            extract(epoch from outbox.created_at + make_interval(secs => $1) - statement_timestamp())
-    end::float8,
-    {time (outbox.created_at + make_interval(secs => $1))},
-    -- Without the right to change it, nobody can ask whether it is locked.
-    not pg_is_in_recovery() and has_any_column_privilege($8, 'UPDATE')
-from {table} as outbox
-where outbox.id = $5
+    {time last_retried_at} as last_retried_at,
+    {time expired_at} as expired_at,
+    {time published_at} as published_at,
+    {text exchange} as exchange,
+    {text routing_key} as routing_key,
+    case when 'headers' <> all($6) then octet_length(headers::text) end as headers_length,
+    case when 'headers' = any($6) then null when octet_length(headers::text) <= $8 then headers::text end as headers,
+    case when 'payload' <> all($6) then octet_length({payload_text})::bigint end as payload_length,
+    case when 'payload' <> all($6) and $7 then payload end as payload,
+    judged.state,
+    {time waits.until} as due_at,
+    -{age waits.until} as due_in,
+    -- Asking whether a row is locked takes the right to change it.
+    not pg_is_in_recovery() and has_any_column_privilege($9, 'UPDATE') as may_lock
+from {table}
+cross join lateral (select {state} as state) as judged
+cross join lateral (
+    select case judged.state
+        when 'young' then created_at + make_interval(secs => $1)
+        when 'tried' then last_retried_at
+        else available_at
+    end as until
+) as waits
+where id = $5

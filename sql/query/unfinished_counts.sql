@@ -2,7 +2,7 @@
 -- Parameters: none.
 -- Index: the one of unfinished rows, and that of refused ones; finished rows, however many, are not looked at.
 -- Locks: none.
-select unfinished.waiting, unfinished.failed, dead.events
+select unfinished.waiting, unfinished.failed, dead.events as dead
 from (
     select
         count(*) filter (where status = 'WAITING') as waiting,

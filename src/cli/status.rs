@@ -99,6 +99,7 @@ impl Status {
                 match &seen.counts {
                     Ok(counts) => {
                         for (status, count) in ordered(counts) {
+                            let status = print::one_line(&status);
                             print::line(format_args!("{status:<9} {count:>10}{}", self.see(&status, count)));
                         }
                     }
@@ -123,6 +124,7 @@ impl Status {
                 let list = format!("list --status {}", status.to_lowercase());
                 format!("  see: {}", remedy::outboxd(&list, &self.table))
             }
+            _ if !STATUSES.contains(&status) => "  never sent: outboxd does not know this status".into(),
             _ => String::new(),
         }
     }
@@ -167,7 +169,7 @@ impl Status {
             ordered(counts).into_iter().map(|(status, count)| (status, json!(count))).collect::<Map<_, _>>()
         });
         let backlog = seen.map(|it| &it.backlog);
-        let mut document = json!({
+        let document = json!({
             "table": self.table.to_string(),
             "database": database,
             "broker": broker,
@@ -179,10 +181,10 @@ impl Status {
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
         });
-        if let (Some(document), Some(seen)) = (document.as_object_mut(), seen) {
-            document.extend(seen.trouble.json().map(|(name, value)| (name.to_string(), value)));
-        }
-        document
+        super::operate::merged(
+            document,
+            seen.map(|it| it.trouble.json().into_iter().collect()).unwrap_or_default(),
+        )
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) use sql;
 /// PostgreSQL's limit on an identifier, in bytes; it cuts longer ones.
 const IDENTIFIER_MAX: usize = 63;
 
-/// What `{name}` stands for in a statement. A part may use others.
+/// What `{name}` stands for in a statement. A part may use others. `{name COLUMN}` also fills in its `{column}`.
 const PARTS: &[(&str, &str)] = &[
     ("wire", sql!("part/wire")),
     ("due", sql!("part/due")),
@@ -23,12 +23,17 @@ const PARTS: &[(&str, &str)] = &[
     ("identity", sql!("part/identity")),
     ("confirmed", sql!("part/confirmed")),
     ("held_keys", sql!("part/held_keys")),
-    ("judged", sql!("part/judged")),
-    ("filter", sql!("part/filter")),
+    ("held", sql!("part/held")),
+    ("candidates", sql!("part/candidates")),
+    ("time", sql!("part/time")),
+    ("age", sql!("part/age")),
+    ("text", sql!("part/text")),
+    ("status", sql!("part/status")),
+    ("fitted", sql!("part/fitted")),
     ("listed", sql!("part/listed")),
     ("retryable", sql!("part/retryable")),
     ("finished_before", sql!("part/finished_before")),
-    ("page", sql!("part/page")),
+    ("recent", sql!("part/recent")),
 ];
 
 /// What the statements need to know of a table's columns.
@@ -66,23 +71,27 @@ impl Statements {
         Self { fit, values }
     }
 
-    /// The statement for this table. Its pages go from the lowest id up.
+    /// The statement for this table.
     pub(super) fn of(&self, text: &str) -> String {
-        self.with(text, &[("beyond", ">"), ("direction", "asc"), ("last", "max")])
+        self.with(text, &[])
     }
 
-    /// The same with further values, which take precedence.
+    /// The statement for this table, with further values that take precedence.
     pub(super) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
         filled(&with_parts(text), &further.iter().copied().chain(own).collect::<Vec<_>>())
     }
 }
 
-/// The statement with its parts in their places, and `part/time.sql` for each `{time COLUMN}`.
+/// The statement with its parts in their places.
 fn with_parts(statement: &str) -> String {
-    replaced(statement, |name| match name.strip_prefix("time ") {
-        Some(column) => Some(part(sql!("part/time")).replace("{column}", column)),
-        None => PARTS.iter().find(|(known, _)| *known == name).map(|(_, text)| with_parts(&part(text))),
+    replaced(statement, |placeholder| {
+        let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
+        let text = match name {
+            "state" => sql!("part/due").split("-- <state>").nth(1)?,
+            _ => PARTS.iter().find(|(known, _)| *known == name)?.1,
+        };
+        Some(with_parts(&part(text).replace("{column}", column)))
     })
 }
 
@@ -211,7 +220,7 @@ mod tests {
             Statements::new(&database, OnDead::Block, Fit::default()).of(&all)
         };
         assert!(!of("zz").contains('{') && !of("zz").contains("--"), "{}", of("zz"));
-        for odd in ["{time_zone}", "{table}", "{due}{page}"] {
+        for odd in ["{time_zone}", "{table}", "{due}{state}"] {
             assert!(of("zz").replace("zz", odd) == of(odd), "{odd}");
         }
     }

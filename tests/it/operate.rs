@@ -3,6 +3,8 @@
 mod advice;
 mod anywhere;
 mod filters;
+mod names;
+mod odd;
 mod purge;
 mod republish;
 mod retention;
@@ -32,7 +34,7 @@ fn says(world: &World, arguments: &[&str]) -> String {
 }
 
 /// What it prints with `--json`.
-fn json(world: &World, arguments: &[&str]) -> Value {
+pub fn json(world: &World, arguments: &[&str]) -> Value {
     let output = ends(world, 0, &[arguments, &["--json"]].concat());
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }

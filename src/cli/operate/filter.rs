@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use outboxd::config::parse_duration;
-use outboxd::outbox::{Filter, Reference, Status, When};
+use outboxd::outbox::{Filter, Outbox, Reference, Status, When};
 use outboxd::route::Pattern;
 
 /// The flags of times.
@@ -13,16 +13,14 @@ pub(super) const TIMES: [&str; 4] =
 
 /// Adds the flags. Not every command has all of the times.
 pub(super) fn flags(command: Command, times: &[&str]) -> Command {
-    let flag = |id: &'static str, long: &'static str, value: &'static str| {
-        Arg::new(id).long(long).value_name(value).allow_hyphen_values(true).help_heading("Which events")
-    };
+    let flag = |id, long, value| valued(id, long, value).help_heading("Which events");
     let many = |arg: Arg| arg.action(ArgAction::Append);
     let time = |id, long| flag(id, long, "TIME").value_parser(duration);
     let moment = |id, long| flag(id, long, "TIME").value_parser(when);
     let all = [
         many(flag("filter_id", "id", "ID"))
             .help("this one, by row id or event id, or as row:ID or event:ID; may be repeated"),
-        many(flag("filter_type", "type", "TYPE").value_parser(pattern))
+        many(flag("filter_type", "type", "TYPE").value_parser(Pattern::parse))
             .help("of this type, * stands for anything; may be repeated"),
         flag("filter_key", "key", "KEY").help("with this ordering key"),
         many(flag("filter_status", "status", "STATUS").value_parser(status).value_delimiter(','))
@@ -43,32 +41,37 @@ pub(super) fn flags(command: Command, times: &[&str]) -> Command {
     command.args(all.into_iter().filter(wanted))
 }
 
-/// The flags of a command that changes events.
-pub(super) fn change_flags(command: Command) -> Command {
-    command
-        .arg(
-            Arg::new("dry_run")
-                .long("dry-run")
-                .action(ArgAction::SetTrue)
-                .help("change nothing, say what would be changed"),
-        )
-        .arg(json())
+/// A flag with a value, which may begin with a hyphen.
+pub(crate) fn valued(id: &'static str, long: &'static str, value: &'static str) -> Arg {
+    Arg::new(id).long(long).value_name(value).allow_hyphen_values(true)
 }
 
-/// `--json`.
+/// A flag without a value.
+pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
 pub(super) fn json() -> Arg {
-    Arg::new("json").long("json").action(ArgAction::SetTrue).help("print JSON")
+    switch("json", "print JSON")
 }
 
-/// `--all`.
 pub(super) fn all() -> Arg {
-    Arg::new("all")
-        .long("all")
-        .action(ArgAction::SetTrue)
-        .help("yes, all of them: needed when nothing else says which")
+    switch("all", "yes, all of them: needed when nothing else says which").help_heading("Which events")
 }
 
-/// What the flags say. Its events are what was typed: which they are, [`Named`](super::named::Named) finds out.
+/// Replaces the names that were typed by their rows. Returns an error text for each name that no event has.
+pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> outboxd::error::Result<Vec<String>> {
+    let names: Vec<String> = filter.events.iter().map(ToString::to_string).collect();
+    let rows = outbox.named(&names)?;
+    // If none was found, the names stay: a filter without events would match every event.
+    if rows.iter().any(|it| !it.is_empty()) {
+        filter.events = rows.concat().into_iter().map(Reference::Row).collect();
+    }
+    let missing = names.iter().zip(rows).filter(|(_, rows)| rows.is_empty());
+    Ok(missing.map(|(name, _)| super::report::missing(outbox, name)).collect())
+}
+
+/// The filter that the flags describe. Its events are the names as typed, until [`resolve`] has looked them up.
 pub(super) fn read(matches: &ArgMatches) -> Filter {
     Filter {
         events: many(matches, "filter_id").into_iter().map(Reference::Event).collect(),
@@ -110,10 +113,6 @@ fn when(text: &str) -> Result<When, &'static str> {
     let ago = duration(text).ok().map(When::Ago);
     ago.or_else(moment)
         .ok_or("expected a duration, such as 2h, or a moment in UTC, such as 2026-01-31T12:00:00Z")
-}
-
-fn pattern(text: &str) -> Result<Pattern, String> {
-    Pattern::parse(text)
 }
 
 fn status(text: &str) -> Result<Status, String> {

@@ -1,8 +1,8 @@
 //! The commands that work on events by hand: which there are, and how they are read and performed.
 
+mod change;
 mod filter;
 mod list;
-mod named;
 mod purge;
 mod report;
 mod retry;
@@ -11,18 +11,19 @@ mod skip;
 
 use clap::{ArgMatches, Command};
 use outboxd::config::Operator;
+use outboxd::error::Kind;
 use outboxd::outbox::Outbox;
 
 use super::exit::Exit;
+use super::print;
+
+pub(super) use report::merged;
 
 /// One of the commands, with what it was given.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Operate {
-    List(list::List),
-    Show(show::Show),
-    Retry(retry::Retry),
-    Skip(skip::Skip),
-    Purge(purge::Purge),
+pub(crate) struct Operate {
+    name: String,
+    asked: ArgMatches,
 }
 
 /// Their command lines.
@@ -32,25 +33,27 @@ pub(super) fn commands() -> [Command; 5] {
 
 /// Reads one of them; none when `name` is another command.
 pub(super) fn read(name: &str, matches: &ArgMatches) -> Option<Operate> {
-    Some(match name {
-        "list" => Operate::List(list::read(matches)),
-        "show" => Operate::Show(show::read(matches)?),
-        "retry" => Operate::Retry(retry::read(matches)),
-        "skip" => Operate::Skip(skip::read(matches)),
-        "purge" => Operate::Purge(purge::read(matches)),
-        _ => return None,
-    })
+    let is_ours = commands().iter().any(|it| it.get_name() == name);
+    is_ours.then(|| Operate { name: name.into(), asked: matches.clone() })
 }
 
-/// Does it.
-pub(super) fn perform(operator: Operator, asked: &Operate) -> Exit {
+/// Runs the command, and prints its result or its error.
+pub(super) fn perform(operator: Operator, Operate { name, asked }: &Operate) -> Exit {
     let Operator { database, claim, routing, retention } = operator;
-    let mut outbox = Outbox::new(database, claim);
-    match asked {
-        Operate::List(list) => list::list(&mut outbox, list),
-        Operate::Show(show) => show::show(&mut outbox, &routing, show),
-        Operate::Retry(retry) => retry::retry(&mut outbox, retry),
-        Operate::Skip(skip) => skip::skip(&mut outbox, skip),
-        Operate::Purge(purge) => purge::purge(&mut outbox, retention, purge),
-    }
+    let outbox = &mut Outbox::new(database, claim);
+    let result = match name.as_str() {
+        "show" => show::show(outbox, &routing, asked),
+        "retry" => retry::retry(outbox, asked),
+        "skip" => skip::skip(outbox, asked),
+        "purge" => purge::purge(outbox, retention, asked),
+        _ => list::list(outbox, asked),
+    };
+    result.unwrap_or_else(|error| {
+        print::error(&error);
+        match error.kind() {
+            // The name that was typed fits two events.
+            Kind::Invalid => Exit::Usage,
+            kind => kind.into(),
+        }
+    })
 }

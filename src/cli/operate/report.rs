@@ -1,151 +1,34 @@
-//! Events and what was changed about them, for people and for programs.
+//! Events as text and as JSON.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use outboxd::error::{Error, Kind, Result};
-use outboxd::outbox::{Changes, Listed};
+use outboxd::outbox::{Listed, Outbox};
 use serde_json::{Value, json};
 
-use super::super::exit::Exit;
-use super::super::print;
-use super::super::progress::{self, Progress, Total};
+use crate::cli::exit::Exit;
+use crate::cli::print;
 
-/// How long a command counts what it has to do before it begins, for the line that shows how far it is.
-const COUNT_MAX: Duration = Duration::from_secs(1);
-
-/// How a command speaks of itself.
-pub(super) struct Words {
-    /// Such as `retry`.
-    pub(super) command: &'static str,
-    /// Such as `retried`.
-    pub(super) done: &'static str,
-    /// Why some were left.
-    pub(super) left: &'static str,
-    pub(super) dry_run: bool,
-    pub(super) json: bool,
-}
-
-/// A usage error that only shows when the flags are looked at together.
+/// Refuses flags that do not go together.
 pub(super) fn usage(problem: &str) -> Exit {
     print::error(problem);
     Exit::Usage
 }
 
-/// Logs a batch. What was done is kept, in case the next one fails.
-pub(super) fn note(command: &str, so_far: &Changes, kept: &mut u64, progress: Option<&Progress>) -> bool {
-    if let Some(progress) = progress {
-        progress.count().set(so_far.changed);
-    }
-    log::debug!("{command}: {} events so far, {} matched", so_far.changed, so_far.matched);
-    *kept = so_far.changed;
-    true
+pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
+    format!("there is no event {} in {}", print::one_line(name), outbox.table())
 }
 
-/// Shows how far a change is, where somebody looks. How much there is to change, `count` is asked first: a dry run of the
-/// same, which ends when it is told to.
-pub(super) fn show(
-    done: &'static str,
-    dry_run: bool,
-    count: impl FnOnce(&mut dyn FnMut(&Changes) -> bool) -> Result<Changes>,
-) -> Option<Progress> {
-    if dry_run || !progress::is_wanted() {
-        return None;
+/// One JSON object with the fields of both.
+pub(crate) fn merged(mut document: Value, further: Value) -> Value {
+    if let (Value::Object(document), Value::Object(further)) = (&mut document, further) {
+        document.extend(further);
     }
-    let (began, mut in_time) = (Instant::now(), true);
-    let counted = count(&mut |_| {
-        in_time = began.elapsed() < COUNT_MAX;
-        in_time
-    });
-    let progress = Progress::start(done)?;
-    match counted.map(|it| it.matched.saturating_sub(it.overdue)) {
-        Ok(count) if in_time => progress.count().is_of(Total::Exactly(count)),
-        Ok(count) => progress.count().is_of(Total::MoreThan(count)),
-        // The change itself will say why.
-        Err(_) => {}
-    }
-    Some(progress)
-}
-
-/// Says what was changed, or would be. `further` sentences and fields are the command's own.
-pub(super) fn changes(
-    words: &Words,
-    result: Result<Changes>,
-    kept: u64,
-    further: &[String],
-    fields: &[(&str, Value)],
-) -> Exit {
-    let changes = match result {
-        Ok(changes) => changes,
-        Err(error) => {
-            if kept > 0 {
-                print::error(format_args!(
-                    "{} {kept} events before it failed; the rest is as it was",
-                    words.done
-                ));
-            }
-            return failed(&error);
-        }
-    };
-    if words.json {
-        let mut document = json!({
-            "command": words.command,
-            "dry_run": words.dry_run,
-            "matched": changes.matched,
-            "changed": changes.changed,
-            "past_deadline": changes.overdue,
-            "kept": changes.kept,
-            "being_sent": if words.dry_run { Value::Null } else { json!(changes.being_sent()) },
-            "stopped_at": changes.stopped_at,
-            "examples": changes.examples.iter().map(event).collect::<Vec<_>>(),
-        });
-        for (name, value) in fields {
-            document.as_object_mut().map(|document| document.insert((*name).into(), value.clone()));
-        }
-        print::line(document);
-        return Exit::Done;
-    }
-    if words.dry_run {
-        let count = changes.matched - changes.overdue.min(changes.matched);
-        print::line(format_args!("would have {} {}", words.done, events(count)));
-    } else {
-        print::line(format_args!("{} {}", words.done, events(changes.changed)));
-        if changes.being_sent() > 0 {
-            let count = changes.being_sent();
-            print::line(format_args!("left {}: {}", events(count), words.left));
-        }
-        if changes.kept > 0 {
-            let count = events(changes.kept);
-            print::line(format_args!(
-                "left {count}: the table kept them as they were (a trigger or a rule of its own)"
-            ));
-        }
-    }
-    further.iter().for_each(print::line);
-    if words.dry_run && !changes.examples.is_empty() {
-        print::line("");
-        table(&changes.examples);
-        let shown = u64::try_from(changes.examples.len()).unwrap_or(u64::MAX);
-        let more = changes.matched.saturating_sub(changes.overdue).saturating_sub(shown);
-        if more > 0 {
-            print::line(format_args!("and {more} more"));
-        }
-    }
-    Exit::Done
+    document
 }
 
 /// `1 event`, `2 events`.
 pub(super) fn events(count: u64) -> String {
     if count == 1 { "1 event".into() } else { format!("{count} events") }
-}
-
-/// Prints the error.
-pub(super) fn failed(error: &Error) -> Exit {
-    print::error(error);
-    match error.kind() {
-        // A name that two events have: what was typed does not say which.
-        Kind::Invalid => Exit::Usage,
-        kind => kind.into(),
-    }
 }
 
 /// An event in a JSON document.
@@ -167,7 +50,7 @@ pub(super) fn event(listed: &Listed) -> Value {
 /// Longest last error in a table, in characters.
 const ERROR_MAX: usize = 160;
 
-/// The same of a type or a key.
+/// Longest type or key in a table, in characters.
 const NAME_MAX: usize = 60;
 
 /// Prints events as a table.
@@ -179,7 +62,7 @@ pub(super) fn table(events: &[Listed]) {
             print::one_line(&event.event_id),
             print::one_line(&cut(&event.event_type, NAME_MAX)),
             print::one_line(&cut(event.ordering_key.as_deref().unwrap_or("-"), NAME_MAX)),
-            print::one_line(&event.status),
+            print::one_line(if event.status.is_empty() { "-" } else { &event.status }),
             event.fail_count.to_string(),
             event.age.map_or("-".into(), short_age),
             print::one_line(&cut(event.last_error.as_deref().unwrap_or("-"), ERROR_MAX)),

@@ -1,24 +1,17 @@
 //! `outboxd show`.
 
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command};
 use outboxd::config::Routing;
+use outboxd::error::Error;
 use outboxd::event::Headers;
-use outboxd::outbox::{self, Outbox, Reference, Shown};
+use outboxd::outbox::{self, Outbox, Reference, Shown, Way};
+use outboxd::remedy;
 use serde_json::{Value, json};
 
-use super::super::args::{examples, settings};
-use super::super::exit::Exit;
-use super::super::print;
 use super::{filter, report};
-
-/// Which event to show.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Show {
-    /// As it was typed.
-    event: String,
-    payload: bool,
-    json: bool,
-}
+use crate::cli::args::{examples, settings};
+use crate::cli::exit::Exit;
+use crate::cli::print;
 
 pub(super) fn command() -> Command {
     let names = [
@@ -46,55 +39,48 @@ pub(super) fn command() -> Command {
                 .allow_negative_numbers(true)
                 .help("the row id or the event id; or row:ID or event:ID, which say which it is"),
         )
-        .arg(
-            Arg::new("show_payload")
-                .long("payload")
-                .action(ArgAction::SetTrue)
-                .help("print its payload, too"),
-        )
+        .arg(filter::switch("payload", "print its payload, too"))
         .arg(filter::json())
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }
 
-pub(super) fn read(matches: &ArgMatches) -> Option<Show> {
-    let event = filter::one(matches, "show_id")?;
-    Some(Show { event, payload: matches.get_flag("show_payload"), json: matches.get_flag("json") })
-}
-
-pub(super) fn show(outbox: &mut Outbox, routing: &Routing, asked: &Show) -> Exit {
-    let rows = outbox.named(std::slice::from_ref(&asked.event)).map(|rows| rows.concat());
-    let shown = rows.and_then(|rows| {
-        let event = rows.first().copied().map(Reference::Row);
-        let show = event.map(|event| outbox::Show { event, payload: asked.payload });
-        let shown = show.map(|show| outbox.show(&show)).transpose()?.flatten();
-        Ok(shown.map(|shown| (shown, rows)))
-    });
-    let (shown, rows) = match shown {
-        Ok(Some(shown)) => shown,
-        Ok(None) => {
-            let (event, table) = (print::one_line(&asked.event), outbox.table());
-            print::error(format_args!("there is no event {event} in {table}"));
-            return Exit::Missing;
-        }
-        Err(error) => return report::failed(&error),
+pub(super) fn show(outbox: &mut Outbox, routing: &Routing, asked: &ArgMatches) -> Result<Exit, Error> {
+    let name: String = filter::one(asked, "show_id").unwrap_or_default();
+    let payload = asked.get_flag("payload");
+    let rows = outbox.named(std::slice::from_ref(&name))?.concat();
+    let first = rows.first().map(|id| outbox.show(&outbox::Show { event: Reference::Row(*id), payload }));
+    let Some(shown) = first.transpose()?.flatten() else {
+        print::error(report::missing(outbox, &name));
+        return Ok(Exit::Missing);
     };
-    if asked.json {
-        let mut document = document(&shown, routing, asked.payload);
-        document.as_object_mut().map(|it| it.insert("rows".into(), json!(rows)));
-        print::line(document)
+    let unreadable = outbox.unreadable(shown.listed.id)?;
+    let way = match unreadable.iter().find(|(column, _)| *column != "last_error") {
+        Some((column, _)) => Err(format!("its {column} cannot be read")),
+        None => shown.way(routing),
+    };
+    let why = shown.standing.sentence(&remedy::at(outbox.table()));
+    let details = Details { shown, rows, unreadable, way, why };
+    if asked.get_flag("json") {
+        print::line(document(details, payload));
     } else {
-        print(&shown, routing);
-        if rows.len() > 1 {
-            let rows = rows.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-            print::line(format_args!("\nthis is the first of its rows {rows}; name another as row:ID"));
-        }
+        print(details);
     }
-    Exit::Done
+    Ok(Exit::Done)
 }
 
-fn document(shown: &Shown, routing: &Routing, payload: bool) -> Value {
-    let mut document = report::event(&shown.listed);
-    let way = match shown.way(routing) {
+struct Details {
+    shown: Shown,
+    /// All rows with the event id that was asked for.
+    rows: Vec<i64>,
+    /// Columns, each with the reason.
+    unreadable: Vec<(&'static str, &'static str)>,
+    way: Result<Way, String>,
+    /// Why it is or is not due.
+    why: String,
+}
+
+fn document(Details { shown, rows, unreadable, way, why }: Details, payload: bool) -> Value {
+    let way = match way {
         Ok(way) => json!({
             "exchange": way.exchange,
             "routing_key": way.routing_key,
@@ -108,28 +94,25 @@ fn document(shown: &Shown, routing: &Routing, payload: bool) -> Value {
         Headers::Json(text) => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
         Headers::TooLarge(length) => json!(format!("{length} bytes")),
     };
-    let further = [
-        ("last_retried_at", json!(shown.last_retried_at)),
-        ("expired_at", json!(shown.expired_at)),
-        ("published_at", json!(shown.published_at)),
-        ("headers", headers),
-        ("exchange", json!(shown.exchange)),
-        ("routing_key", json!(shown.routing_key)),
-        ("payload_bytes", json!(shown.payload_length)),
-        ("route", way),
-        ("due", json!({ "state": shown.standing.name(), "why": shown.standing.to_string() })),
-    ];
-    if let Some(document) = document.as_object_mut() {
-        document.extend(further.map(|(name, value)| (name.to_string(), value)));
-        if payload {
-            let text = shown.payload.as_deref().map(String::from_utf8_lossy);
-            document.insert("payload".into(), json!(text));
-        }
-    }
-    document
+    let further = json!({
+        "last_retried_at": shown.last_retried_at,
+        "expired_at": shown.expired_at,
+        "published_at": shown.published_at,
+        "headers": headers,
+        "exchange": shown.exchange,
+        "routing_key": shown.routing_key,
+        "payload_bytes": shown.payload_length,
+        "route": way,
+        "due": { "state": shown.standing.name(), "why": why },
+        "rows": rows,
+        "unreadable": unreadable.into_iter().collect::<Value>(),
+    });
+    let payload =
+        payload.then(|| json!({ "payload": shown.payload.as_deref().map(String::from_utf8_lossy) }));
+    report::merged(report::merged(report::event(&shown.listed), further), payload.unwrap_or_default())
 }
 
-fn print(shown: &Shown, routing: &Routing) {
+fn print(Details { shown, rows, unreadable, way, why }: Details) {
     let listed = &shown.listed;
     let or_none = |text: &Option<String>| text.as_deref().map_or("-".into(), print::one_line);
     let headers = match &shown.headers {
@@ -139,10 +122,12 @@ fn print(shown: &Shown, routing: &Routing) {
     };
     let age = match (&listed.created_at, listed.age) {
         (_, Some(age)) => format!(" ({} ago)", report::short_age(age)),
-        (Some(at), None) if !at.starts_with('-') => " (still to come: is time_zone right?)".into(),
+        (Some(at), None) if !at.starts_with('-') => {
+            " (still to come: are the clocks and time_zone right?)".into()
+        }
         _ => String::new(),
     };
-    let way = match shown.way(routing) {
+    let way = match way {
         Ok(way) => format!(
             "exchange {:?}, routing key {:?}{}",
             way.exchange,
@@ -171,9 +156,15 @@ fn print(shown: &Shown, routing: &Routing) {
         ("route", way),
     ];
     for (name, value) in lines {
-        print::line(format_args!("{name:<16} {value}"));
+        match unreadable.iter().find(|(column, _)| *column == name) {
+            Some((_, reason)) => print::line(format_args!("{name:<16} cannot be read: {reason}")),
+            None => print::line(format_args!("{name:<16} {value}")),
+        }
     }
-    print::line(format_args!("\n{}", shown.standing));
+    if rows.len() > 1 {
+        print::line(format_args!("\nthis event id has the rows {rows:?}; name another one as row:ID"));
+    }
+    print::line(format_args!("\n{why}"));
     if let Some(payload) = &shown.payload {
         print::line(format_args!("\n{}", String::from_utf8_lossy(payload)));
     }

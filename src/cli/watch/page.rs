@@ -247,11 +247,14 @@ impl Page<'_> {
         );
         html += "<div class=\"commands\">";
         if head.status != "WAITING" {
-            html += &self.facts.command(&format!("outboxd retry --id {}", head.id));
+            html += &self.facts.command(&format!("outboxd retry --id row:{}", head.id));
         }
         // What does not show cannot be copied.
-        html += &self.facts.command(&match head.key.contains(print::is_hidden) {
-            true => format!("outboxd skip --id {}", head.id),
+        html += &self.facts.command(&match head
+            .key
+            .contains(|c| print::is_hidden(c) || c == char::REPLACEMENT_CHARACTER)
+        {
+            true => format!("outboxd skip --id row:{}", head.id),
             false => format!("outboxd skip --key {} --head", remedy::word(&head.key)),
         });
         html + "</div></li>"
@@ -303,7 +306,7 @@ impl Page<'_> {
     fn footer(&self) -> String {
         format!(
             "<footer><p>More than is shown here: <code>outboxd status{at}</code>. One event, and why it is not sent: \
-             <code>outboxd show ID{at}</code>. For machines: <code>/metrics</code>, <code>/healthz</code>, \
+             <code>outboxd show row:ID{at}</code>. For machines: <code>/metrics</code>, <code>/healthz</code>, \
              <code>/readyz</code>.</p></footer>",
             at = escape(&self.facts.at_table),
         )

@@ -1,21 +1,18 @@
 //! What the table and its server have to tell an operator. Reads only.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use postgres::Row;
-use postgres::types::{ToSql, Type};
+use postgres::types::Type;
 
+use super::query::{Parameters, Query};
 use crate::error::Result;
-
 use crate::outbox::Outbox;
-use crate::outbox::claim::take::count;
 use crate::outbox::sql::sql;
 
 /// How many events have one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusCount {
-    /// As stored.
+    /// As stored; `(null)` for events without a status.
     pub status: String,
     /// Rows.
     pub count: u64,
@@ -77,16 +74,21 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn counts(&mut self) -> Result<Vec<StatusCount>> {
-        self.with_session(|ready| {
-            let statements = Arc::clone(&ready.statements);
-            ready.session.within_limits("counting events", move |client| {
-                client
-                    .query_typed(&statements.of(sql!("query/counts")), &[])?
-                    .iter()
-                    .map(status_count)
-                    .collect()
-            })
-        })
+        let mut counts: Vec<StatusCount> = Vec::new();
+        for row in Query::new("counting events", sql!("query/counts"), Parameters::default()).rows(self)? {
+            let status = match row.get("status")? {
+                Some(ours) => Some(ours),
+                None => self.listed(&[row.get("example")?])?.pop().map(|it| it.status),
+            };
+            let status = status.filter(|it| !it.is_empty()).unwrap_or_else(|| "(null)".into());
+            let count = row.count("events")?;
+            // Statuses that cannot be read look alike.
+            match counts.iter_mut().find(|it| it.status == status) {
+                Some(same) => same.count += count,
+                None => counts.push(StatusCount { status, count }),
+            }
+        }
+        Ok(counts)
     }
 
     /// How many events wait, have failed, and are dead. Unlike [`Outbox::counts`] it does not look at finished ones.
@@ -94,13 +96,12 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn unfinished(&mut self) -> Result<Unfinished> {
-        self.with_session(|ready| {
-            let statements = Arc::clone(&ready.statements);
-            ready.session.within_limits("counting unfinished events", move |client| {
-                let row = client.query_typed_one(&statements.of(sql!("query/unfinished_counts")), &[])?;
-                let count = |at| row.try_get(at).map(unsigned);
-                Ok(Unfinished { waiting: count(0)?, failed: count(1)?, dead: count(2)? })
-            })
+        let what = "counting unfinished events";
+        let row = Query::new(what, sql!("query/unfinished_counts"), Parameters::default()).row(self)?;
+        Ok(Unfinished {
+            waiting: row.count("waiting")?,
+            failed: row.count("failed")?,
+            dead: row.count("dead")?,
         })
     }
 
@@ -109,7 +110,29 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
-        self.judged("looking at the backlog", sql!("query/backlog"), backlog)
+        let due = self.due_parameters();
+        let query = |by_key: bool| {
+            Query::new("looking at the backlog", sql!("query/backlog"), due.clone().with(by_key, Type::BOOL))
+        };
+        // A damaged key cannot be compared with others. Then events that are held back count as due.
+        let groups = query(true).attempt(self)?.or_else(|_| query(false).rows(self))?;
+        let mut backlog = Backlog::default();
+        for group in groups {
+            let events = group.count("events")?;
+            match group.get("state")? {
+                "dead" => {}
+                "young" => backlog.young += events,
+                "backing_off" | "tried" => backlog.backing_off += events,
+                "scheduled" => backlog.scheduled += events,
+                _ if group.get("held")? => backlog.held_back += events,
+                _ => {
+                    backlog.due += events;
+                    backlog.oldest_due = backlog.oldest_due.max(group.duration("due_for")?);
+                }
+            }
+            backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
+        }
+        Ok(backlog)
     }
 
     /// Whether any event is due, and not held back by an earlier one of its key. What another relay is sending counts as
@@ -118,33 +141,20 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn has_due(&mut self) -> Result<bool> {
-        self.judged("looking for a due event", sql!("query/has_due"), |row| row.try_get(0))
+        let parameters = self.due_parameters().with(i32::MAX, Type::INT4);
+        let query = Query::new("looking for a due event", sql!("query/has_due"), parameters);
+        match query.by_index().attempt(self)? {
+            Ok(found) => Ok(!found.is_empty()),
+            Err(_) => Ok(self.backlog()?.due > 0),
+        }
     }
 
-    /// Asks what the unfinished events wait for.
-    fn judged<T: Send + 'static>(
-        &mut self,
-        doing: &'static str,
-        statement: &'static str,
-        read: fn(&Row) -> std::result::Result<T, postgres::Error>,
-    ) -> Result<T> {
-        let min_age = self.claim.min_age.as_secs_f64();
-        let max_age = self.claim.max_age.map(|age| age.as_secs_f64());
-        let max_failures = count(self.claim.max_failures);
-        // All of them: the figure is for a person.
-        let keys_max = i32::MAX;
-        self.with_session(|ready| {
-            let statements = Arc::clone(&ready.statements);
-            ready.session.within_limits(doing, move |client| {
-                let parameters: &[(&(dyn ToSql + Sync), Type)] = &[
-                    (&max_age, Type::FLOAT8),
-                    (&max_failures, Type::INT4),
-                    (&keys_max, Type::INT4),
-                    (&min_age, Type::FLOAT8),
-                ];
-                read(&client.query_typed_one(&statements.of(statement), parameters)?)
-            })
-        })
+    /// The database's time, in seconds since 1970.
+    ///
+    /// # Errors
+    /// The database cannot be reached, refuses, or does not hold the table.
+    pub fn now(&mut self) -> Result<f64> {
+        Query::new("asking for the time", sql!("query/now"), Parameters::default()).row(self)?.get("now")
     }
 
     /// What the server says of itself.
@@ -159,28 +169,4 @@ impl Outbox {
             })
         })
     }
-}
-
-fn status_count(row: &Row) -> std::result::Result<StatusCount, postgres::Error> {
-    Ok(StatusCount { status: row.try_get(0)?, count: unsigned(row.try_get(1)?) })
-}
-
-fn backlog(row: &Row) -> std::result::Result<Backlog, postgres::Error> {
-    let age = |at| {
-        let seconds: Option<f64> = row.try_get(at)?;
-        Ok(seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
-    };
-    Ok(Backlog {
-        due: unsigned(row.try_get(0)?),
-        young: unsigned(row.try_get(1)?),
-        backing_off: unsigned(row.try_get(2)?),
-        scheduled: unsigned(row.try_get(3)?),
-        held_back: unsigned(row.try_get(4)?),
-        oldest_due: age(5)?,
-        oldest_refused: age(6)?,
-    })
-}
-
-fn unsigned(count: i64) -> u64 {
-    u64::try_from(count).unwrap_or(0)
 }

@@ -7,7 +7,7 @@ use postgres::types::Type;
 
 use crate::route::Pattern;
 
-use super::page::Parameters;
+use super::query::{Parameters, seconds};
 
 /// An event's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,51 +128,42 @@ impl Filter {
         *self == Self::default()
     }
 
-    /// Which index leads to the rows: 1 that of unfinished events, 2 that of refused ones, 0 neither; and whether that of
-    /// one key's unfinished events does.
-    pub(super) fn index(&self) -> (i32, bool) {
-        let only = |among: &[Status]| {
-            !self.statuses.is_empty() && self.statuses.iter().all(|status| among.contains(status))
-        };
-        let by_key = self.ordering_key.is_some() && only(&[Status::Waiting, Status::Failed, Status::Dead]);
-        let index = match () {
-            () if by_key => 0,
-            () if only(&[Status::Failed, Status::Dead]) => 2,
-            () if only(&[Status::Waiting, Status::Failed]) => 1,
-            () => 0,
-        };
-        (index, by_key)
+    /// This filter with only the statuses that a command takes; with its `usual` ones if the filter names none.
+    pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Self {
+        let asked = if self.statuses.is_empty() { usual } else { &self.statuses };
+        Self { statuses: asked.iter().copied().filter(|it| taken.contains(it)).collect(), ..self.clone() }
     }
 
-    /// Whether the database's time is needed to know what it means.
-    pub(super) fn has_moments(&self) -> bool {
-        self.published_since.is_some() || self.published_until.is_some()
+    /// The smallest index that holds all matching rows, as `page.sql` names it.
+    pub(super) fn index(&self) -> &'static str {
+        let only =
+            |among: &[Status]| !self.statuses.is_empty() && self.statuses.iter().all(|it| among.contains(it));
+        match self.ordering_key {
+            Some(_) if only(&[Status::Waiting, Status::Failed, Status::Dead]) => "keys",
+            _ if only(&[Status::Failed, Status::Dead]) => "refused",
+            _ if only(&[Status::Waiting, Status::Failed]) => "unfinished",
+            _ => "primary",
+        }
     }
 
-    /// The first nine parameters of every statement with a filter. `rows` are those of its events, if it names any; `began` is when
-    /// the command began, in seconds since 1970.
-    pub(super) fn parameters(&self, rows: Option<&Vec<i64>>, began: f64) -> Parameters {
+    pub(super) fn status_names(&self) -> Option<Vec<&'static str>> {
+        (!self.statuses.is_empty()).then(|| self.statuses.iter().map(|status| status.name()).collect())
+    }
+
+    /// The first nine parameters of `page.sql`. `rows` are the rows of its events; `now` is in seconds since 1970.
+    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Parameters {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
-        let statuses: Vec<&'static str> = self.statuses.iter().map(|status| status.name()).collect();
-        let mut parameters = Parameters::default();
-        parameters.add(rows.cloned(), Type::INT8_ARRAY);
-        parameters.add((!patterns.is_empty()).then_some(patterns), Type::TEXT_ARRAY);
-        parameters.add(self.ordering_key.clone(), Type::TEXT);
-        parameters.add((!statuses.is_empty()).then_some(statuses), Type::TEXT_ARRAY);
-        parameters.add(self.older_than.map(seconds), Type::FLOAT8);
-        parameters.add(self.newer_than.map(seconds), Type::FLOAT8);
-        parameters.add(self.published_since.map(|when| when.epoch(began)), Type::FLOAT8);
-        parameters.add(self.published_until.map(|when| when.epoch(began)), Type::FLOAT8);
-        parameters.add(self.error.clone(), Type::TEXT);
-        parameters
+        Parameters::default()
+            .with((!self.events.is_empty()).then_some(rows), Type::INT8_ARRAY)
+            .with((!patterns.is_empty()).then_some(patterns), Type::TEXT_ARRAY)
+            .with(self.ordering_key.clone(), Type::VARCHAR)
+            .with(self.status_names(), Type::TEXT_ARRAY)
+            .with(self.older_than.map(seconds), Type::FLOAT8)
+            .with(self.newer_than.map(seconds), Type::FLOAT8)
+            .with(self.published_since.map(|when| when.epoch(now)), Type::FLOAT8)
+            .with(self.published_until.map(|when| when.epoch(now)), Type::FLOAT8)
+            .with(self.error.clone(), Type::TEXT)
     }
-}
-
-/// The longest time that reaches the database: longer ones leave its range of times.
-const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
-
-pub(super) fn seconds(time: Duration) -> f64 {
-    time.min(TIME_MAX).as_secs_f64()
 }
 
 /// A pattern of event types as one of LIKE: `*` is its `%`, and nothing else has a meaning.
@@ -219,13 +210,13 @@ mod tests {
     #[test]
     fn only_what_an_index_holds_is_looked_for_there() {
         use Status::{Dead, Failed, Published, Waiting};
-        let cases: [(&[Status], bool, (i32, bool)); 6] = [
-            (&[], false, (0, false)),
-            (&[], true, (0, false)),
-            (&[Waiting, Failed], false, (1, false)),
-            (&[Failed], true, (0, true)),
-            (&[Failed, Dead], false, (2, false)),
-            (&[Dead, Published], true, (0, false)),
+        let cases: [(&[Status], bool, &str); 6] = [
+            (&[], false, "primary"),
+            (&[], true, "primary"),
+            (&[Waiting, Failed], false, "unfinished"),
+            (&[Failed], true, "keys"),
+            (&[Failed, Dead], false, "refused"),
+            (&[Dead, Published], true, "primary"),
         ];
         for (statuses, keyed, expected) in cases {
             let filter = Filter {

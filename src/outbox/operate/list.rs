@@ -2,14 +2,21 @@
 
 use std::time::Duration;
 
-use postgres::Row;
-
-use crate::error::Result;
+use postgres::types::Type;
 
 use super::filter::Filter;
-use super::page::{BATCH_ROWS, Step, Walk};
-use crate::outbox::sql::sql;
-use crate::outbox::{Outbox, Ready};
+use super::query::{Fields, Parameters, Query};
+use super::walk::{Cursor, Search};
+use crate::error::Result;
+use crate::outbox::Outbox;
+use crate::outbox::sql::{filled, sql};
+
+/// The columns whose values may be unreadable: those of a list, and those that only `show` reads.
+const LISTED: [&str; 5] = ["event_id", "event_type", "ordering_key", "status", "last_error"];
+const SHOWN: [&str; 4] = ["exchange", "routing_key", "headers", "payload"];
+
+/// Stands for a text that cannot be read. Like a text with bytes that are not UTF-8, it holds U+FFFD.
+const UNREADABLE: &str = "\u{FFFD}(unreadable)";
 
 /// Which events to list.
 #[derive(Debug, Clone)]
@@ -24,7 +31,7 @@ pub struct List {
     pub after: Option<i64>,
 }
 
-/// An event in a list.
+/// An event in a list. U+FFFD in a text marks what cannot be read.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Listed {
     /// The row's number.
@@ -35,7 +42,7 @@ pub struct Listed {
     pub event_type: String,
     /// What it belongs to.
     pub ordering_key: Option<String>,
-    /// As stored.
+    /// As stored; empty for null.
     pub status: String,
     /// How often it was refused.
     pub fail_count: u64,
@@ -65,65 +72,87 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
-        let mut walk = Walk::new(self, &list.filter, list.after, Some(list.limit))?;
+        let List { filter, limit, newest, after } = list.clone();
+        let search =
+            Search { what: "listing events", filter, after, limit: Some(limit), newest, ..Search::default() };
+        let now = self.now()?;
+        let mut cursor = Cursor::open(self, &search, now)?;
         let mut events = Vec::new();
-        loop {
-            let batch = walk.batch(BATCH_ROWS);
-            let (step, listed) = self.with_session(|ready| {
-                let Ready { session, statements, .. } = ready;
-                let sql = if list.newest {
-                    &statements
-                        .with(sql!("query/list"), &[("beyond", "<"), ("direction", "desc"), ("last", "min")])
-                } else {
-                    &statements.of(sql!("query/list"))
-                };
-                let (sql, parameters) = (sql.clone(), walk.parameters(&list.filter, batch));
-                let rows = session.within_limits("listing events", move |client| {
-                    client.batch_execute(sql!("query/walk_begin"))?;
-                    client.query_typed(&sql, &parameters.as_refs())
-                })?;
-                read(&rows)
-                    .map_err(|error| crate::outbox::connect::failure::failure("listing events", &error))
-            })?;
-            events.extend(listed);
-            if !walk.step(&step, batch) {
-                let next_after = walk.position().filter(|_| walk.exhausted());
-                return Ok(Listing { events, next_after });
-            }
+        while !cursor.is_done {
+            let page = cursor.next(self)?;
+            events.extend(self.listed(&page.rows)?);
         }
+        Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
     }
-}
 
-fn read(rows: &[Row]) -> std::result::Result<(Step, Vec<Listed>), postgres::Error> {
-    let (last, length) = match rows.first() {
-        Some(row) => (row.try_get(0)?, row.try_get(1)?),
-        None => (None, 0),
-    };
-    let listed: Vec<Option<Listed>> =
-        rows.iter().map(|row| Listed::read(row, 2)).collect::<std::result::Result<_, _>>()?;
-    let listed: Vec<Listed> = listed.into_iter().flatten().collect();
-    Ok((Step::listed(last, length, &listed), listed))
+    /// Reads these rows, in this order. One with a value that cannot be read is found by halving.
+    pub(super) fn listed(&mut self, rows: &[i64]) -> Result<Vec<Listed>> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
+        }
+        let parameters = self.due_parameters().with(rows.to_vec(), Type::INT8_ARRAY);
+        let query = |unreadable: Vec<&'static str>| {
+            let parameters = parameters.clone().with(unreadable, Type::TEXT_ARRAY);
+            Query::new("listing events", sql!("query/list"), parameters).by_index()
+        };
+        let (found, unreadable) = match (query(Vec::new()).attempt(self)?, rows) {
+            (Ok(found), _) => (found, Vec::new()),
+            (Err(_), [row]) => {
+                let unreadable: Vec<_> = self.try_columns(*row, &LISTED)?.iter().map(|it| it.0).collect();
+                (query(unreadable.clone()).rows(self)?, unreadable)
+            }
+            (Err(_), _) => {
+                let (first, second) = rows.split_at(rows.len() / 2);
+                return Ok([self.listed(first)?, self.listed(second)?].concat());
+            }
+        };
+        found.iter().map(|row| Listed::read(row, &unreadable)).collect()
+    }
+
+    /// The columns of a row that cannot be read, each with the reason.
+    ///
+    /// # Errors
+    /// The database cannot be reached, refuses, or does not hold the table.
+    pub fn unreadable(&mut self, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
+        self.try_columns(row, &[&LISTED[..], &SHOWN].concat())
+    }
+
+    fn try_columns(
+        &mut self,
+        row: i64,
+        columns: &[&'static str],
+    ) -> Result<Vec<(&'static str, &'static str)>> {
+        let mut unreadable = Vec::new();
+        for column in columns {
+            let text = filled(sql!("query/read_column"), &[("column", column)]);
+            let query = Query::new("reading an event", text, Parameters::default().with(row, Type::INT8));
+            unreadable.extend(query.attempt(self)?.err().map(|bad| (*column, bad.why)));
+        }
+        Ok(unreadable)
+    }
 }
 
 impl Listed {
-    /// Reads ten columns, the first of them at `from`; none where the row holds no event.
-    pub(super) fn read(row: &Row, from: usize) -> std::result::Result<Option<Self>, postgres::Error> {
-        let Some(id) = row.try_get(from)? else {
-            return Ok(None);
-        };
-        let text = |at: usize| row.try_get::<_, Option<String>>(from + at);
-        let age: Option<f64> = row.try_get(from + 7)?;
-        Ok(Some(Self {
-            id,
-            event_id: text(1)?.unwrap_or_default(),
-            event_type: text(2)?.unwrap_or_default(),
-            ordering_key: text(3)?,
-            status: text(4)?.unwrap_or_default(),
-            fail_count: super::page::unsigned(row.try_get(from + 5)?),
-            created_at: text(6)?,
-            age: age.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
-            available_at: text(8)?,
-            last_error: text(9)?,
-        }))
+    /// Reads the columns of `sql/part/listed.sql`.
+    pub(super) fn read(row: &Fields, unreadable: &[&str]) -> Result<Self> {
+        let text = |name, most| text(row, name, most, unreadable);
+        Ok(Self {
+            id: row.get("id")?,
+            event_id: text("event_id", 256)?.unwrap_or_default(),
+            event_type: text("event_type", 256)?.unwrap_or_default(),
+            ordering_key: text("ordering_key", 1024)?,
+            status: text("status", 256)?.unwrap_or_default(),
+            fail_count: row.count("fail_count")?,
+            created_at: row.get("created_at")?,
+            age: row.duration("age")?,
+            available_at: row.get("available_at")?,
+            last_error: text("last_error", 1000)?,
+        })
     }
+}
+
+/// Reads at most so many characters of a column of `sql/part/text.sql`.
+pub(super) fn text(row: &Fields, name: &str, most: usize, unreadable: &[&str]) -> Result<Option<String>> {
+    let bytes = if unreadable.contains(&name) { Some(UNREADABLE.as_bytes()) } else { row.get(name)? };
+    Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).chars().take(most).collect()))
 }

@@ -4,24 +4,20 @@
 //! Dying between two batches leaves the first done and the rest as it was; doing the same again goes on from there.
 
 pub(super) mod backlog;
+mod change;
 mod filter;
 mod list;
 mod named;
-mod page;
-mod purge;
-mod retry;
+mod query;
 mod show;
-mod skip;
 mod standing;
 mod trouble;
+mod walk;
 
+pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
-pub use page::Changes;
-pub use purge::{PURGEABLE, Purge};
-pub use retry::{Deadline, RETRYABLE, Retry};
 pub use show::{Show, Shown, Way};
-pub use skip::{SKIPPABLE, Skip};
 pub use standing::{Moment, Standing};
 pub(super) use trouble::read_old_snapshots;
 pub use trouble::{

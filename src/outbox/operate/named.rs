@@ -5,8 +5,9 @@ use postgres::types::Type;
 use crate::error::{Error, Kind, Result};
 
 use super::filter::Reference;
+use super::query::{Parameters, Query};
+use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
-use crate::outbox::{Outbox, Ready};
 
 /// What says that a row's number follows, or an event id.
 const ROW: &str = "row:";
@@ -20,6 +21,7 @@ impl Outbox {
     /// # Errors
     /// [`Kind::Invalid`] when a name is the number of one event and the id of another: it says how to name each. The
     /// database cannot be reached, refuses, or does not hold the table.
+    #[doc(hidden)]
     pub fn named(&mut self, names: &[String]) -> Result<Vec<Vec<i64>>> {
         let readings: Vec<Vec<Reference>> = names.iter().map(|name| readings(name)).collect();
         let mut rows = self.rows_of(&readings.concat())?.into_iter();
@@ -33,32 +35,20 @@ impl Outbox {
         if events.is_empty() {
             return Ok(Vec::new());
         }
-        let event_id = |event: &Reference| match event {
-            Reference::Event(id) => Some(id.clone()),
-            Reference::Row(_) => None,
+        let split = |event: &Reference| match event {
+            Reference::Event(id) => (Some(id.clone()), None),
+            Reference::Row(id) => (None, Some(*id)),
         };
-        let row = |event: &Reference| match event {
-            Reference::Row(id) => Some(*id),
-            Reference::Event(_) => None,
-        };
-        let event_ids: Vec<Option<String>> = events.iter().map(event_id).collect();
-        let rows: Vec<Option<i64>> = events.iter().map(row).collect();
-        let found: Vec<(i64, i64)> = self.with_session(|ready| {
-            let Ready { session, statements, .. } = ready;
-            let (sql, event_ids, rows) =
-                (statements.of(sql!("query/event_ids")), event_ids.clone(), rows.clone());
-            session.within_limits("looking for events", move |client| {
-                client.batch_execute(sql!("query/walk_begin"))?;
-                let wanted: [(&(dyn postgres::types::ToSql + Sync), Type); 2] =
-                    [(&event_ids, Type::TEXT_ARRAY), (&rows, Type::INT8_ARRAY)];
-                let found = client.query_typed(&sql, &wanted)?;
-                found.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
-            })
-        })?;
+        let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
+        let parameters =
+            Parameters::default().with(event_ids, Type::VARCHAR_ARRAY).with(ids, Type::INT8_ARRAY);
         let mut rows = vec![Vec::new(); events.len()];
-        for (place, id) in found {
-            let place = usize::try_from(place - 1).unwrap_or(usize::MAX);
-            rows.get_mut(place).into_iter().for_each(|rows| rows.push(id));
+        for found in
+            Query::new("looking for events", sql!("query/event_ids"), parameters).by_index().rows(self)?
+        {
+            if let Some(rows) = rows.get_mut(found.count("place")? as usize - 1) {
+                rows.push(found.get("id")?);
+            }
         }
         Ok(rows)
     }
@@ -71,7 +61,7 @@ fn readings(name: &str) -> Vec<Reference> {
     let other = match (name.strip_prefix(ROW), name.strip_prefix(EVENT)) {
         (Some(row), _) => number(row),
         (_, Some(id)) => event(id),
-        _ => number(name),
+        _ => number(name).filter(|_| !name.starts_with('+')),
     };
     event(name).into_iter().chain(other).collect()
 }
@@ -85,7 +75,8 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
     }
     let ways = found.iter().map(|(reading, rows)| {
         let row = rows.first().copied().unwrap_or_default();
-        format!("{} for row {row}", way(name, reading, row))
+        let more = if rows.len() > 1 { format!(" and {} more", rows.len() - 1) } else { String::new() };
+        format!("{} for row {row}{more}", way(name, reading, row))
     });
     let ways = ways.collect::<Vec<_>>().join(", or ");
     Err(Error::new(Kind::Invalid, format!("{name} is the name of two events"))

@@ -1,25 +1,18 @@
 //! Everything about one event, and why it is or is not due. Reads only, but for a lock that is gone at once.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use postgres::Row;
 use postgres::types::Type;
 
+use super::filter::{Reference, Status};
+use super::list::{Listed, text};
+use super::query::{Fields, Parameters, Query, bigint};
+use super::standing::{Moment, Standing};
 use crate::config::{OnDead, Routing};
 use crate::error::Result;
 use crate::event::{Event, Headers, Outcome, Payload};
 use crate::message::{self, HEADERS_TEXT_MAX};
-use crate::policy::{RESENT, RETRIED, unconfirmed_in_a_row};
-
-use super::filter::{Reference, Status};
-use super::list::Listed;
-use super::page::{Parameters, unsigned};
-use super::standing::{Facts, Moment, Standing};
+use crate::outbox::Outbox;
 use crate::outbox::claim::bytes::StoredBytes;
-use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{quoted_table, sql};
-use crate::outbox::{Outbox, Ready};
 
 /// Which event to show.
 #[derive(Debug, Clone)]
@@ -47,7 +40,7 @@ pub struct Shown {
     pub exchange: Option<String>,
     /// Overrides the route's routing key.
     pub routing_key: Option<String>,
-    /// In bytes; none when the payload is null.
+    /// In bytes; none when the payload is null or cannot be read (see [`Outbox::unreadable`]).
     pub payload_length: Option<u64>,
     /// The payload's bytes, when they were asked for.
     pub payload: Option<Vec<u8>>,
@@ -112,144 +105,98 @@ impl Outbox {
             // `Reference::parse` takes an event id that is a number for a row's.
             rows = self.rows_of(&[Reference::Event(id.to_string())])?.concat();
         }
-        let Some((mut shown, facts)) =
-            rows.first().map(|id| self.look(*id, show.payload)).transpose()?.flatten()
-        else {
-            return Ok(None);
-        };
-        shown.standing = Standing::of(&facts);
-        let unfinished = !matches!(
-            shown.standing,
-            Standing::Finished(_) | Standing::Foreign(_) | Standing::Dead { .. } | Standing::Sending
-        );
-        if let (true, Some(key)) = (unfinished, shown.listed.ordering_key.clone()) {
-            if let Some((id, status, because)) = self.held_back_by(key, shown.listed.id)? {
-                shown.standing = Standing::HeldBack { id, status, because: Box::new(because) };
+        let Some(&id) = rows.first() else { return Ok(None) };
+        let Some(mut shown) = self.shown(id, show.payload)? else { return Ok(None) };
+        if shown.standing.awaits_claim() && shown.listed.ordering_key.is_some() {
+            if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = self.blocker(id)? {
+                shown.standing = Standing::HeldBack { id, status, because: Box::new(standing) };
             }
         }
         Ok(Some(shown))
     }
 
-    /// The event of this key that holds row `id` back: its number, its status, and why it is not sent itself.
-    fn held_back_by(&mut self, key: String, id: i64) -> Result<Option<(i64, String, Standing)>> {
-        // One that cannot be sent now, or else the first one, if it is on its way right now.
-        let blocker = self.blocker(key.clone(), id)?;
-        let other = match blocker {
-            Some(other) => Some(other),
-            None => self.head_of(key)?.filter(|head| *head < id),
-        };
-        let Some(other) = other else {
-            return Ok(None);
-        };
-        let Some((shown, facts)) = self.look(other, false)? else {
-            return Ok(None);
-        };
-        let because = Standing::of(&facts);
-        let holds = blocker.is_some() || because == Standing::Sending;
-        Ok(holds.then_some((other, shown.listed.status, because)))
+    /// The first unfinished event of a key, with why it is or is not due. DEAD ones count where `on_dead` says so.
+    ///
+    /// # Errors
+    /// The database cannot be reached, refuses, or does not hold the table.
+    pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
+        let key = Parameters::default().with(key, Type::VARCHAR);
+        let found =
+            Query::new("looking for the head of a key", sql!("query/key_head"), key).by_index().rows(self)?;
+        found.first().map_or(Ok(None), |head| self.shown(head.get("id")?, false))
     }
 
-    /// The row, and what decides about it.
-    fn look(&mut self, id: i64, payload: bool) -> Result<Option<(Shown, Facts)>> {
-        let table = quoted_table(&self.database.table);
-        let claim = self.claim.clone();
-        self.with_session(|ready| {
-            let Ready { session, statements, .. } = ready;
-            let what = "looking at an event";
-            let mut parameters = Parameters::of_due(&claim);
-            parameters.add(id, Type::INT8);
-            parameters.add(payload, Type::BOOL);
-            parameters.add(i32::try_from(HEADERS_TEXT_MAX).unwrap_or(i32::MAX), Type::INT4);
-            parameters.add(table.clone(), Type::TEXT);
-            let sql = Arc::clone(statements);
-            let rows = session.within_limits(what, move |client| {
-                client.query_typed(&sql.of(sql!("query/show")), &parameters.as_refs())
-            })?;
-            let Some((shown, mut facts, lockable)) =
-                rows.first().map(read).transpose().map_err(|error| failure(what, &error))?
-            else {
-                return Ok(None);
-            };
-            facts.dead_blocks = claim.on_dead == OnDead::Block;
-            let unfinished = [Status::Waiting.name(), Status::Failed.name()];
-            if lockable && unfinished.contains(&facts.status.as_str()) {
-                let (sql, id) = (Arc::clone(statements), facts.id);
-                let free = session.write_within_limits("asking for a row's lock", move |client| {
-                    client.query_typed(&sql.of(sql!("query/row_lock")), &[(&id, Type::INT8)])
-                })?;
-                facts.locked = free.is_empty();
+    /// The earlier event of its key that holds a row back: one that cannot be claimed, or the first while it is being sent.
+    fn blocker(&mut self, id: i64) -> Result<Option<Shown>> {
+        let parameters = self.due_parameters().with(id, Type::INT8);
+        let query = Query::new("looking at an event's key", sql!("query/key_blocker"), parameters);
+        // A damaged key cannot be compared with others.
+        let Some(earlier) = query.by_index().attempt(self)?.unwrap_or_default().pop() else {
+            return Ok(None);
+        };
+        match (earlier.get("blocker")?, earlier.get("head")?) {
+            (Some(blocker), _) => self.shown(blocker, false),
+            (None, Some(head)) => Ok(self.shown(head, false)?.filter(|it| it.standing == Standing::Sending)),
+            (None, None) => Ok(None),
+        }
+    }
+
+    /// One row by itself, without regard to the other events of its key.
+    fn shown(&mut self, id: i64, payload: bool) -> Result<Option<Shown>> {
+        let mut unreadable = Vec::new();
+        let found = match self.show_query(id, payload, &[]).attempt(self)? {
+            Ok(found) => found,
+            Err(_) => {
+                unreadable.extend(self.unreadable(id)?.iter().map(|it| it.0));
+                self.show_query(id, payload, &unreadable).rows(self)?
             }
-            Ok(Some((shown, facts)))
-        })
+        };
+        let Some(row) = found.first() else { return Ok(None) };
+        let mut shown = read(row, &unreadable, self.claim.on_dead)?;
+        if shown.standing.awaits_claim() && row.get("may_lock")? {
+            let id = Parameters::default().with(id, Type::INT8);
+            if Query::new("asking for a row's lock", sql!("query/row_lock"), id)
+                .writing()
+                .rows(self)?
+                .is_empty()
+            {
+                shown.standing = Standing::Sending;
+            }
+        }
+        Ok(Some(shown))
     }
 
-    /// The event that holds this one back, if any does.
-    fn blocker(&mut self, key: String, id: i64) -> Result<Option<i64>> {
-        let claim = self.claim.clone();
-        self.with_session(|ready| {
-            let mut parameters = Parameters::of_due(&claim);
-            parameters.add(key.clone(), Type::TEXT);
-            parameters.add(id, Type::INT8);
-            parameters.add(claim.on_dead == OnDead::Block, Type::BOOL);
-            let sql = Arc::clone(&ready.statements);
-            ready.session.within_limits("looking at an event's key", move |client| {
-                let rows = client.query_typed(&sql.of(sql!("query/key_blocker")), &parameters.as_refs())?;
-                rows.first().map(|row| row.try_get(0)).transpose()
-            })
-        })
+    fn show_query(&self, id: i64, payload: bool, unreadable: &[&'static str]) -> Query {
+        let parameters = self
+            .due_parameters()
+            .with(id, Type::INT8)
+            .with(unreadable.to_vec(), Type::TEXT_ARRAY)
+            .with(payload, Type::BOOL)
+            .with(bigint(HEADERS_TEXT_MAX), Type::INT8)
+            .with(quoted_table(&self.database.table), Type::TEXT);
+        Query::new("looking at an event", sql!("query/show"), parameters)
     }
 }
 
-/// Whether an operator made it due, and no attempt followed.
-fn by_hand(last_error: Option<&str>) -> bool {
-    last_error.is_some_and(|text| text.starts_with(RETRIED) || text.starts_with(RESENT))
-}
-
-/// The row, what decides about it, and whether its lock can be asked for.
-fn read(row: &Row) -> std::result::Result<(Shown, Facts, bool), postgres::Error> {
-    let listed = Listed::read(row, 0)?.unwrap_or_default();
-    let length: Option<i32> = row.try_get(13)?;
-    let headers = match (row.try_get::<_, Option<String>>(14)?, length) {
+fn read(row: &Fields, unreadable: &[&str], on_dead: OnDead) -> Result<Shown> {
+    let listed = Listed::read(row, unreadable)?;
+    let headers = match (row.get("headers")?, row.get::<Option<i32>>("headers_length")?) {
         (Some(json), _) => Headers::Json(json),
         (None, Some(length)) => Headers::TooLarge(usize::try_from(length).unwrap_or(0)),
         (None, None) => Headers::None,
     };
-    let left = |seconds: Option<f64>| seconds.and_then(|left| Duration::try_from_secs_f64(left).ok());
-    let later: bool = row.try_get(23)?;
-    let later = match (&listed.available_at, later) {
-        (Some(at), true) => Some(Moment { at: at.clone(), left: left(row.try_get(22)?) }),
-        _ => None,
-    };
-    let old_enough: Option<f64> = row.try_get(24)?;
-    let young = match (row.try_get::<_, Option<String>>(25)?, old_enough) {
-        (Some(at), Some(seconds)) if seconds > 0.0 => Some(Moment { at, left: left(Some(seconds)) }),
-        _ => None,
-    };
-    let facts = Facts {
-        id: listed.id,
-        status: listed.status.clone(),
-        keyed: listed.ordering_key.is_some(),
-        expired: row.try_get(19)?,
-        over_max_age: row.try_get(20)?,
-        at_limit: row.try_get(21)?,
-        later,
-        young,
-        unconfirmed: unconfirmed_in_a_row(listed.last_error.as_deref()) > 0,
-        by_hand: by_hand(listed.last_error.as_deref()),
-        locked: false,
-        dead_blocks: true,
-    };
-    let shown = Shown {
-        last_retried_at: row.try_get(10)?,
-        expired_at: row.try_get(11)?,
-        published_at: row.try_get(12)?,
+    let due =
+        Moment { at: row.get::<Option<_>>("due_at")?.unwrap_or_default(), left: row.duration("due_in")? };
+    Ok(Shown {
+        last_retried_at: row.get("last_retried_at")?,
+        expired_at: row.get("expired_at")?,
+        published_at: row.get("published_at")?,
         headers,
-        exchange: row.try_get(15)?,
-        routing_key: row.try_get(16)?,
-        payload_length: row.try_get::<_, Option<i64>>(17)?.map(unsigned),
-        payload: row.try_get::<_, Option<StoredBytes>>(18)?.map(|bytes| bytes.0),
-        standing: Standing::of(&facts),
+        exchange: text(row, "exchange", 1000, unreadable)?,
+        routing_key: text(row, "routing_key", 1000, unreadable)?,
+        payload_length: row.get::<Option<i64>>("payload_length")?.map(i64::unsigned_abs),
+        payload: row.get::<Option<StoredBytes>>("payload")?.map(|bytes| bytes.0),
+        standing: Standing::of(&listed, row.get("state")?, due, on_dead),
         listed,
-    };
-    Ok((shown, facts, row.try_get(26)?))
+    })
 }

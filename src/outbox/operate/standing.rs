@@ -1,9 +1,11 @@
-//! Why an event is or is not due now: one sentence for every case. Pure.
+//! Why an event is or is not due, in words. `sql/part/due.sql` decides it. Pure.
 
 use std::fmt;
 use std::time::Duration;
 
 use super::filter::Status;
+use super::list::Listed;
+use crate::config::OnDead;
 
 /// What keeps an event from being sent now, if anything does.
 #[derive(Debug, Clone, PartialEq)]
@@ -56,61 +58,30 @@ pub struct Moment {
     pub left: Option<Duration>,
 }
 
-/// What the table says about it.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Facts {
-    pub(super) id: i64,
-    pub(super) status: String,
-    pub(super) keyed: bool,
-    pub(super) expired: bool,
-    pub(super) over_max_age: bool,
-    pub(super) at_limit: bool,
-    /// Its due time, when that is to come.
-    pub(super) later: Option<Moment>,
-    /// When it is old enough, when that is to come.
-    pub(super) young: Option<Moment>,
-    pub(super) unconfirmed: bool,
-    /// An operator made it due, at once or later.
-    pub(super) by_hand: bool,
-    pub(super) locked: bool,
-    pub(super) dead_blocks: bool,
-}
-
 impl Standing {
-    /// What the row alone says; events of its key aside.
-    pub(super) fn of(facts: &Facts) -> Self {
+    /// From an event's status and the `state` that the database has found for it.
+    pub(super) fn of(event: &Listed, state: &str, due: Moment, on_dead: OnDead) -> Self {
         let ending = |status, because: &str| Self::Ending { status, because: because.into() };
-        let status = match Status::parse(&facts.status) {
-            Some(status) if status.name() == facts.status => status,
-            _ => return Self::Foreign(facts.status.clone()),
-        };
-        match status {
-            Status::Published | Status::Expired | Status::Skipped => return Self::Finished(status),
-            Status::Dead => {
-                return Self::Dead { id: facts.id, blocks_key: facts.keyed && facts.dead_blocks };
-            }
-            Status::Waiting | Status::Failed => {}
+        let blocks_key = event.ordering_key.is_some() && on_dead == OnDead::Block;
+        match Status::ALL.into_iter().find(|status| status.name() == event.status) {
+            None => Self::Foreign(event.status.clone()),
+            Some(Status::Dead) => Self::Dead { id: event.id, blocks_key },
+            Some(Status::Waiting | Status::Failed) => match state {
+                "expired" => ending(Status::Expired, "its expired_at has passed"),
+                "over_max_age" => ending(Status::Expired, "it is older than max_age"),
+                "at_limit" => ending(Status::Dead, "it was refused max_failures times"),
+                "backing_off" | "tried" => Self::BackingOff(due),
+                "scheduled" => Self::Scheduled(due),
+                "young" => Self::Young(due),
+                _ => Self::Due,
+            },
+            Some(finished) => Self::Finished(finished),
         }
-        if facts.locked {
-            return Self::Sending;
-        }
-        if facts.expired {
-            return ending(Status::Expired, "its expired_at has passed");
-        }
-        if status == Status::Waiting && facts.over_max_age {
-            return ending(Status::Expired, "it is older than max_age");
-        }
-        if status == Status::Failed && facts.at_limit {
-            return ending(Status::Dead, "it was refused max_failures times");
-        }
-        match (&facts.later, &facts.young) {
-            (Some(moment), _) if (status == Status::Failed && !facts.by_hand) || facts.unconfirmed => {
-                Self::BackingOff(moment.clone())
-            }
-            (Some(moment), _) => Self::Scheduled(moment.clone()),
-            (None, Some(moment)) if status == Status::Waiting => Self::Young(moment.clone()),
-            _ => Self::Due,
-        }
+    }
+
+    /// Whether a relay will claim it, now or later.
+    pub(super) fn awaits_claim(&self) -> bool {
+        !matches!(self, Self::Finished(_) | Self::Foreign(_) | Self::Dead { .. } | Self::Sending)
     }
 
     /// Whether it may be sent now.
@@ -138,33 +109,42 @@ impl Standing {
             Self::Foreign(_) => "foreign",
         }
     }
+
+    /// The sentence for people. `at_table` follows each command in it, as [`crate::remedy::at`] makes it.
+    #[doc(hidden)]
+    pub fn sentence(&self, at_table: &str) -> String {
+        match self {
+            Self::Due => "due now: the next tick takes it, if a relay runs".into(),
+            Self::Sending => "being sent right now: another session holds its row".into(),
+            Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
+            Self::BackingOff(moment) => format!("not due: backs off after its last attempt, due {moment}"),
+            Self::Scheduled(moment) => format!("not due: its available_at is to come, due {moment}"),
+            Self::HeldBack { id, status, because } => format!(
+                "held back by event {id} of its key ({status}), which is {}",
+                because.sentence(at_table)
+            ),
+            Self::Ending { status, because } => {
+                format!("not sent any more: {because}; the next tick marks it {status}")
+            }
+            Self::Dead { id, blocks_key } => {
+                let blocks = if *blocks_key { " and holds its key back" } else { "" };
+                let it = format!("--id row:{id}{at_table}");
+                format!(
+                    "dead{blocks}: fix the cause, then outboxd retry {it}, or outboxd skip {it} to give it up"
+                )
+            }
+            Self::Finished(status) => format!("finished: {status}"),
+            Self::Foreign(status) if status.is_empty() => {
+                "left alone: it has no status; WAITING sends it".into()
+            }
+            Self::Foreign(status) => format!("left alone: its status {status:?} is none of outboxd's"),
+        }
+    }
 }
 
 impl fmt::Display for Standing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Due => f.write_str("due now: the next tick takes it, if a relay runs"),
-            Self::Sending => f.write_str("being sent right now: another session holds its row"),
-            Self::Young(moment) => write!(f, "not due: younger than min_age, due {moment}"),
-            Self::BackingOff(moment) => write!(f, "not due: backs off after its last attempt, due {moment}"),
-            Self::Scheduled(moment) => write!(f, "not due: its available_at is to come, due {moment}"),
-            Self::HeldBack { id, status, because } => {
-                write!(f, "held back by event {id} of its key ({status}), which is {because}")
-            }
-            Self::Ending { status, because } => {
-                write!(f, "not sent any more: {because}; the next tick marks it {status}")
-            }
-            Self::Dead { id, blocks_key } => {
-                let blocks = if *blocks_key { " and holds its key back" } else { "" };
-                write!(
-                    f,
-                    "dead{blocks}: fix the cause, then outboxd retry --id {id}, or outboxd skip --id {id} to \
-                     give it up"
-                )
-            }
-            Self::Finished(status) => write!(f, "finished: {status}"),
-            Self::Foreign(status) => write!(f, "left alone: its status {status:?} is none of outboxd's"),
-        }
+        f.write_str(&self.sentence(""))
     }
 }
 
@@ -184,56 +164,35 @@ impl fmt::Display for Moment {
 mod tests {
     use super::*;
 
-    fn facts(status: &str) -> Facts {
-        Facts {
-            id: 7,
-            status: status.into(),
-            keyed: false,
-            expired: false,
-            over_max_age: false,
-            at_limit: false,
-            later: None,
-            young: None,
-            unconfirmed: false,
-            by_hand: false,
-            locked: false,
-            dead_blocks: true,
-        }
-    }
-
     #[test]
     fn every_case_has_its_sentence() {
-        let moment = || Some(Moment { at: "T".into(), left: Some(Duration::from_millis(90_500)) });
-        let never = || Some(Moment { at: "infinity".into(), left: None });
-        let cases = [
-            (facts("WAITING"), "due now"),
-            (facts("FAILED"), "due now"),
-            (Facts { locked: true, expired: true, ..facts("WAITING") }, "being sent right now"),
-            (Facts { young: moment(), ..facts("WAITING") }, "younger than min_age, due at T (in 1m 30s)"),
-            (Facts { young: moment(), ..facts("FAILED") }, "due now"),
-            (Facts { later: moment(), ..facts("FAILED") }, "backs off after its last attempt, due at T"),
-            (Facts { later: moment(), by_hand: true, ..facts("FAILED") }, "its available_at is to come"),
-            (Facts { later: moment(), unconfirmed: true, ..facts("WAITING") }, "backs off"),
-            (Facts { later: never(), ..facts("WAITING") }, "its available_at is to come, due at infinity"),
-            (Facts { expired: true, later: moment(), ..facts("FAILED") }, "the next tick marks it EXPIRED"),
-            (
-                Facts { over_max_age: true, ..facts("WAITING") },
-                "older than max_age; the next tick marks it EXPIRED",
-            ),
-            (Facts { over_max_age: true, ..facts("FAILED") }, "due now"),
-            (Facts { at_limit: true, later: moment(), ..facts("FAILED") }, "the next tick marks it DEAD"),
-            (Facts { at_limit: true, ..facts("WAITING") }, "due now"),
-            (facts("DEAD"), "dead: fix the cause, then outboxd retry --id 7"),
-            (Facts { keyed: true, ..facts("DEAD") }, "dead and holds its key back"),
-            (Facts { keyed: true, dead_blocks: false, ..facts("DEAD") }, "dead: fix"),
-            (Facts { expired: true, ..facts("PUBLISHED") }, "finished: PUBLISHED"),
-            (facts("SKIPPED"), "finished: SKIPPED"),
-            (facts("NEW"), "none of outboxd's"),
-            (facts("waiting"), "none of outboxd's"),
-        ];
-        for (facts, expected) in cases {
-            let sentence = Standing::of(&facts).to_string();
-            assert!(sentence.contains(expected), "{facts:?}: {sentence}");
+        let standing = |status: &str, state, key: Option<&str>, on_dead| {
+            let event = Listed {
+                id: 7,
+                status: status.into(),
+                ordering_key: key.map(Into::into),
+                ..Listed::default()
+            };
+            let due = Moment { at: "T".into(), left: Some(Duration::from_millis(90_500)) };
+            Standing::of(&event, state, due, on_dead)
+        };
+        for (status, state, expected) in [
+            ("WAITING", "due", "due now"),
+            ("WAITING", "young", "younger than min_age, due at T (in 1m 30s)"),
+            ("FAILED", "backing_off", "backs off after its last attempt, due at T"),
+            ("FAILED", "scheduled", "its available_at is to come"),
+            ("FAILED", "expired", "the next tick marks it EXPIRED"),
+            ("WAITING", "over_max_age", "older than max_age; the next tick marks it EXPIRED"),
+            ("FAILED", "at_limit", "the next tick marks it DEAD"),
+            ("DEAD", "due", "dead: fix the cause, then outboxd retry --id row:7 --table t,"),
+            ("PUBLISHED", "expired", "finished: PUBLISHED"),
+            ("waiting", "due", "none of outboxd's"),
+            ("", "due", "it has no status"),
+        ] {
+            let sentence = standing(status, state, None, OnDead::Block).sentence(" --table t");
+            assert!(sentence.contains(expected), "{status} {state}: {sentence}");
         }
+        assert!(standing("DEAD", "due", Some("k"), OnDead::Block).blocks_key());
+        assert!(!standing("DEAD", "due", Some("k"), OnDead::Skip).blocks_key());
     }
 }

@@ -1,18 +1,13 @@
 //! What `status` warns of: keys that are blocked, and snapshots that hold vacuum back. Reads only.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use postgres::types::Type;
 use postgres::{Client, Row};
 
-use crate::config::OnDead;
+use super::query::{Query, bigint, seconds};
 use crate::error::Result;
-use crate::policy::{RESENT, RETRIED};
-
-use super::filter::seconds;
-use super::page::{Parameters, unsigned};
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
 
@@ -82,29 +77,33 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn blocked_keys(&mut self) -> Result<BlockedKeys> {
-        let claim = self.claim.clone();
-        self.with_session(|ready| {
-            let mut parameters = Parameters::of_due(&claim);
-            parameters.add(i32::try_from(KEYS_MAX).unwrap_or(i32::MAX), Type::INT4);
-            parameters.add(DESCRIBED, Type::INT8);
-            parameters.add(i64::try_from(DEPTH_MAX + 1).unwrap_or(i64::MAX), Type::INT8);
-            parameters.add(claim.on_dead == OnDead::Block, Type::BOOL);
-            parameters.add(RETRIED, Type::TEXT);
-            parameters.add(RESENT, Type::TEXT);
-            let sql = Arc::clone(&ready.statements);
-            ready.session.within_limits("looking for blocked keys", move |client| {
-                let rows = client.query_typed(&sql.of(sql!("query/blocked_keys")), &parameters.as_refs())?;
-                let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
-                if let Some(row) = rows.first() {
-                    keys.more = row.try_get(0)?;
-                    keys.count = unsigned(row.try_get(1)?);
-                }
-                for row in &rows {
-                    keys.heads.extend(blocked_key(row)?);
-                }
-                Ok(keys)
-            })
-        })
+        let parameters = self
+            .due_parameters()
+            .with(bigint(KEYS_MAX), Type::INT8)
+            .with(DESCRIBED, Type::INT8)
+            .with(bigint(DEPTH_MAX + 1), Type::INT8);
+        let query = Query::new("looking for blocked keys", sql!("query/blocked_keys"), parameters);
+        let rows = query.by_index().rows(self)?;
+        let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
+        let heads = self.listed(&ids.collect::<Result<Vec<_>>>()?)?;
+        let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
+        for row in rows {
+            (keys.count, keys.more) = (row.count("blocked")?, row.get("more")?);
+            let id: Option<i64> = row.get("id")?;
+            let Some(head) = heads.iter().find(|it| Some(it.id) == id).cloned() else { continue };
+            keys.heads.push(BlockedKey {
+                key: head.ordering_key.unwrap_or_default(),
+                id: head.id,
+                event_id: head.event_id,
+                event_type: head.event_type,
+                due_at: head.available_at.filter(|_| head.status != "DEAD"),
+                status: head.status,
+                last_error: head.last_error,
+                age: age(row.get("age")?),
+                depth: row.count("depth")?,
+            });
+        }
+        Ok(keys)
     }
 
     /// What has kept vacuum from removing dead rows for at least `age`. Of what shows no time (sessions of others,
@@ -126,10 +125,8 @@ pub(in crate::outbox) fn read_old_snapshots(
     age: Duration,
     transactions: u64,
 ) -> std::result::Result<Vec<OldSnapshot>, postgres::Error> {
-    let mut parameters = Parameters::default();
-    parameters.add(seconds(age), Type::FLOAT8);
-    parameters.add(i64::try_from(transactions).unwrap_or(i64::MAX), Type::INT8);
-    client.query_typed(sql!("query/old_snapshots"), &parameters.as_refs())?.iter().map(old_snapshot).collect()
+    let least = [(&seconds(age) as _, Type::FLOAT8), (&bigint(transactions) as _, Type::INT8)];
+    client.query_typed(sql!("query/old_snapshots"), &least)?.iter().map(old_snapshot).collect()
 }
 
 /// A snapshot is old when vacuum had to wait for it for this long.
@@ -174,32 +171,13 @@ impl fmt::Display for OldSnapshot {
     }
 }
 
-fn blocked_key(row: &Row) -> std::result::Result<Option<BlockedKey>, postgres::Error> {
-    let Some(id) = row.try_get(3)? else {
-        return Ok(None);
-    };
-    let text = |at: usize| row.try_get::<_, Option<String>>(at);
-    let status = text(6)?.unwrap_or_default();
-    Ok(Some(BlockedKey {
-        key: text(2)?.unwrap_or_default(),
-        id,
-        event_id: text(4)?.unwrap_or_default(),
-        event_type: text(5)?.unwrap_or_default(),
-        due_at: text(8)?.filter(|_| status != "DEAD"),
-        status,
-        last_error: text(7)?,
-        age: age(row.try_get(9)?),
-        depth: unsigned(row.try_get(10)?),
-    }))
-}
-
 fn old_snapshot(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> {
     Ok(OldSnapshot {
         kind: row.try_get(0)?,
         name: row.try_get(1)?,
         application: row.try_get(2)?,
         age: age(row.try_get(3)?),
-        transactions: unsigned(row.try_get(4)?),
+        transactions: u64::try_from(row.try_get::<_, i64>(4)?).unwrap_or(0),
         state: row.try_get(5)?,
     })
 }

@@ -38,7 +38,10 @@ fn times_without_a_zone_are_warned_of_until_their_zone_is_named() {
          values ('e', 'x', '{}', now() at time zone 'Asia/Tokyo')";
     world.client.batch_execute(insert).unwrap();
     let text = says(&world, &["show", "1"]);
-    assert!(text.contains("(still to come: is time_zone right?)") && !text.contains("0s ago"), "{text}");
+    assert!(
+        text.contains("(still to come: are the clocks and time_zone right?)") && !text.contains("0s ago"),
+        "{text}"
+    );
     assert!(json(&world, &["show", "1"])["age_seconds"].is_null());
     assert!(says(&world, &["show", "1", "--time-zone", "Asia/Tokyo"]).contains("s ago)"));
 }

@@ -42,7 +42,7 @@ fn people_see_what_is_wrong_and_what_to_do() {
         "1 key is blocked by its first event",
         "it&#39;s &lt;b&gt;",
         "1 wait",
-        &format!("outboxd retry --id {head}"),
+        &format!("outboxd retry --id row:{head}"),
         "outboxd skip --key &#39;it&#39;\\&#39;&#39;s &lt;b&gt;&#39; --head",
         &format!("event {lost}"),
         "NO_ROUTE",

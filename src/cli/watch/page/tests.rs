@@ -104,7 +104,7 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
         "3 keys are blocked",
         "And 2 more.",
         "more than 1,000 wait",
-        "outboxd retry --id 7",
+        "outboxd retry --id row:7",
         "12,345",
         "back 2 times",
     ] {
@@ -168,7 +168,7 @@ fn each_command_names_the_table_unless_it_is_the_usual_one() {
         assert!(command.ends_with(" --table &#39;other.it&#39;\\&#39;&#39;s&#39;"), "{command}");
     }
     // A tab does not show, and what is copied would be another key.
-    assert!(commands.iter().any(|it| it.starts_with("skip --id 7 ")), "{commands:?}");
+    assert!(commands.iter().any(|it| it.starts_with("skip --id row:7 ")), "{commands:?}");
     assert!(!html(&facts(), &numbers).contains("--table"));
 }
 

@@ -1,0 +1,282 @@
+//! Retry, skip and purge. Each changes the matching rows in batches, and each batch is a transaction of its own.
+
+use std::time::Duration;
+
+use postgres::types::Type;
+
+use super::filter::{Filter, Reference, Status};
+use super::list::Listed;
+use super::query::{Parameters, Query, bigint, seconds};
+use super::walk::{Cursor, OWN_FROM, Search};
+use crate::error::{Error, Kind, Result};
+use crate::outbox::Outbox;
+use crate::outbox::sql::sql;
+use crate::policy::{RESENT, RETRIED, UNCONFIRMED};
+
+/// Most examples that a report holds.
+const EXAMPLES: usize = 10;
+
+/// The statuses that a retry takes.
+pub const RETRYABLE: [Status; 4] = [Status::Dead, Status::Failed, Status::Expired, Status::Published];
+
+/// What becomes of an event's deadline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Deadline {
+    /// It stays. An event whose deadline has passed is left as it is.
+    Keep,
+    /// It has none any more.
+    Drop,
+    /// It is so long after the event's new due time.
+    Within(Duration),
+}
+
+/// Which events to make due again, and how.
+#[derive(Debug, Clone)]
+pub struct Retry {
+    /// Which. Without a status those that are DEAD, and those that are FAILED and backing off; a FAILED one that is due
+    /// already when it is named by its id or its status. Others of [`RETRYABLE`] must be named; further statuses are
+    /// passed over.
+    pub filter: Filter,
+    /// What becomes of their deadlines.
+    pub deadline: Deadline,
+    /// Events a second: their due times are spread in id order, so that new events keep their place. None makes all
+    /// due at once.
+    pub rate: Option<f64>,
+    /// At most so many.
+    pub limit: Option<u64>,
+    /// Changes nothing.
+    pub dry_run: bool,
+}
+
+/// The statuses that can be given up: the unfinished ones.
+pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
+
+/// Which events to give up.
+#[derive(Debug, Clone)]
+pub struct Skip {
+    /// Which. Without a status all of [`SKIPPABLE`]; further statuses are passed over.
+    pub filter: Filter,
+    /// Only the first unfinished event of the filter's key, if the filter means it and it blocks the key: it is DEAD,
+    /// backs off, or is scheduled. One that is merely due, or younger than `min_age`, is left.
+    pub head_only: bool,
+    /// For `last_error`; without one it says so, and keeps the last one behind that.
+    pub reason: Option<String>,
+    /// At most so many.
+    pub limit: Option<u64>,
+    /// Changes nothing.
+    pub dry_run: bool,
+}
+
+/// The statuses that can be purged, the last of them only when it is named.
+pub const PURGEABLE: [Status; 4] = [Status::Published, Status::Expired, Status::Skipped, Status::Dead];
+
+/// Which events to delete.
+#[derive(Debug, Clone)]
+pub struct Purge {
+    /// Which. Without a status those that are PUBLISHED, EXPIRED or SKIPPED; DEAD ones must be named. Unfinished
+    /// events are never deleted, whatever it says.
+    pub filter: Filter,
+    /// They were finished at least so long ago, by the database's clock.
+    pub finished_before: Duration,
+    /// At most so many.
+    pub limit: Option<u64>,
+    /// Only rows after this one: [`Changes::stopped_at`] of a purge that was ended early.
+    pub after: Option<i64>,
+    /// Deletes nothing.
+    pub dry_run: bool,
+}
+
+/// What a command changed, or would change.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Changes {
+    /// Events that the filter and the command mean.
+    pub matched: u64,
+    /// Changed; none in a dry run.
+    pub changed: u64,
+    /// Left, because their deadline has passed and no new one was given.
+    pub overdue: u64,
+    /// Left, because the table kept them as they were: a trigger or a rule of its own.
+    pub kept: u64,
+    /// The first ten that were changed or would be, as they were.
+    pub examples: Vec<Listed>,
+    /// Where it stopped, when it was told to or reached its limit; the rows after this one were not looked at.
+    pub stopped_at: Option<i64>,
+}
+
+impl Changes {
+    /// Matched and not changed, because a relay is sending them right now or has finished them meanwhile. Only of a
+    /// run that was not a dry one.
+    pub fn being_sent(&self) -> u64 {
+        self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
+    }
+}
+
+/// A statement, and the search for its rows.
+struct Job {
+    search: Search,
+    statement: &'static str,
+    dry_run: bool,
+    /// What to grant if the database refuses it, where the relay's own rights may not do.
+    grant: Option<&'static str>,
+}
+
+impl Outbox {
+    /// Makes events due again, at once or spread over time: FAILED with no failures counted, whatever they were, so that
+    /// neither `min_age` nor `max_age` concerns them. Their `last_error` says what they were; the next message of one
+    /// that may have been delivered says that it may be a duplicate.
+    ///
+    /// A second call changes nothing, but for PUBLISHED ones that were sent again meanwhile: let their filter have a
+    /// [`published_until`](Filter::published_until) that lies before the first. After each batch, `go_on` is told what was
+    /// done so far, and may end it.
+    ///
+    /// # Errors
+    /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
+    pub fn retry(&mut self, retry: &Retry, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let also_due = retry.filter.statuses.contains(&Status::Failed) || !retry.filter.events.is_empty();
+        let life = match retry.deadline {
+            Deadline::Within(life) => Some(seconds(life)),
+            Deadline::Keep | Deadline::Drop => None,
+        };
+        let search = Search {
+            what: "making events due again",
+            filter: retry.filter.within(&RETRYABLE, &[Status::Dead, Status::Failed]),
+            limit: retry.limit,
+            applies: Some("{retryable}"),
+            leaves_overdue: retry.deadline == Deadline::Keep,
+            own: Parameters::default()
+                .with(also_due, Type::BOOL)
+                .with(RETRIED, Type::TEXT)
+                .with(RESENT, Type::TEXT)
+                .with(vec![RESENT, UNCONFIRMED], Type::TEXT_ARRAY)
+                .with(retry.rate, Type::FLOAT8)
+                .with(life, Type::FLOAT8)
+                .with(retry.deadline == Deadline::Drop, Type::BOOL),
+            ..Search::default()
+        };
+        let grant = Some("the role needs this, too: grant update (expired_at) on the table");
+        Job { search, statement: sql!("query/retry"), dry_run: retry.dry_run, grant }.run(self, go_on)
+    }
+
+    /// Makes unfinished events SKIPPED: they are never sent, and hold no others back. The time of it goes into
+    /// `available_at`.
+    ///
+    /// A second call changes nothing. After each batch, `go_on` is told what was done so far, and may end it.
+    ///
+    /// # Errors
+    /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
+    pub fn skip(&mut self, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let mut filter = skip.filter.within(&SKIPPABLE, &SKIPPABLE);
+        if skip.head_only {
+            let Some(head) = self.blocking_head(&filter)? else { return Ok(Changes::default()) };
+            filter.events = vec![Reference::Row(head.id)];
+            // If someone retries it meanwhile, it no longer blocks its key.
+            filter.statuses.retain(|status| status.name() == head.status);
+        }
+        let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
+        let own = Parameters::default().with(reason, Type::TEXT).with("skipped by hand", Type::TEXT);
+        let search = Search { what: "giving events up", filter, limit: skip.limit, own, ..Search::default() };
+        Job { search, statement: sql!("query/skip"), dry_run: skip.dry_run, grant: None }.run(self, go_on)
+    }
+
+    /// The event that blocks the filter's key, unless the filter names only other events.
+    fn blocking_head(&mut self, filter: &Filter) -> Result<Option<Listed>> {
+        let Some(key) = filter.ordering_key.clone() else { return Ok(None) };
+        let named = self.rows_of(&filter.events)?.concat();
+        let head = self.head(key)?.filter(|it| it.standing.blocks_key()).map(|it| it.listed);
+        Ok(head.filter(|it| filter.events.is_empty() || named.contains(&it.id)))
+    }
+
+    /// Deletes events that were finished long enough ago, the lowest ids first.
+    ///
+    /// PUBLISHED events count from `published_at`; EXPIRED, SKIPPED and DEAD ones from the latest of their times that
+    /// is not in the future. The walk ends at 5,000 rows in a row that were all created later than that: what comes
+    /// after them was not finished before it either.
+    ///
+    /// After each batch, `go_on` is told what was done so far, and may end it. Any number of purges may work at once.
+    ///
+    /// # Errors
+    /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
+    pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let search = Search {
+            what: "purging events",
+            filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
+            after: purge.after,
+            limit: purge.limit,
+            applies: Some("{finished_before}"),
+            ends: Some("{recent}"),
+            own: Parameters::default().with(seconds(purge.finished_before), Type::FLOAT8),
+            ..Search::default()
+        };
+        let grant =
+            Some("to purge, the role needs these: grant select, delete, update (last_error) on the table");
+        Job { search, statement: sql!("query/purge"), dry_run: purge.dry_run, grant }.run(self, go_on)
+    }
+}
+
+impl Job {
+    /// Works until the table ends, the limit is reached, or `go_on` says no.
+    fn run(&self, outbox: &mut Outbox, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let mut changes = Changes::default();
+        if self.search.filter.statuses.is_empty() {
+            return Ok(changes);
+        }
+        let began = outbox.now()?;
+        // On no rows first: what fails here is not the fault of a row, and a dry run shows it too.
+        self.query(&[], true, began, 0).rows(outbox).map_err(|error| self.with_grant(error))?;
+        let mut cursor = Cursor::open(outbox, &self.search, began)?;
+        while !cursor.is_done {
+            let mut page = cursor.next(outbox)?;
+            changes.matched += page.rows.len() as u64;
+            changes.overdue += page.overdue.len() as u64;
+            page.rows.retain(|id| !page.overdue.contains(id));
+            let room = EXAMPLES.saturating_sub(changes.examples.len());
+            changes.examples.extend(outbox.listed(page.rows.get(..room).unwrap_or(&page.rows))?);
+            if !self.dry_run && !page.rows.is_empty() {
+                self.change(outbox, &page.rows, began, &mut changes)?;
+            }
+            if (!go_on(&changes) && !cursor.is_done) || cursor.left == 0 {
+                changes.stopped_at = cursor.after;
+                break;
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Changes one batch. A row with a damaged value is found by halving, and changed without its old `last_error`.
+    fn change(&self, outbox: &mut Outbox, rows: &[i64], began: f64, changes: &mut Changes) -> Result<()> {
+        let mut answer = self.query(rows, true, began, changes.changed).attempt(outbox)?;
+        if answer.is_err() {
+            if rows.len() > 1 {
+                let mut halves = rows.chunks(rows.len().div_ceil(2));
+                return halves.try_for_each(|half| self.change(outbox, half, began, changes));
+            }
+            answer = self.query(rows, false, began, changes.changed).attempt(outbox)?;
+        }
+        // The server cannot update a row whose damaged value has to go into an index.
+        changes.kept += u64::from(answer.is_err());
+        for counts in answer.unwrap_or_default() {
+            let changed = counts.count("changed")?;
+            changes.changed += changed;
+            changes.kept += counts.count("free")?.saturating_sub(changed);
+        }
+        Ok(())
+    }
+
+    fn query(&self, rows: &[i64], reads_last_error: bool, began: f64, changed: u64) -> Query {
+        let parameters = Parameters::default()
+            .with(rows.to_vec(), Type::INT8_ARRAY)
+            .with(self.search.filter.status_names(), Type::TEXT_ARRAY)
+            .with(reads_last_error, Type::BOOL)
+            .with(began, Type::FLOAT8)
+            .with(bigint(changed), Type::INT8)
+            .with_from(OWN_FROM, &self.search.own);
+        Query::new(self.search.what, self.statement, parameters).writing().by_index()
+    }
+
+    fn with_grant(&self, error: Error) -> Error {
+        match (error.kind(), self.grant) {
+            (Kind::Denied(_), Some(grant)) => error.with_remedy(grant),
+            _ => error,
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs an operator's statement in a transaction of its own, and tells a value that cannot be read from other failures.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use postgres::Row;
+use postgres::error::SqlState;
+use postgres::types::{FromSql, ToSql, Type};
+
+use crate::error::{Error, Kind, Result};
+use crate::outbox::Outbox;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::sql::sql;
+
+/// Longer times would leave the database's range.
+const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
+
+/// A statement's parameters, from $1 on.
+#[derive(Clone, Default)]
+pub(super) struct Parameters(Vec<(Arc<dyn ToSql + Sync + Send>, Type)>);
+
+/// A statement with its parameters.
+pub(super) struct Query {
+    what: &'static str,
+    text: String,
+    parameters: Parameters,
+    /// Statements that go before it in its transaction.
+    setup: Vec<&'static str>,
+}
+
+/// A row of a result, read by the names of its columns.
+pub(super) struct Fields(Row);
+
+/// A statement failed because of a value in some row.
+pub(super) struct BadValue {
+    /// In our words: the server's may quote a payload.
+    pub(super) why: &'static str,
+    pub(super) error: Error,
+}
+
+impl Parameters {
+    pub(super) fn with(mut self, value: impl ToSql + Sync + Send + 'static, kind: Type) -> Self {
+        self.0.push((Arc::new(value), kind));
+        self
+    }
+
+    /// Adds `others`, the first of them with the number `first`. Parameters in between are null.
+    pub(super) fn with_from(mut self, first: usize, others: &Self) -> Self {
+        self.0.resize(first - 1, (Arc::new(None::<bool>), Type::BOOL));
+        self.0.extend_from_slice(&others.0);
+        self
+    }
+}
+
+impl Query {
+    /// `what` says in an error what was being done.
+    pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Parameters) -> Self {
+        Self { what, text: text.into(), parameters, setup: Vec::new() }
+    }
+
+    /// Makes it follow an index, whatever the statistics say.
+    pub(super) fn by_index(mut self) -> Self {
+        self.setup.push(sql!("query/walk_begin"));
+        self
+    }
+
+    /// Lets it write, whatever the role's default is.
+    pub(super) fn writing(mut self) -> Self {
+        self.setup.push(sql!("query/read_write"));
+        self
+    }
+
+    pub(super) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
+        self.attempt(outbox)?.map_err(|bad| bad.error)
+    }
+
+    /// For a statement that always returns a row.
+    pub(super) fn row(self, outbox: &mut Outbox) -> Result<Fields> {
+        let missing = Error::new(Kind::Internal, format!("{} returned no row", self.what));
+        self.rows(outbox)?.pop().ok_or(missing)
+    }
+
+    /// The inner error leaves the session usable, so the caller can look for the row.
+    pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
+        outbox.with_session(|ready| {
+            let (what, text) = (self.what, ready.statements.of(&self.text));
+            let (setup, parameters) = (self.setup.clone(), self.parameters.0.clone());
+            ready.session.within_limits(what, move |client| {
+                setup.iter().try_for_each(|it| client.batch_execute(it))?;
+                let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
+                    parameters.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
+                match client.query_typed(&text, &parameters) {
+                    Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
+                    // The COMMIT that follows rolls the failed transaction back.
+                    Err(error) => BadValue::of(what, &error).map(Err).ok_or(error),
+                }
+            })
+        })
+    }
+}
+
+impl BadValue {
+    fn of(what: &str, error: &postgres::Error) -> Option<Self> {
+        let why = match *error.code()? {
+            SqlState::DATA_CORRUPTED | SqlState::INTERNAL_ERROR => "the stored value is damaged",
+            SqlState::CHARACTER_NOT_IN_REPERTOIRE => "it holds bytes that are not UTF-8",
+            SqlState::UNTRANSLATABLE_CHARACTER => "it holds bytes that cannot be converted to UTF-8",
+            _ => return None,
+        };
+        Some(Self { why, error: failure(what, error) })
+    }
+}
+
+impl Fields {
+    pub(super) fn get<'a, T: FromSql<'a>>(&'a self, name: &str) -> Result<T> {
+        self.0.try_get(name).map_err(|error| failure("reading the database's answer", &error))
+    }
+
+    pub(super) fn count(&self, name: &str) -> Result<u64> {
+        Ok(u64::try_from(self.get::<i64>(name)?).unwrap_or(0))
+    }
+
+    /// Reads seconds. None if they are null or negative.
+    pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>> {
+        Ok(self.get::<Option<f64>>(name)?.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
+    }
+}
+
+impl Outbox {
+    /// The four parameters of `sql/part/due.sql`, outside a drain.
+    pub(super) fn due_parameters(&self) -> Parameters {
+        Parameters::default()
+            .with(seconds(self.claim.min_age), Type::FLOAT8)
+            .with(self.claim.max_age.map(seconds), Type::FLOAT8)
+            .with(i64::from(self.claim.max_failures), Type::INT8)
+            .with(0.0, Type::FLOAT8)
+    }
+}
+
+pub(super) fn seconds(time: Duration) -> f64 {
+    time.min(TIME_MAX).as_secs_f64()
+}
+
+pub(super) fn bigint(count: impl TryInto<i64>) -> i64 {
+    count.try_into().unwrap_or(i64::MAX)
+}

@@ -1,0 +1,160 @@
+//! The walk that `list`, `retry`, `skip` and `purge` share: it finds the matching rows, page by page.
+
+use postgres::types::Type;
+
+use super::filter::Filter;
+use super::query::{Parameters, Query, bigint};
+use crate::error::Result;
+use crate::outbox::Outbox;
+use crate::outbox::sql::{filled, sql};
+
+/// Most rows that one statement looks at.
+const PAGE_ROWS: u64 = 5_000;
+
+/// Most matches that one page yields.
+const BATCH_ROWS: u64 = 1_000;
+
+/// The number of a command's first own parameter, both in `page.sql` and in its own statement.
+pub(super) const OWN_FROM: usize = 15;
+
+/// What a command looks for.
+#[derive(Default)]
+pub(super) struct Search {
+    /// What the command does, for errors.
+    pub(super) what: &'static str,
+    pub(super) filter: Filter,
+    pub(super) after: Option<i64>,
+    pub(super) limit: Option<u64>,
+    /// The highest ids first.
+    pub(super) newest: bool,
+    /// A further condition in SQL.
+    pub(super) applies: Option<&'static str>,
+    /// A condition in SQL. A full page without a match ends the walk if all of its rows meet it.
+    pub(super) ends: Option<&'static str>,
+    /// Whether rows past their deadline are reported as such.
+    pub(super) leaves_overdue: bool,
+    pub(super) own: Parameters,
+}
+
+/// What one page held.
+#[derive(Default)]
+pub(super) struct Matches {
+    pub(super) rows: Vec<i64>,
+    /// Those of `rows` that are past their deadline.
+    pub(super) overdue: Vec<i64>,
+    page_last: Option<i64>,
+    page_length: u64,
+    ends: bool,
+}
+
+/// How far a search has come.
+pub(super) struct Cursor<'a> {
+    search: &'a Search,
+    filter: Parameters,
+    page_rows: u64,
+    /// The last row that was looked at.
+    pub(super) after: Option<i64>,
+    /// Matches left until the limit.
+    pub(super) left: u64,
+    pub(super) is_done: bool,
+}
+
+impl<'a> Cursor<'a> {
+    /// `now` is the database's time, in seconds since 1970.
+    pub(super) fn open(outbox: &mut Outbox, search: &'a Search, now: f64) -> Result<Self> {
+        let rows = outbox.rows_of(&search.filter.events)?.concat();
+        Ok(Self::new(search, search.filter.parameters(rows, now)))
+    }
+
+    fn new(search: &'a Search, filter: Parameters) -> Self {
+        let left = search.limit.unwrap_or(u64::MAX);
+        Self { search, filter, page_rows: PAGE_ROWS, after: search.after, left, is_done: false }
+    }
+
+    /// Reads the next page. If a condition meets a value that cannot be read, the page shrinks until it holds only that
+    /// row, which then does not match.
+    pub(super) fn next(&mut self, outbox: &mut Outbox) -> Result<Matches> {
+        let page = loop {
+            match self.query(self.batch()).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
+                Some(page) => break page,
+                None if self.page_rows > 1 => self.page_rows = self.page_rows.div_ceil(8),
+                None => break self.query(0).row(outbox)?,
+            }
+        };
+        let matches = Matches {
+            rows: page.get("matched")?,
+            overdue: page.get("overdue")?,
+            page_last: page.get("last")?,
+            page_length: page.count("length")?,
+            ends: page.get("ends")?,
+        };
+        self.advance(&matches);
+        Ok(matches)
+    }
+
+    fn batch(&self) -> u64 {
+        self.left.min(BATCH_ROWS)
+    }
+
+    fn query(&self, batch: u64) -> Query {
+        let Search { what, filter, newest, applies, ends, leaves_overdue, own, .. } = self.search;
+        let (beyond, direction, last) = if *newest { ("<", "desc", "min") } else { (">", "asc", "max") };
+        let words = [
+            ("beyond", beyond),
+            ("direction", direction),
+            ("last", last),
+            ("applies", applies.unwrap_or("true")),
+            ("ends", ends.unwrap_or("false")),
+        ];
+        let parameters = (self.filter.clone())
+            .with(self.after, Type::INT8)
+            .with(bigint(self.page_rows), Type::INT8)
+            .with(bigint(batch), Type::INT8)
+            // The index of keys makes the page itself compare keys, and a page of one row must not fail.
+            .with(if self.page_rows > 1 { filter.index() } else { "primary" }, Type::TEXT)
+            .with(*leaves_overdue, Type::BOOL)
+            .with_from(OWN_FROM, own);
+        Query::new(what, filled(sql!("query/page"), &words), parameters).by_index()
+    }
+
+    fn advance(&mut self, page: &Matches) {
+        let matched = page.rows.len() as u64;
+        let is_full = matched >= self.batch();
+        let is_last =
+            page.page_length < self.page_rows || (page.ends && matched == 0 && self.page_rows == PAGE_ROWS);
+        self.left = self.left.saturating_sub(matched);
+        self.is_done = self.left == 0 || (is_last && !is_full);
+        self.after = if is_full { page.rows.last().copied() } else { page.page_last }.or(self.after);
+        // Where every row matches, a page longer than a batch would be read twice.
+        self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_walk_ends_with_the_table_or_at_its_limit() {
+        let cases = [
+            // The limit; the page's last row, length and matches; then is_done, after and left.
+            (9000, None, 0, 0, (true, 0, 9000)),
+            (9000, Some(7000), 5000, 3, (false, 7000, 8997)),
+            (9000, Some(7000), 4999, 3, (true, 7000, 8997)),
+            (9000, Some(7000), 4999, 1000, (false, 1000, 8000)),
+            (5, Some(7000), 5000, 5, (true, 5, 0)),
+            (5, Some(7000), 5000, 4, (false, 7000, 1)),
+        ];
+        for (limit, page_last, page_length, matches, expected) in cases {
+            let search = Search { after: Some(0), limit: Some(limit), ..Search::default() };
+            let mut cursor = Cursor::new(&search, Parameters::default());
+            cursor.advance(&Matches {
+                rows: (1..=matches).collect(),
+                page_last,
+                page_length,
+                ..Matches::default()
+            });
+            assert_eq!((cursor.is_done, cursor.after.unwrap(), cursor.left), expected);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! A name means one event, and every number is a row id.
+
+use outboxd::config::Config;
+use outboxd::outbox::{Filter, List, Outbox, Reference, Show};
+use serde_json::json;
+
+use super::{contents, ends, json, listed, says};
+use crate::harness::wait_until;
+use crate::world::{DEADLINE, World};
+
+/// Dead events with these row ids and event ids.
+fn dead(rows: &[(i64, &str)]) -> World {
+    let mut world = World::new();
+    world.client.batch_execute("alter table event_outbox drop constraint event_outbox_event_id_key").unwrap();
+    let sql = "insert into event_outbox (id, event_id, event_type, payload, status, ordering_key) \
+        overriding system value values ($1, $2, $3, '{}', 'DEAD', 'k')";
+    let queue = world.queue();
+    for (id, event_id) in rows {
+        world.client.execute(sql, &[id, event_id, &queue]).unwrap();
+    }
+    world
+}
+
+#[test]
+fn a_name_that_fits_two_events_is_refused_and_each_can_be_named() {
+    let mut world = dead(&[(-1, "900"), (1, "-1"), (2, "1"), (3, "3"), (4, "4"), (5, "4"), (6, "event:x")]);
+    let before = contents(&mut world);
+    for name in ["1", "-1", "4"] {
+        for command in ["show", "list --id", "retry --id", "skip --id 3 --id", "purge --older-than 0s --id"] {
+            let arguments: Vec<_> = command.split(' ').chain([name]).collect();
+            let said = ends(&world, 64, &arguments).stderr;
+            assert!(
+                said.contains(&format!("row:{name}")) && said.contains(&format!("event:{name}")),
+                "{said}"
+            );
+        }
+    }
+    ends(&world, 66, &["skip", "--id", "row:900", "--id", "event:2", "--id", "+2"]);
+    assert_eq!(contents(&mut world), before);
+    for (name, rows) in [
+        ("900", &[-1][..]),
+        ("row:-1", &[-1]),
+        ("event:-1", &[1]),
+        ("event:1", &[2]),
+        ("3", &[3]),
+        ("event:4", &[4, 5]),
+        ("event:x", &[6]),
+    ] {
+        assert_eq!(listed(&world, &["--id", name]), rows, "{name}");
+        assert_eq!(json(&world, &["show", name])["rows"], json!(rows), "{name}");
+    }
+    assert!(says(&world, &["show", "row:1"]).contains("outboxd retry --id row:1,"));
+    says(&world, &["retry", "--id", "row:1"]);
+    assert!(says(&world, &["retry", "--id", "row:1"]).contains("outboxd show row:1\n"));
+    assert_eq!(listed(&world, &["--status", "failed"]), [1]);
+
+    // A host's reference says itself which it is. Only `show` tries a missing row as an event id.
+    let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
+    let mut outbox = Outbox::new(config.database, config.claim);
+    for (event, listed, shown) in [
+        (Reference::parse("1"), Some(1), 1),
+        (Reference::Event("1".into()), Some(2), 2),
+        (Reference::parse("900"), None, -1),
+    ] {
+        let filter = Filter { events: vec![event.clone()], ..Filter::default() };
+        let found = outbox.list(&List { filter, limit: 9, newest: false, after: None }).unwrap();
+        assert_eq!(found.events.first().map(|it| it.id), listed);
+        assert_eq!(outbox.show(&Show { event, payload: false }).unwrap().unwrap().listed.id, shown);
+    }
+}
+
+#[test]
+fn every_command_reaches_the_smallest_and_the_largest_id() {
+    let ids = [i64::MIN, -48, 0, 1, i64::MAX];
+    let mut world = dead(&ids.map(|id| (id, "e")));
+    assert_eq!(listed(&world, &[]), ids);
+    assert_eq!(listed(&world, &["--newest"]), [i64::MAX, 1, 0, -48, i64::MIN]);
+    for (place, id) in ids.iter().enumerate() {
+        assert_eq!(listed(&world, &["--after", &id.to_string()]), ids[place + 1..]);
+        assert_eq!(json(&world, &["show", &id.to_string()])["id"], *id);
+    }
+    assert_eq!(json(&world, &["status"])["blocked_keys"]["heads"][0]["id"], i64::MIN);
+    assert_eq!(json(&world, &["skip", "--key", "k", "--head"])["changed"], 1);
+    assert_eq!(json(&world, &["retry", "--all"])["changed"], 4);
+    assert_eq!(json(&world, &["status"])["due"], 4);
+    world.once(&["--max-events", "1"], 75);
+    world.once(&[], 0);
+    assert_eq!(json(&world, &["purge", "--older-than", "0s", "--limit", "1"])["stopped_at"], i64::MIN);
+    world.client.batch_execute("update event_outbox set published_at = '2020-01-01'").unwrap();
+    let _relay = world.start(&["--retention", "1d"]);
+    wait_until("retention has purged all", DEADLINE, || contents(&mut world).is_empty().then_some(()));
+}
