@@ -202,6 +202,30 @@ impl Routed {
     }
 }
 
+/// Warns of events with an `x-delay` header whose route refuses returned messages. A delaying exchange returns them all.
+pub(super) fn delayed(routing: &Routing, kinds: &[EventKind]) -> Vec<Finding> {
+    let warning = |routed: Routed| {
+        let (exchange, _) = routed.to().filter(|(exchange, _)| !exchange.is_empty())?;
+        let text = format!(
+            "events of type {:?} ({}) have an x-delay header: if exchange {exchange:?} is of type x-delayed-message, \
+             they count as unroutable and are delivered at each attempt",
+            routed.event_type,
+            routed.by()
+        );
+        Some(Finding::warning(
+            "route",
+            text,
+            "for such an exchange, set unroutable = \"accept\" on the route",
+        ))
+    };
+    kinds
+        .iter()
+        .map(|it| of_kind(routing, it))
+        .filter(|it| !it.accepts_unroutable)
+        .filter_map(warning)
+        .collect()
+}
+
 /// Routes that no event comes to, because an earlier one takes all of theirs.
 pub(super) fn unreachable(routing: &Routing) -> Vec<Finding> {
     let mut findings = Vec::new();
