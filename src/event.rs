@@ -11,8 +11,7 @@ pub use crate::new_event::{NewEvent, NewPayload};
 
 /// An event as the table holds it, without its payload.
 ///
-/// Texts that a message cannot carry anyway are cut by the claim to just over what AMQP allows, so that one odd
-/// row cannot fill the memory.
+/// The claim cuts texts that are too long for AMQP to just over its limit, so that one odd row cannot fill the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// The row's number; the order of events with one key.
@@ -29,7 +28,7 @@ pub struct Event {
     pub exchange: Option<String>,
     /// Overrides the route's routing key.
     pub routing_key: Option<String>,
-    /// Seconds since 1970, when that is a time that a message can carry.
+    /// When it was created, in seconds since 1970; none if a message cannot carry that time.
     pub created_at: Option<u64>,
     /// What is left of its life at the claim, by the database's clock; zero when it is over.
     pub expires_in: Option<Duration>,
@@ -46,7 +45,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// An event with nothing but what each must have: never tried, and without anything that is optional.
+    /// An event that was never tried, without any optional value.
     pub fn new(id: i64, event_id: impl Into<String>, event_type: impl Into<String>) -> Self {
         Self {
             id,
@@ -80,6 +79,7 @@ pub enum Headers {
 
 /// An event's payload as the table holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Payload {
     /// The exact bytes stored.
     Stored(Vec<u8>),
@@ -91,6 +91,7 @@ pub enum Payload {
 
 /// What became of one event: a fact, not a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
 pub enum Outcome {
     /// The broker took it.
     Confirmed(Receipt),
@@ -125,8 +126,8 @@ pub struct Tally {
     pub released: u64,
     /// Deleted or finished by someone else between claim and settle.
     pub gone: u64,
-    /// Those of which the table does not hold what became of them, because it refuses that or keeps them as they were:
-    /// confirmed ones are not sent again by the same relay.
+    /// Their outcome is not stored: the table refused or ignored the update. The same relay does not send the
+    /// confirmed ones again.
     pub unwritten: u64,
 }
 
@@ -145,7 +146,7 @@ impl AddAssign for Tally {
 }
 
 impl Tally {
-    /// Whether events were refused, or are due still: the run is worth a look, or another run.
+    /// Whether events were refused or are still due.
     pub fn leaves_work(&self) -> bool {
         self.failed + self.dead + self.unconfirmed + self.released + self.unwritten > 0
     }

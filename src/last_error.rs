@@ -14,6 +14,12 @@ pub const RETRIED: &str = "retried by hand";
 /// How `last_error` begins after an operator made an event due again that was sent before.
 pub const RESENT: &str = "re-sent by hand";
 
+/// How `last_error` begins after an operator gave the event up without a reason.
+pub(crate) const SKIPPED: &str = "skipped by hand";
+
+/// Every beginning that means "a queue may have a copy", for statements that must know it.
+pub(crate) const DOUBTS: [&str; 4] = [UNCONFIRMED, RESENT, NACKED, IN_DOUBT];
+
 /// How `last_error` begins after a nack. One queue refused the message; other queues may have taken it.
 const NACKED: &str = "nacked by the broker";
 

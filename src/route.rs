@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-/// The content type of a message that no route says otherwise about.
+/// The default content type.
 pub const CONTENT_TYPE: &str = "application/json";
 
 /// One `[[route]]` of the configuration.
@@ -16,7 +16,7 @@ pub struct Route {
     pub destination: Destination,
 }
 
-/// Exchange, routing key and what belongs to them.
+/// Where a message goes, and how it is published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
     /// Name of the exchange; empty is the default exchange, which delivers to the queue named by the routing key.
@@ -25,7 +25,7 @@ pub struct Destination {
     pub routing_key: Template,
     /// The message's content type. Default: `application/json`.
     pub content_type: String,
-    /// What a message means that no queue is bound for. Default: [`Unroutable::Fail`].
+    /// What happens when no queue is bound for a message. Default: [`Unroutable::Fail`].
     pub unroutable: Unroutable,
 }
 
@@ -54,6 +54,7 @@ impl Unroutable {
 }
 
 /// The destination for `event_type`: that of the first matching route, else `fallback`.
+#[doc(hidden)]
 pub fn find<'a>(routes: &'a [Route], fallback: &'a Destination, event_type: &str) -> &'a Destination {
     routes
         .iter()
@@ -105,7 +106,7 @@ impl fmt::Display for Pattern {
 }
 
 /// Text with the placeholders `{event_type}` and `{ordering_key}`.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Template {
     pieces: Vec<Piece>,
 }
