@@ -4,7 +4,7 @@
 -- the table, so it waits behind DDL.
 select
     attribute.attname::text,
-    format_type(attribute.atttypid, null),
+    format_type(type.oid, null),
     case
         when type.typtype = 'e' then
             array(select enumlabel::text from pg_enum where enumtypid = type.oid)
@@ -25,9 +25,19 @@ select
             and c.conkey @> array[attribute.attnum]
             and pg_get_constraintdef(c.oid) like '%''WAITING''%'
             and pg_get_constraintdef(c.oid) like '%''PUBLISHED''%'
-    )
+    ),
+    case when type.oid in ('varchar'::regtype, 'bpchar'::regtype) and base.typmod > 4 then base.typmod - 4 end
 from pg_attribute as attribute
-join pg_type as type on type.oid = attribute.atttypid
+cross join lateral (
+    -- Through domains, down to their base type.
+    with recursive layer (oid, typmod) as (
+        select attribute.atttypid, attribute.atttypmod
+        union all
+        select typbasetype, typtypmod from layer join pg_type using (oid) where typtype = 'd'
+    )
+    select oid, typmod from layer
+) as base
+join pg_type as type on type.oid = base.oid and type.typtype <> 'd'
 where attribute.attrelid = to_regclass($1)
     and attribute.attnum > 0
     and not attribute.attisdropped

@@ -60,6 +60,7 @@ struct Column {
     checks: Option<String>,
     /// The names of the constraints that may list our statuses.
     constraints: Option<String>,
+    length: Option<i32>,
 }
 
 /// What is known of the table.
@@ -153,6 +154,7 @@ fn column(row: &Row) -> std::result::Result<Column, postgres::Error> {
         labels: row.try_get(2)?,
         checks: row.try_get(3)?,
         constraints: row.try_get(4)?,
+        length: row.try_get(5)?,
     })
 }
 
@@ -177,7 +179,12 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
 /// # Errors
 /// As [`complete`].
 pub(crate) fn fit(client: &mut Client, begin: &str, table: &TableName) -> Result<Fit> {
-    Ok(Fit { payload_text: complete(client, begin, table)?.as_text(), ..Fit::default() })
+    let payload_text = complete(client, begin, table)?.as_text();
+    let length = columns_of(client, begin, table)?
+        .iter()
+        .find(|it| it.name == "last_error")
+        .and_then(|it| usize::try_from(it.length?).ok());
+    Ok(Fit { payload_text, last_error_max: length.unwrap_or(Fit::default().last_error_max) })
 }
 
 /// The command that makes the table.
@@ -269,7 +276,14 @@ mod tests {
                     Some((_, Some(kind))) => (*kind).to_string(),
                     None => kind(name, kinds),
                 };
-                Some(Column { name: (*name).into(), kind, labels: None, checks: None, constraints: None })
+                Some(Column {
+                    name: (*name).into(),
+                    kind,
+                    labels: None,
+                    checks: None,
+                    constraints: None,
+                    length: None,
+                })
             })
             .collect()
     }
@@ -299,6 +313,7 @@ mod tests {
             labels: labels.map(|labels| labels.iter().map(|it| (*it).into()).collect()),
             checks: checks.map(Into::into),
             constraints: checks.map(|_| "status_is_known".into()),
+            length: None,
         };
         let three = "CHECK ((status = ANY (ARRAY['WAITING', 'PUBLISHED', 'FAILED'])))";
         let all = ["WAITING", "FAILED", "PUBLISHED", "DEAD", "EXPIRED"];
