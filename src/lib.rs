@@ -185,16 +185,17 @@ pub mod outbox;
 pub mod policy;
 #[doc(hidden)]
 pub mod problem;
-#[cfg(any(test, fuzzing))]
-#[doc(hidden)]
-pub mod properties;
 pub mod publisher;
 mod reason;
 pub mod relay;
 pub mod remedy;
 pub mod route;
+mod settings;
 #[cfg(test)]
 mod simulated;
+#[cfg(any(test, fuzzing))]
+#[doc(hidden)]
+pub mod testing;
 
 // All that the source is told of the profile: `tests/tidy.rs` sees that no profile of ours but the debug one has them.
 #[cfg(all(feature = "mutants", not(debug_assertions)))]

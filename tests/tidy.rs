@@ -57,6 +57,11 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         "policy.rs",
         "route.rs",
         "config/",
+        "settings/",
+        "message/",
+        "policy/",
+        "last_error.rs",
+        "reason.rs",
         "relay/report/fold.rs",
         "relay/report/line.rs",
         "relay/report/summary.rs",
@@ -292,8 +297,9 @@ fn sources() -> Vec<Source> {
     let folder = root().join("src");
     let files = files(&folder, "rs");
     // What only tests and fuzzing are built with.
-    let tests =
-        |path: &String| path.ends_with("tests.rs") || path.contains("/tests/") || path == "properties.rs";
+    let tests = |path: &String| {
+        path.ends_with("tests.rs") || path.contains("/tests/") || path.starts_with("testing/")
+    };
     files
         .iter()
         .map(|file| (file, file.strip_prefix(&folder).unwrap().to_str().unwrap().to_owned()))

@@ -1,4 +1,4 @@
 //! Any text as the configuration file.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|text: &str| outboxd::properties::config_file(text));
+libfuzzer_sys::fuzz_target!(|text: &str| outboxd::testing::properties::config_file(text));

@@ -2,6 +2,6 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|text: &str| {
-    outboxd::properties::amqp_url(text);
-    outboxd::properties::database_url(text);
+    outboxd::testing::properties::amqp_url(text);
+    outboxd::testing::properties::database_url(text);
 });

@@ -1,10 +1,8 @@
-//! The `PG*` variables that stand for what the database's URL leaves out. Which there are, and what they are called in
-//! a URL; what their values mean is the outbox's business.
+//! The `PG*` variables, which fill in what the database's URL leaves out. The outbox interprets their values.
 
 use super::Secret;
 
-/// The variables, and libpq's keyword for each (PostgreSQL's manual, 34.15). Those of libpq that are not here, such as
-/// `PGSERVICE`, are not looked at.
+/// The variables, and libpq's keyword for each (PostgreSQL's manual, 34.15).
 const VARIABLES: &[(&str, &str)] = &[
     ("PGHOST", "host"),
     ("PGPORT", "port"),
@@ -24,7 +22,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("PGTARGETSESSIONATTRS", "target_session_attrs"),
 ];
 
-/// Those of libpq that would change where the database is or how it is spoken to, and are not looked at.
+/// Variables that change libpq's connection, and that we do not support.
 const IGNORED: &[&str] = &[
     "PGHOSTADDR",
     "PGSERVICE",
@@ -53,7 +51,7 @@ pub struct Fallback {
 }
 
 impl Fallback {
-    /// One for this variable; none when it is not one of libpq's that are looked at.
+    /// `None` if `variable` is not a supported `PG*` variable.
     pub fn new(variable: &str, value: Secret) -> Option<Self> {
         let (variable, keyword) = VARIABLES.iter().find(|(name, _)| *name == variable)?;
         Some(Self { variable, keyword, value })

@@ -1,13 +1,12 @@
-//! What comes along when a value is copied from somewhere: quotes, a line end, characters that cannot be seen. Says what it
-//! is and where, and never the value.
+//! Stray characters around a pasted value: quotes, line ends, invisible ones. Names them, and never shows the value.
 
 const QUOTES: &[char] = &['"', '\'', '`', '´', '“', '”', '„', '‘', '’', '‚', '«', '»'];
 
-/// What stands around a value and is hardly meant to be part of it.
+/// Describes the stray characters at either end, if there are any.
 pub(super) fn around(text: &str) -> Option<String> {
     let (first, last) = (text.chars().next()?, text.chars().next_back()?);
     let (begins, mut ends) = (name(first), name(last));
-    // In `password='a b'` it ends a part of the value, and not the value.
+    // In `password='a b'` the last quote is not stray.
     if QUOTES.contains(&last) && begins != Some(QUOTE) && text.matches(last).count() > 1 {
         ends = None;
     }
@@ -21,8 +20,7 @@ pub(super) fn around(text: &str) -> Option<String> {
     Some(format!("{what}: leave that out"))
 }
 
-/// Reads a value that is taken as it is, such as a name. One in quotes, or with white space around it, would be another
-/// name, and nobody would see why it is not found.
+/// Parses a value, and refuses quotes or white space around it. They would silently make a name a different one.
 pub(super) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
     let is_quoted = text.starts_with(QUOTES) && text.ends_with(QUOTES);
     let is_blank = |c| name(c).is_some_and(|it| it != QUOTE && it != BRACKET);
@@ -35,7 +33,7 @@ pub(super) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Resu
 const QUOTE: &str = "a quote";
 const BRACKET: &str = "an angle bracket";
 
-/// What a character is called that no value begins or ends with.
+/// The name of a stray character; `None` for an ordinary one.
 fn name(c: char) -> Option<&'static str> {
     Some(match c {
         '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}' => "a line end",

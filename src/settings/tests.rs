@@ -1,7 +1,10 @@
 //! How values are read, resolved and refused, over all sources.
 
+use std::time::Duration;
+
 use super::*;
-use crate::route::Template;
+use crate::config::Metrics;
+use crate::route::{Destination, Pattern, Route, Template, Unroutable};
 
 const DB: &str = "postgres://u:hunter2@db/app";
 const MQ: &str = "amqp://u:hunter2@mq/%2f";
@@ -348,5 +351,68 @@ fn every_setting_has_its_names() {
     }
     for (index, setting) in SETTINGS.iter().enumerate() {
         assert!(SETTINGS[..index].iter().all(|other| other.name != setting.name), "{} twice", setting.name);
+    }
+}
+
+#[test]
+fn what_is_wrong_takes_nothing_else_along() {
+    let right = [
+        ("database_url", "postgres://h/d"),
+        ("amqp_url", "amqp://h"),
+        ("workers", "3"),
+        ("exchange", "x"),
+        ("max_age", "1h"),
+        ("retention", "30d"),
+        ("listen", "on"),
+    ];
+    let there = |wrong: &[(&str, &str)]| {
+        let given: Vec<_> = right
+            .iter()
+            .filter(|(name, _)| !wrong.iter().any(|(it, _)| it == name))
+            .chain(wrong.iter().filter(|(_, value)| !value.is_empty()))
+            .map(|(name, value)| Given { name: (*name).into(), value: (*value).into(), origin: Origin::Code })
+            .collect();
+        let it = Parts::from_given(&given, &[]);
+        let claim = it.claim.is_some_and(|claim| claim.max_age.is_some());
+        let (retention, listen) = (it.retention.is_some(), it.listen.is_some());
+        [it.database.is_some(), claim, it.broker.is_some(), it.routing.is_some(), retention, listen]
+    };
+    assert_eq!(there(&[]), [true; 6]);
+    for (wrong, place) in [
+        (("database_url", ""), 0),
+        (("database_url", "mysql://h"), 0),
+        (("batch_rows", "0"), 1),
+        (("amqp_url", ""), 2),
+        (("workers", "none"), 2),
+        (("routing_key", "{x}"), 3),
+        (("retention", "never"), 4),
+        (("listen_url", "mysql://h"), 5),
+    ] {
+        let mut expected = [true; 6];
+        expected[place] = false;
+        assert_eq!(there(&[wrong]), expected, "{wrong:?}");
+    }
+}
+
+fn metrics(name: &str, value: &str) -> Result<Metrics, String> {
+    let given = [("database_url", "postgres://h/d"), ("amqp_url", "amqp://h"), (name, value)]
+        .map(|(name, value)| Given { name: name.into(), value: value.into(), origin: Origin::Code });
+    Config::from_given(&given, &[]).map(|it| it.metrics).map_err(|problems| problems.to_string())
+}
+
+#[test]
+fn addresses_and_files_are_told_from_what_is_none() {
+    assert_eq!(metrics("metrics_addr", "none"), Ok(Metrics::default()));
+    let addr = |text: &str| metrics("metrics_addr", text).map(|it| it.addr.map(|addr| addr.to_string()));
+    assert_eq!(addr("127.0.0.1:9790"), Ok(Some("127.0.0.1:9790".into())));
+    assert_eq!(addr("[::1]:0"), Ok(Some("[::1]:0".into())));
+    for wrong in ["localhost:9790", "127.0.0.1", ":9790", "9790", "", "127.0.0.1:70000"] {
+        let problem = addr(wrong).unwrap_err();
+        assert!(problem.contains("expected none, or an IP address with a port"), "{problem}");
+    }
+    let file = |text: &str| metrics("metrics_file", text).map(|it| it.file);
+    assert_eq!(file("/var/lib/x/outboxd.prom"), Ok(Some("/var/lib/x/outboxd.prom".into())));
+    for wrong in ["", "/", "..", "/var/lib/"] {
+        assert!(file(wrong).is_err(), "{wrong:?}");
     }
 }

@@ -1,5 +1,4 @@
-//! The configuration file: its text to what it gives. Parses and says where; what the values mean is not
-//! known here.
+//! Parses the configuration file into given values with their lines. It does not check the values.
 //!
 //! The parser's own way to print an error shows the line it is in, which may hold a password, so it is never
 //! used.
@@ -15,7 +14,7 @@ use super::setting::{RouteKey, Setting};
 /// Reads the text of a configuration file in TOML; `path` is only what problems call it.
 ///
 /// # Errors
-/// The place and kind of the first error of syntax, or everything that is no single value where one belongs.
+/// The first syntax error, or every list or table that stands where a single value belongs.
 pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>), Problems> {
     let document = DeTable::parse(text).map_err(|error| Problems(vec![syntax(text, path, &error)]))?;
     let mut file = File { text, path, problems: Vec::new() };
@@ -68,8 +67,7 @@ impl<'d> File<'d> {
         Origin::File { path: self.path.into(), line: Some(line(self.text, span)) }
     }
 
-    /// One key and its value. What is no single value is a problem, or, under an unknown name, left to the
-    /// reader that reports unknown names.
+    /// One key and its value. A list or table is a problem. Under an unknown name it passes, so that the name is reported.
     fn entry(
         &mut self,
         key: &Key<'d>,

@@ -1,0 +1,130 @@
+//! A table's name, as people write it.
+
+use std::fmt;
+
+/// The name of a table, perhaps with its schema. Each part is the name itself: case is kept, nothing is
+/// quoted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableName {
+    /// The schema; without one, the session's search path decides.
+    pub schema: Option<String>,
+    /// The table.
+    pub name: String,
+}
+
+/// Most bytes of a name in PostgreSQL, which cuts a longer one without an error (manual, 4.1.1).
+const NAME_MAX: usize = 63;
+
+impl TableName {
+    /// Reads `[schema.]table`. A part is taken as it is, or stands in double quotes as in SQL, with `""` for
+    /// a quote. Each part has 1 to 63 bytes and no NUL. Anything else is `None`, and so is a URL that was put in
+    /// the wrong place: a table's name is shown in messages, and a password must not be.
+    pub fn parse(text: &str) -> Option<Self> {
+        if text.contains("://") {
+            return None;
+        }
+        let (first, rest) = name_part(text)?;
+        let (schema, (name, rest)) = match rest.strip_prefix('.') {
+            None => (None, (first, rest)),
+            Some(rest) => (Some(first), name_part(rest)?),
+        };
+        rest.is_empty().then_some(Self { schema, name })
+    }
+}
+
+/// The first part of a name, and what follows it.
+fn name_part(text: &str) -> Option<(String, &str)> {
+    let (part, rest) = match text.strip_prefix('"') {
+        Some(quoted) => quoted_part(quoted)?,
+        None => {
+            let (part, rest) = text.split_at_checked(text.find('.').unwrap_or(text.len()))?;
+            (part.to_owned(), rest)
+        }
+    };
+    let valid = (1..=NAME_MAX).contains(&part.len()) && !part.contains('\0');
+    // A quote in an unquoted part is a mistyped quoted one.
+    let valid = valid && (text.starts_with('"') || !part.contains('"'));
+    valid.then_some((part, rest))
+}
+
+/// A part up to its closing quote, and what follows it; `text` begins after the opening one.
+fn quoted_part(text: &str) -> Option<(String, &str)> {
+    let mut part = String::new();
+    let mut rest = text;
+    loop {
+        let (before, after) = rest.split_once('"')?;
+        part.push_str(before);
+        match after.strip_prefix('"') {
+            Some(after) => {
+                part.push('"');
+                rest = after;
+            }
+            None => return Some((part, after)),
+        }
+    }
+}
+
+impl fmt::Display for TableName {
+    /// As [`TableName::parse`] reads it, with quotes only where they are needed.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(schema) = &self.schema {
+            write_part(f, schema)?;
+            f.write_str(".")?;
+        }
+        write_part(f, &self.name)
+    }
+}
+
+fn write_part(f: &mut fmt::Formatter<'_>, part: &str) -> fmt::Result {
+    if part.contains(['.', '"']) { write!(f, "\"{}\"", part.replace('"', "\"\"")) } else { f.write_str(part) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn table_names_are_read_and_written_the_same_way() {
+        let (long, longer) = ("x".repeat(63), "é".repeat(32));
+        let cases = [
+            ("event_outbox", Some((None, "event_outbox")), "event_outbox"),
+            ("public.event_outbox", Some((Some("public"), "event_outbox")), "public.event_outbox"),
+            ("MixedCase", Some((None, "MixedCase")), "MixedCase"),
+            (r#""plain""#, Some((None, "plain")), "plain"),
+            (r#""a.b""#, Some((None, "a.b")), r#""a.b""#),
+            (
+                r#""My.Schema"."odd ""name""""#,
+                Some((Some("My.Schema"), r#"odd "name""#)),
+                r#""My.Schema"."odd ""name""""#,
+            ),
+            (r#"app."T""#, Some((Some("app"), "T")), "app.T"),
+            (r#"x"; drop table y"#, None, ""),
+            ("x; drop table y", Some((None, "x; drop table y")), "x; drop table y"),
+            ("ügly", Some((None, "ügly")), "ügly"),
+            (&long, Some((None, &long)), &long),
+            (&longer, None, ""), // 64 bytes
+            ("", None, ""),
+            (".", None, ""),
+            (".t", None, ""),
+            ("s.", None, ""),
+            ("a.b.c", None, ""),
+            (r#""""#, None, ""),
+            (r#"s."""#, None, ""),
+            (r#""open"#, None, ""),
+            (r#""a"b"#, None, ""),
+            (r#"a"b"#, None, ""),
+            ("postgres://user:secret@host/database", None, ""),
+            ("a\0b", None, ""),
+            ("\"a\0b\"", None, ""),
+        ];
+        for (text, expected, written) in cases {
+            let table = TableName::parse(text);
+            let parts = table.as_ref().map(|table| (table.schema.as_deref(), table.name.as_str()));
+            assert_eq!(parts, expected, "{text:?}");
+            if let Some(table) = table {
+                assert_eq!(table.to_string(), written);
+                assert_eq!(TableName::parse(written), Some(table), "{written:?}");
+            }
+        }
+    }
+}

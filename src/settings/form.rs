@@ -1,0 +1,414 @@
+//! The forms that a value can have: how each is described and parsed. A row of the table adds the limits.
+
+use core::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::pasted::{around, bare};
+use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
+use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX};
+use crate::route::{Pattern, Template, Unroutable};
+use crate::{outbox, publisher};
+
+/// A value, or why the text is none. `Err(None)` only says that it does not have the form.
+pub(super) type Parsed<T> = Result<T, Option<String>>;
+
+/// A parser. The `PG*` variables are for those of database URLs.
+pub(super) type Parse<T> = fn(&str, &[Fallback]) -> Parsed<T>;
+
+/// A kind of value.
+pub(super) struct Form<T> {
+    /// Stands for the value in `--help`.
+    pub(super) placeholder: &'static str,
+    /// Completes "expected ...".
+    pub(super) expected: &'static str,
+    pub(super) parse: Parse<T>,
+    pub(super) secret: bool,
+}
+
+impl<T> Form<T> {
+    pub(super) const fn new(placeholder: &'static str, expected: &'static str, parse: Parse<T>) -> Self {
+        Self { placeholder, expected, parse, secret: false }
+    }
+
+    const fn url(expected: &'static str, parse: Parse<T>) -> Self {
+        Self { placeholder: "URL", expected, parse, secret: true }
+    }
+}
+
+// Forms with limits are macros, so that the description and the check come from the same literals.
+
+macro_rules! duration {
+    ($min:literal to $max:literal, like $like:literal) => {
+        Form::new("TIME", concat!("a duration from ", $min, " to ", $max, ", such as ", $like), |text, _| {
+            within(text, $min, $max, parse_duration)
+        })
+    };
+    (none or $min:literal to $max:literal, like $like:literal) => {
+        Form::new(
+            "TIME",
+            concat!("none, or a duration from ", $min, " to ", $max, ", such as ", $like),
+            |text, _| or_none(text, |text| within(text, $min, $max, parse_duration)),
+        )
+    };
+}
+
+macro_rules! size {
+    ($min:literal to $max:literal, like $like:literal) => {
+        Form::new("SIZE", concat!("a size from ", $min, " to ", $max, ", such as ", $like), |text, _| {
+            within(text, $min, $max, parse_size)
+        })
+    };
+}
+
+macro_rules! count {
+    ($type:ty, $min:literal to $max:literal) => {
+        Form::<$type>::new("N", concat!("a whole number from ", $min, " to ", $max), |text, _| {
+            within(text, $min, $max, parse_count)
+        })
+    };
+}
+
+pub(super) use {count, duration, size};
+
+pub(super) const DATABASE_URL: Form<Secret> =
+    Form::url("a PostgreSQL URL or key=value text, such as postgres://user@host:5432/database", database_url);
+
+pub(super) const LISTEN_URL: Form<Option<Secret>> =
+    Form::url("none, or the like of database_url", |text, fallbacks| {
+        or_none(text, |it| database_url(it, fallbacks))
+    });
+
+pub(super) const AMQP_URL: Form<Secret> =
+    Form::url("an AMQP URL, such as amqp://user@host:5672/vhost, or amqps:// for TLS", |text, _| {
+        url(text.trim_matches(' '), publisher::check_url)
+    });
+
+pub(super) const TABLE: Form<TableName> = Form::new(
+    "TABLE",
+    "[schema.]table, each 1 to 63 bytes, in double quotes where it holds a dot or a quote",
+    |text, _| match TableName::parse(text) {
+        // These quotes are SQL's.
+        Some(table) if text.starts_with('"') => Ok(table),
+        table => bare(text, |_| table),
+    },
+);
+
+pub(super) const TIME_ZONE: Form<Option<String>> =
+    Form::new("ZONE", "none, or a time zone as PostgreSQL names it, such as Asia/Tokyo", |text, _| {
+        or_none(text, |text| bare(text, time_zone))
+    });
+
+pub(super) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
+    one_of(text, &[("on", true), ("true", true), ("off", false), ("false", false)])
+});
+
+pub(super) const ON_DEAD: Form<OnDead> = Form::new("WHAT", "block or skip", |text, _| {
+    one_of(text, &[("block", OnDead::Block), ("skip", OnDead::Skip)])
+});
+
+pub(super) const LOG_FORMAT: Form<LogFormat> = Form::new("FORMAT", "text or json", |text, _| {
+    one_of(text, &[("text", LogFormat::Text), ("json", LogFormat::Json)])
+});
+
+/// No host name: it might resolve to an interface that nobody meant to listen on.
+pub(super) const SOCKET: Form<Option<SocketAddr>> =
+    Form::new("ADDR", "none, or an IP address with a port, such as 127.0.0.1:9790", |text, _| {
+        or_none(text, |text| bare(text, |text| text.parse().ok()))
+    });
+
+pub(super) const FILE: Form<Option<PathBuf>> = Form::new(
+    "FILE",
+    "none, or the path of a file, such as /var/lib/prometheus/node-exporter/outboxd.prom",
+    |text, _| or_none(text, |text| bare(text, file_path)),
+);
+
+pub(super) const EXCHANGE: Form<String> =
+    Form::new("NAME", "the name of an exchange, at most 200 bytes", |text, _| {
+        bare(text, |text| (text.len() <= EXCHANGE_MAX).then(|| text.into()))
+    });
+
+pub(super) const ROUTING_KEY: Form<Template> =
+    Form::new("KEY", "text in which {event_type} and {ordering_key} stand for the event's own", |text, _| {
+        routing_key(text)
+    });
+
+pub(super) const PATTERN: Form<Pattern> =
+    Form::new("TYPE", "an event type, where * stands for any run of characters", |text, _| {
+        bare(text, |text| Pattern::parse(text).ok())
+    });
+
+pub(super) const MEDIA_TYPE: Form<String> =
+    Form::new("TYPE", "a media type of 1 to 255 bytes, such as application/json", |text, _| {
+        bare(text, |text| (1..=SHORT_STRING_MAX).contains(&text.len()).then(|| text.into()))
+    });
+
+pub(super) const UNROUTABLE: Form<Unroutable> =
+    Form::new("WHAT", "fail or accept", |text, _| bare(text, |text| Unroutable::parse(text).ok()));
+
+/// humantime 2.4 panics if nanoseconds carry the sum of a duration's parts past `u64::MAX` seconds
+/// (`18446744073709551615s 1000ms`). Eleven digits in all stay below that, even in years. So do 32 parts of ten digits.
+const DURATION_DIGITS_MAX: usize = 11;
+const PART_DIGITS_MAX: usize = 10;
+const PARTS_MAX: usize = 32;
+
+/// Most bytes of a time zone's name.
+const ZONE_MAX: usize = 63;
+
+/// Reads a duration such as `30s`, `500ms`, `1h 30m` or `1.5h`; the unit is never implied. `None` is any
+/// other text.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let text = text.trim();
+    let digits = text.bytes().filter(u8::is_ascii_digit).count();
+    let parts = || text.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
+    let is_small = parts().count() <= PARTS_MAX && parts().all(|part| part.len() <= PART_DIGITS_MAX);
+    // humantime accepts a bare `0`. We always ask for the unit.
+    if (digits > DURATION_DIGITS_MAX && !is_small) || text == "0" {
+        return None;
+    }
+    humantime::parse_duration(text).ok()
+}
+
+/// A value from `min` to `max`, both included.
+pub(super) fn within<T: PartialOrd>(
+    text: &str,
+    min: &str,
+    max: &str,
+    parse: fn(&str) -> Option<T>,
+) -> Parsed<T> {
+    bare(text.trim(), |text| {
+        let limits = parse(min)?..=parse(max)?;
+        parse(text).filter(|value| limits.contains(value))
+    })
+}
+
+/// `none`, or what `parse` reads.
+pub(super) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Parsed<Option<T>> {
+    match text.trim() {
+        "none" => Ok(None),
+        text => parse(text).map(Some),
+    }
+}
+
+fn one_of<T: Copy>(text: &str, choices: &[(&str, T)]) -> Parsed<T> {
+    bare(text.trim(), |text| choices.iter().find(|(word, _)| *word == text).map(|(_, value)| *value))
+}
+
+/// A whole number in decimal digits alone: no sign, no separators.
+pub(super) fn parse_count<T: FromStr>(text: &str) -> Option<T> {
+    let text = text.trim();
+    // `parse` would take a plus sign.
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
+}
+
+/// Bytes as a whole number with a binary unit: `4096B`, `64KiB`, `8MiB`, `1GiB`.
+pub(super) fn parse_size(text: &str) -> Option<usize> {
+    let text = text.trim();
+    let unit_at = text.find(|c: char| !c.is_ascii_digit())?;
+    let (number, unit) = text.split_at_checked(unit_at)?;
+    let unit: usize = match unit.trim_start() {
+        "B" => 1,
+        "KiB" => 1 << 10,
+        "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
+        _ => return None,
+    };
+    number.parse::<usize>().ok()?.checked_mul(unit)
+}
+
+fn database_url(text: &str, fallbacks: &[Fallback]) -> Parsed<Secret> {
+    url(text.trim(), |text| outbox::check_url(text, fallbacks))
+}
+
+fn url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<Secret> {
+    // A driver may take the empty text for the local server.
+    if text.trim().is_empty() {
+        return Err(Some("is empty".into()));
+    }
+    // The quote would become part of the database's or virtual host's name. After `=` it may end a password.
+    if text.ends_with(['"', '\'']) && !text.contains('=') {
+        return Err(around(text));
+    }
+    let checked = check(text);
+    // Stray characters explain more than the parser's error that they cause.
+    bare(text, |text| checked.is_ok().then(|| Secret::new(text))).map_err(|why| why.or(checked.err()))
+}
+
+/// Refuses what can only be a folder.
+fn file_path(text: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(text);
+    (!text.contains('\0') && path.file_name().is_some() && !text.ends_with('/')).then_some(path)
+}
+
+/// Checks only the characters. The server knows whether the zone exists.
+fn time_zone(text: &str) -> Option<String> {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+-:,.<>".contains(&byte);
+    ((1..=ZONE_MAX).contains(&text.len()) && text.bytes().all(plain)).then(|| text.into())
+}
+
+/// A template whose fixed text alone is too long would make every event invalid, so it is refused here.
+fn routing_key(text: &str) -> Parsed<Template> {
+    let template = Template::parse(text)?;
+    match template.fill("", Some("")) {
+        Ok(fixed) if fixed.len() > SHORT_STRING_MAX => {
+            Err(Some(format!("more than {SHORT_STRING_MAX} bytes before anything is filled in")))
+        }
+        _ => bare(text, |_| Some(template)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_need_their_unit() {
+        let cases = [
+            ("30s", Some(30_000)),
+            ("500ms", Some(500)),
+            ("3m", Some(180_000)),
+            ("1h 30m", Some(5_400_000)),
+            ("1h30m", Some(5_400_000)),
+            ("1.5h", Some(5_400_000)),
+            (" 30 s ", Some(30_000)),
+            ("0s", Some(0)),
+            ("3650d", Some(315_360_000_000)),
+            ("1year 4months 7days 10h 11m 27s 100ms", Some(42_719_151_100)),
+            ("0", None),
+            (" 0 ", None),
+            ("30", None),
+            ("", None),
+            (" ", None),
+            ("s", None),
+            ("-5s", None),
+            ("+5s", None),
+            ("30 parsecs", None),
+            ("30S", None),
+            ("1,5h", None),
+            ("1e3s", None),
+            ("٣٠s", None),
+            ("30ś", None),
+            ("none", None),
+            ("99999999999y", Some(3_155_759_999_968_442_400_000)),
+            ("100000000000y", None),
+            ("18446744073709551616s", None),
+            // humantime panics on these two.
+            ("18446744073709551615s 1000ms", None),
+            ("584542046090y 19767615s 1000ms", None),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(parse_duration(text).map(|duration| duration.as_millis()), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn sizes_have_binary_units() {
+        let cases = [
+            ("4096B", Some(4096)),
+            ("64KiB", Some(65_536)),
+            ("8MiB", Some(8_388_608)),
+            ("1GiB", Some(1_073_741_824)),
+            (" 8 MiB ", Some(8_388_608)),
+            ("008MiB", Some(8_388_608)),
+            ("0B", Some(0)),
+            ("4096", None),
+            ("", None),
+            ("B", None),
+            ("MiB", None),
+            ("8MB", None),
+            ("8M", None),
+            ("8mib", None),
+            ("8MiB/s", None),
+            ("-8MiB", None),
+            ("+8MiB", None),
+            ("1.5MiB", None),
+            ("1_000B", None),
+            ("8MiB 1KiB", None),
+            ("８MiB", None),
+            ("8МiB", None), // a Cyrillic letter
+            ("18446744073709551616B", None),
+            ("18014398509481984KiB", None),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(parse_size(text), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn counts_are_digits_within_their_limits() {
+        let cases = [
+            ("1", Some(1)),
+            ("1000", Some(1000)),
+            (" 500 ", Some(500)),
+            ("0500", Some(500)),
+            ("0", None),
+            ("1001", None),
+            ("", None),
+            (" ", None),
+            ("-1", None),
+            ("+1", None),
+            ("1.0", None),
+            ("1_000", None),
+            ("1 000", None),
+            ("0x10", None),
+            ("٣", None),
+            ("4294967297", None),
+            ("99999999999999999999999999", None),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(within(text, "1", "1000", parse_count::<u32>).ok(), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_limit_may_be_none() {
+        let cases =
+            [("none", Some(None)), (" none ", Some(None)), ("5", Some(Some(5))), ("None", None), ("", None)];
+        for (text, expected) in cases {
+            assert_eq!(
+                or_none(text, |text| within(text, "1", "9", parse_count::<u32>)).ok(),
+                expected,
+                "{text:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn names_fit_into_amqps_short_strings() {
+        let (e200, e201) = ("é".repeat(100), "é".repeat(100) + "x");
+        for (text, fits) in [("", true), ("events", true), (&e200, true), (&e201, false)] {
+            assert_eq!((EXCHANGE.parse)(text, &[]).is_ok(), fits, "{text}");
+        }
+        let (c255, c256) = ("x".repeat(255), "x".repeat(256));
+        for (text, fits) in [("", false), ("text/plain", true), (&c255, true), (&c256, false)] {
+            assert_eq!((MEDIA_TYPE.parse)(text, &[]).is_ok(), fits, "{text}");
+        }
+        let (k255, k256) = (c255.clone() + "{event_type}", c256.clone() + "{ordering_key}");
+        for (text, fits) in
+            [("", true), ("{event_type}", true), (&k255, true), (&k256, false), ("{key}", false)]
+        {
+            assert_eq!(routing_key(text).is_ok(), fits, "{text}");
+        }
+    }
+
+    #[test]
+    fn time_zones_hold_nothing_that_ends_a_literal() {
+        for text in [
+            "UTC",
+            "Asia/Tokyo",
+            "America/Argentina/Buenos_Aires",
+            "Etc/GMT+9",
+            "<+09>-9",
+            "EST5EDT,M3.2.0,M11.1.0",
+        ] {
+            assert_eq!(time_zone(text).as_deref(), Some(text));
+        }
+        for text in ["", "UTC'", "a b", "a\\b", "a;b", "Zürich", &"x".repeat(64)] {
+            assert_eq!(time_zone(text), None, "{text}");
+        }
+    }
+}

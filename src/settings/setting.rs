@@ -1,0 +1,128 @@
+//! What a row of the table says about its setting, and the names that follow from it.
+
+use super::form::SWITCH;
+
+/// One setting, as its user knows it.
+#[derive(Debug, Clone, Copy)]
+pub struct Setting {
+    /// Its key in the configuration file; the flag and the environment variable derive from it.
+    pub name: &'static str,
+    /// Its value when none is given; without one, the commands that use it require it.
+    pub default: Option<&'static str>,
+    /// What a value looks like, as the end of "expected ...".
+    pub form: &'static str,
+    /// What it is for, for `--help` and the README.
+    pub meaning: &'static str,
+    /// What stands for its value in `--help`.
+    pub placeholder: &'static str,
+    /// Whether its value may hold a password and must never be printed.
+    pub secret: bool,
+    /// What it belongs to.
+    pub group: Group,
+}
+
+/// What a setting belongs to; the groups are the headings of `--help`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Group {
+    /// Where the two servers are.
+    Servers,
+    /// When the relay works, and when it ends.
+    Pace,
+    /// What one claim takes.
+    Claim,
+    /// How messages leave.
+    Publish,
+    /// What a refusal leads to.
+    Failures,
+    /// The log; every command has these flags.
+    Log,
+    /// Metrics and health.
+    Watching,
+}
+
+impl Group {
+    /// The heading in `--help`.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Servers => "Servers",
+            Self::Pace => "Pace",
+            Self::Claim => "Claim",
+            Self::Publish => "Publish",
+            Self::Failures => "Failures",
+            Self::Log => "Log",
+            Self::Watching => "Watching",
+        }
+    }
+}
+
+impl Setting {
+    /// The flag: `--batch-rows`.
+    pub fn flag(&self) -> String {
+        format!("--{}", self.name.replace('_', "-"))
+    }
+
+    /// Whether its flag alone means `on`.
+    pub fn is_switch(&self) -> bool {
+        self.form == SWITCH.expected
+    }
+
+    /// The variable that names a file with the value of a secret setting: `DATABASE_URL_FILE`.
+    pub fn file_variable(&self) -> String {
+        format!("{}_FILE", self.variable())
+    }
+
+    /// The environment variable: `OUTBOXD_BATCH_ROWS`. The two URLs have the names that every tool knows.
+    pub fn variable(&self) -> String {
+        match self.name {
+            "database_url" | "amqp_url" => self.name.to_uppercase(),
+            name => format!("OUTBOXD_{}", name.to_uppercase()),
+        }
+    }
+}
+
+/// One key of a `[[route]]` in the configuration file. Routes have neither flags nor variables.
+#[derive(Debug, Clone, Copy)]
+pub struct RouteKey {
+    /// The key.
+    pub name: &'static str,
+    /// Its value when none is given; without one it must be given.
+    pub default: Option<&'static str>,
+    /// What a value looks like, as the end of "expected ...".
+    pub form: &'static str,
+}
+
+/// Turns the rows of `table.rs` into [`SETTINGS`](super::SETTINGS), its documentation, and the code that reads them.
+macro_rules! settings {
+    (@default) => { None };
+    (@default $default:literal) => { Some($default) };
+    ($($group:ident {
+        $($name:ident $(= $default:literal)?, $meaning:literal, $form:expr => $($part:ident $(.$field:ident)*),+;)+
+    })+) => {
+        /// Every setting, in the order of `--help` and the README.
+        ///
+        /// | name | default | meaning | form |
+        /// |---|---|---|---|
+        $($(#[doc = concat!(
+            " | `", stringify!($name), "` | ", $("`", stringify!($default), "`",)?
+            " | `", $meaning, "` | `", stringify!($form), "` |",
+        )])+)+
+        pub const SETTINGS: &[Setting] = &[$($(Setting {
+            name: stringify!($name),
+            default: settings!(@default $($default)?),
+            form: $form.expected,
+            meaning: $meaning,
+            placeholder: $form.placeholder,
+            secret: $form.secret,
+            group: Group::$group,
+        },)+)+];
+
+        /// Reads every setting into its places.
+        pub(super) fn read_rows(reader: &Reader<'_>, values: &mut Values) {
+            $($(
+                let read = reader.setting(stringify!($name), $form.parse);
+                $(values.$part.store(&read, |part| &mut (*part)$(.$field)*);)+
+            )+)+
+        }
+    };
+}
+pub(super) use settings;

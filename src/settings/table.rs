@@ -1,0 +1,115 @@
+//! The table of settings. Each is one row, from which its flag, variable, key in the file, help and checks follow:
+//!
+//! ```text
+//! name = "default", "help",
+//!     form and limits => where the value goes in `Values`;
+//! ```
+//!
+//! # Adding a setting
+//! 1. Add its row here. The forms are in `form.rs`.
+//! 2. Give it a field in `Values` (`read.rs`) and hand that out in `mod.rs`; `log_format` is the example. Hosts write
+//!    `Config` and its parts out in full, so those never gain a field.
+//! 3. Add it to the README's table, which `tests/tidy.rs` compares with this one.
+//!
+//! `run`, `once` and `check` get its flag by themselves. The other commands list their flags by name.
+
+use super::form::*;
+use super::read::{Reader, Values};
+use super::setting::{Group, RouteKey, Setting, settings};
+use crate::route::CONTENT_TYPE;
+
+settings! {
+    Servers {
+        database_url, "PostgreSQL, where the outbox is",
+            DATABASE_URL => database.url;
+        amqp_url, "RabbitMQ, where the messages go",
+            AMQP_URL => broker.url;
+        table = "event_outbox", "the outbox, as [schema.]table",
+            TABLE => database.table, table;
+        time_zone = "none", "zone of times that are stored without one",
+            TIME_ZONE => database.time_zone;
+        open_timeout = "10s", "longest wait for a usable session",
+            duration!("1s" to "5m", like "10s") => database.open_timeout, broker.open_timeout;
+    }
+    Pace {
+        interval = "30s", "beat of the fixed rate",
+            duration!("10ms" to "24h", like "30s, 500ms or 3m") => interval;
+        min_age = "30s", "age at which a WAITING event is due",
+            duration!("0s" to "30d", like "30s") => claim.min_age;
+        max_age = "none", "age at which a WAITING event expires",
+            duration!(none or "1s" to "3650d", like "3m or 1d") => claim.max_age;
+        grace = "10s", "longest time from SIGTERM to the end",
+            duration!("1s" to "10m", like "10s") => grace;
+        listen = "off", "a commit wakes the relay; min_age is 0s then",
+            SWITCH => listen;
+        listen_url = "none", "where it listens, if not at database_url",
+            LISTEN_URL => listen_url;
+    }
+    Claim {
+        batch_rows = "500", "most events in one claim",
+            count!(usize, "1" to "10000") => claim.batch_rows;
+        batch_bytes = "8MiB", "most payload in one claim",
+            size!("1KiB" to "256MiB", like "8MiB") => claim.batch_bytes;
+        claim_max_idle = "60s", "the server ends a claim idle this long",
+            duration!("5s" to "1h", like "60s") => database.claim_max_idle;
+    }
+    Publish {
+        workers = "2", "publishing threads, a channel each",
+            count!(usize, "1" to "32") => broker.workers;
+        window = "256", "most unconfirmed messages per channel",
+            count!(usize, "1" to "10000") => broker.window;
+        window_bytes = "4MiB", "most unconfirmed bytes per channel",
+            size!("1KiB" to "64MiB", like "4MiB") => broker.window_bytes;
+        publish_timeout = "15s", "longest wait for the next confirm",
+            duration!("1s" to "10m", like "15s") => broker.publish_timeout;
+        payload_max = "16MiB", "largest payload that is sent",
+            size!("1KiB" to "512MiB", like "16MiB") => routing.payload_max, claim.payload_max;
+        exchange = "", "where events go that no route names",
+            EXCHANGE => routing.fallback.exchange;
+        routing_key = "{event_type}", "their routing key",
+            ROUTING_KEY => routing.fallback.routing_key;
+    }
+    Failures {
+        max_failures = "3", "refusals until an event is DEAD",
+            count!(u32, "1" to "1000") => retry.max_failures, claim.max_failures;
+        on_dead = "block", "what a DEAD event does to its ordering key",
+            ON_DEAD => claim.on_dead;
+        backoff_base = "30s", "first longest wait after a refusal; doubles",
+            duration!("1ms" to "24h", like "30s") => retry.backoff_base;
+        backoff_max = "10m", "longest wait after any refusal",
+            duration!("1ms" to "24h", like "10m") => retry.backoff_max;
+        retention = "none", "age at which finished events are purged",
+            duration!(none or "1s" to "3650d", like "30d") => retention;
+    }
+    Log {
+        log_format = "text", "what lines of the log look like",
+            LOG_FORMAT => log_format;
+    }
+    Watching {
+        metrics_addr = "none", "metrics, health and a status page",
+            SOCKET => metrics.addr;
+        metrics_file = "none", "metrics for the textfile collector",
+            FILE => metrics.file;
+    }
+}
+
+/// Every key of a `[[route]]`, in the order of the README.
+pub const ROUTE_KEYS: &[RouteKey] = &[
+    RouteKey { name: "event_type", default: None, form: PATTERN.expected },
+    RouteKey { name: "exchange", default: None, form: EXCHANGE.expected },
+    RouteKey { name: "routing_key", default: Some("{event_type}"), form: ROUTING_KEY.expected },
+    RouteKey { name: "content_type", default: Some(CONTENT_TYPE), form: MEDIA_TYPE.expected },
+    RouteKey { name: "unroutable", default: Some("fail"), form: UNROUTABLE.expected },
+];
+
+impl Setting {
+    pub(super) fn named(name: &str) -> Option<&'static Self> {
+        SETTINGS.iter().find(|setting| setting.name == name)
+    }
+}
+
+impl RouteKey {
+    pub(super) fn named(name: &str) -> Option<&'static Self> {
+        ROUTE_KEYS.iter().find(|key| key.name == name)
+    }
+}

@@ -1,0 +1,3 @@
+//! Code that only tests and fuzzing are built with.
+
+pub mod properties;
