@@ -1,9 +1,9 @@
-//! The style of the source tree, as far as a program can read it: borders, SQL, printing, panics, sizes, and the
+//! The style of the source tree, as far as a program can read it: borders, rings, SQL, printing, panics, sizes, and the
 //! README's configuration table.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -86,6 +86,69 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         }
     }
     assert_eq!(found, Vec::<String>::new());
+}
+
+/// Holds for the top-level modules, and for the folders within each folder. A `pub use` only keeps a released path.
+#[test]
+fn no_module_imports_one_that_imports_it() {
+    let sources = sources();
+    let all: BTreeMap<String, Vec<String>> = sources.iter().map(|it| (it.module(), it.paths(true))).collect();
+    let is_node =
+        |module: &str| !module.contains('/') || all.keys().any(|it| it.starts_with(&format!("{module}/")));
+    let mut imports = BTreeMap::new();
+    // The hooks for simulated time and known defects are not in the product.
+    for source in sources.iter().filter(|it| !["lib.rs", "mutants.rs", "simulated.rs"].contains(&&*it.path)) {
+        for path in source.paths(false) {
+            // A name that a folder's `mod.rs` has imported counts for the place that it comes from.
+            let (owner, name) = path.rsplit_once('/').unwrap_or(("", &path));
+            let origin = all.get(owner).into_iter().flatten().find(|it| it.ends_with(&format!("/{name}")));
+            for target in [&path].into_iter().chain(origin) {
+                let pair =
+                    siblings(&source.module(), target).filter(|(from, to)| is_node(from) && is_node(to));
+                imports.extend(pair.map(|pair| (pair, format!("{} uses {target}", source.path))));
+            }
+        }
+    }
+    let on_ring = |(from, to): &(String, String)| {
+        let (mut reached, mut todo) = (BTreeSet::new(), vec![to]);
+        while let Some(module) = todo.pop() {
+            todo.extend(imports.keys().filter(|it| it.0 == *module && reached.insert(&it.1)).map(|it| &it.1));
+        }
+        reached.contains(from)
+    };
+    let found: Vec<_> = imports.iter().filter(|(pair, _)| on_ring(pair)).map(|(_, place)| place).collect();
+    assert!(imports.contains_key(&("relay".into(), "outbox".into())), "{imports:#?}");
+    assert!(found.is_empty(), "these imports form rings: {found:#?}");
+}
+
+/// Types decide. Only the files where a foreign or stored text becomes a value may look for words in it.
+#[test]
+fn nothing_is_decided_by_words_in_a_text() {
+    let borders = [
+        // What the table has stored.
+        "last_error.rs",
+        // What people type.
+        "settings/",
+        "cli/secrets.rs",
+        "cli/settings.rs",
+        // What the clients and servers report only as text.
+        "outbox/connect/failure.rs",
+        "publisher/wire.rs",
+        // Definitions from the catalog.
+        "outbox/table/",
+    ];
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|it| !borders.iter().any(|border| it.path.starts_with(border))) {
+        for (before, text) in source.code.split("\"\"").zip(&source.strings) {
+            let searches = [".contains(", ".starts_with(", ".ends_with("]
+                .iter()
+                .any(|call| before.trim_end().ends_with(call));
+            if searches && text.chars().filter(char::is_ascii_alphabetic).count() > 2 {
+                found.push(format!("{} looks for {text:?}", source.path));
+            }
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }
 
 #[test]
@@ -229,6 +292,72 @@ fn code_and_strings_are_told_apart() {
     assert!(!is_statement("select") && !is_statement("commit") && !is_statement("update your configuration"));
     assert!(!is_statement("create it with: outboxd init"));
     assert!(sources().len() > 20 && sources().iter().all(|source| source.lines > 0));
+}
+
+#[test]
+fn paths_are_read_from_groups_and_from_expressions() {
+    let code = "use super::{b::{C, d as e}, f};\npub use crate::g::H;\nfn i() { crate::j::k(1) }".into();
+    let source = Source { path: "x/a/mod.rs".into(), code, strings: Vec::new(), lines: 3 };
+    assert_eq!(source.paths(false), ["x/b/C", "x/b/d", "x/f", "j/k"]);
+    assert_eq!(siblings("x/a/y", "x/b/C"), Some(("x/a".into(), "x/b".into())));
+    assert_eq!(siblings("x", "x/b/C"), None);
+}
+
+impl Source {
+    /// Such as `relay/host`.
+    fn module(&self) -> String {
+        self.path.trim_end_matches(".rs").trim_end_matches("/mod").into()
+    }
+
+    /// The paths that it imports or spells out from `crate` or `super` on, such as `relay/host/Stage1`.
+    fn paths(&self, with_exports: bool) -> Vec<String> {
+        let code = ["{", "}", ",", "::"]
+            .iter()
+            .fold(self.code.clone(), |code, it| code.replace(it, &format!(" {it} ")));
+        let code =
+            code.replace(|c: char| !c.is_alphanumeric() && !c.is_whitespace() && !"_{},:".contains(c), " ; ");
+        let words: Vec<&str> = code.split_whitespace().collect();
+        let (mut rest, mut found) = (&words[..], Vec::new());
+        while !rest.is_empty() {
+            rest = match rest {
+                ["pub", "use", tree @ ..] if !with_exports => read_tree(tree, "", &mut Vec::new()),
+                ["use", tree @ ..] | tree @ ["crate" | "super", "::", ..] => {
+                    read_tree(tree, &self.module(), &mut found)
+                }
+                _ => &rest[1..],
+            };
+        }
+        found
+    }
+}
+
+/// Adds the paths of a tree such as `a::{b, c::d}` below `base`, and returns the words after it.
+fn read_tree<'a>(words: &'a [&'a str], base: &str, found: &mut Vec<String>) -> &'a [&'a str] {
+    let below = |name: &str| format!("{base}/{name}").trim_start_matches('/').to_owned();
+    match words {
+        ["crate", "::", rest @ ..] => read_tree(rest, "", found),
+        ["super", "::", rest @ ..] => read_tree(rest, base.rsplit_once('/').map_or("", |it| it.0), found),
+        [name, "::", rest @ ..] => read_tree(rest, &below(name), found),
+        ["{", ..] => {
+            let mut rest = words;
+            while let ["{" | ",", next @ ..] = rest {
+                rest = read_tree(next, base, found);
+            }
+            &rest[1..]
+        }
+        [] | ["}", ..] => words,
+        [name, "as", _, rest @ ..] | [name, rest @ ..] => {
+            found.push(below(name));
+            rest
+        }
+    }
+}
+
+/// The two modules at which two paths part; `None` if one lies within the other.
+fn siblings(from: &str, to: &str) -> Option<(String, String)> {
+    let depth = from.split('/').zip(to.split('/')).position(|(a, b)| a != b)?;
+    let cut = |path: &str| path.split('/').take(depth + 1).collect::<Vec<_>>().join("/");
+    Some((cut(from), cut(to)))
 }
 
 /// Whether the code uses something under this path, in full or from a group.
