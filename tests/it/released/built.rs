@@ -1,5 +1,5 @@
-//! Programs other than today's binary: a host of a release, and the relay of a release. They are built below the target
-//! folder, with today's dependencies as they are built already.
+//! Programs other than today's binary: a host of a release, and the relay of a release. Each is built as an example of its
+//! package. That way the dependencies have the same features as in the tests, and are not built again.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,17 +20,14 @@ pub(super) fn host() -> &'static Path {
         let (name, frozen) = ("released-host", Path::new(FIRST).join("host"));
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir_all(folder.join("src")).unwrap();
-        write(&folder.join("src/main.rs"), &read(&frozen.join("src/main.rs")));
-        // Another profile would have all dependencies built again.
-        let (ours, theirs) = (read("Cargo.toml"), read(&frozen.join("Cargo.toml")));
-        let profile = ours.split("\n\n").find(|it| it.contains("[profile.dev]")).unwrap();
+        write(&folder.join("src/main.rs"), &read(frozen.join("src/main.rs")));
+        let (ours, theirs) = (read("Cargo.toml"), read(frozen.join("Cargo.toml")));
+        let section = |head: &str| ours.split("\n\n").find(|it| it.contains(head)).unwrap();
+        let (profile, tools) = (section("[profile.dev]"), section("[dev-dependencies]"));
         assert!(theirs.contains("\"../../../..\""), "{theirs}");
         let manifest = theirs.replace("\"../../../..\"", &format!("{ROOT:?}"));
-        write(&folder.join("Cargo.toml"), &format!("{manifest}\n{profile}\n"));
-        let package = format!(
-            "\n[[package]]\nname = \"{name}\"\nversion = \"0.1.0\"\ndependencies = [\"outboxd\", \"serde_json\"]\n"
-        );
-        fs::write(folder.join("Cargo.lock"), read("Cargo.lock") + &package).unwrap();
+        write(&folder.join("Cargo.toml"), &format!("{manifest}\n{profile}\n{tools}\n{}", example(name)));
+        fs::write(folder.join("Cargo.lock"), read("Cargo.lock")).unwrap();
         build(&folder, name)
     });
     &HOST
@@ -45,13 +42,17 @@ pub(super) fn relay() -> &'static Path {
         let manifest = folder.join("Cargo.toml");
         if !fs::read_to_string(&manifest).is_ok_and(|it| it.contains(&name)) {
             check_out(&folder);
-            let binary = format!("\n[[bin]]\nname = \"{name}\"\npath = \"src/main.rs\"\n");
-            fs::write(&manifest, read(&manifest) + &binary).unwrap();
+            fs::write(&manifest, read(&manifest) + &example(&name)).unwrap();
         }
         fs::write(folder.join("Cargo.lock"), read("Cargo.lock")).unwrap();
         build(&folder, &name)
     });
     &RELAY
+}
+
+/// The section of a manifest that makes `src/main.rs` an example.
+fn example(name: &str) -> String {
+    format!("\n[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"\n")
 }
 
 /// Puts the sources of the release there, from the repository's own history.
@@ -70,15 +71,15 @@ fn check_out(folder: &Path) {
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder)).unwrap();
 }
 
-/// Builds a package's binary into today's target folder, behind whatever else runs.
+/// Builds a package's example into today's target folder.
 fn build(folder: &Path, name: &str) -> PathBuf {
     let profile = Path::new(OUTBOXD).parent().unwrap();
-    let mut cargo = Command::new("nice");
-    cargo.arg(env::var_os("CARGO").unwrap_or_else(|| "cargo".into())).args(["build", "--bin", name]);
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--example", name]);
     cargo.arg("--manifest-path").arg(folder.join("Cargo.toml"));
     cargo.arg("--target-dir").arg(profile.parent().unwrap());
     run(&mut cargo).unwrap_or_else(|said| panic!("{name} does not build any more:\n{said}"));
-    profile.with_file_name("debug").join(name)
+    profile.with_file_name("debug").join("examples").join(name)
 }
 
 /// Runs a program to its end; the error is what it said.

@@ -63,7 +63,7 @@ fn exit_codes_without_a_server_are_the_same() {
     let urls = [("DATABASE_URL", "postgres://u@127.0.0.1:1/d"), ("AMQP_URL", "amqp://127.0.0.1:1")];
     let short = [("OUTBOXD_OPEN_TIMEOUT", "1s"), ("OUTBOXD_GRACE", "1s")];
     let down = [urls, short].concat();
-    let cases: [(&str, &[&str], &[(&str, &str)]); 9] = [
+    let cases: [(&str, &[&str], &[_]); 9] = [
         ("--version", &["--version"], &[]),
         ("no command", &[], &[]),
         ("unknown flag", &["run", "--nope"], &[]),
