@@ -1,8 +1,8 @@
-//! Commands that a message names, as a shell takes them. Pure.
+//! Commands for error messages, quoted so that they can be pasted into a shell. Pure.
 
 use crate::config::TableName;
 
-/// The table that commands take without being told.
+/// The table that needs no `--table`.
 const DEFAULT_TABLE: &str = "event_outbox";
 
 /// `outboxd` with these arguments, on this table.
@@ -10,7 +10,7 @@ pub fn outboxd(arguments: &str, table: &TableName) -> String {
     format!("outboxd {arguments}{}", at(table))
 }
 
-/// What a command needs besides to find this table: nothing, for the usual one.
+/// ` --table NAME`, or nothing for the default table.
 pub fn at(table: &TableName) -> String {
     match table {
         TableName { schema: None, name } if name == DEFAULT_TABLE => String::new(),
@@ -18,7 +18,7 @@ pub fn at(table: &TableName) -> String {
     }
 }
 
-/// One word, whatever is in it.
+/// Quotes any text as one shell word.
 pub fn word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@".contains(c);
     match !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {

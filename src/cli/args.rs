@@ -1,5 +1,5 @@
-//! The command line: which commands there are and what each takes. Reads no environment, opens no file, and
-//! knows no setting by heart: their flags come from the library's table.
+//! The command line: which commands there are and what each takes. Reads no environment and opens no file. The
+//! flags of settings come from the library's table.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,6 +12,8 @@ use super::check;
 use super::enqueue::{self, Enqueue};
 use super::once::{self, Once};
 use super::operate::{self, Operate};
+use super::secrets::may_be_secret;
+use super::settings::CONFIG;
 
 /// A command line that was understood.
 #[derive(Debug)]
@@ -56,9 +58,6 @@ pub(crate) enum Action {
     Operate(Operate),
 }
 
-/// The id of `--config`.
-pub(super) const CONFIG: &str = "config";
-
 /// Understands a command line, program name first.
 ///
 /// # Errors
@@ -73,12 +72,10 @@ pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, cl
     Ok(Args { action, verbose: matches.get_count("verbose"), matches })
 }
 
-/// clap repeats what it could not place. An address among the arguments may hold a password.
+/// clap quotes the arguments that it does not understand. An address among the arguments may hold a password.
 fn without_addresses(mut error: clap::Error) -> clap::Error {
-    let holds_address = |value: &ContextValue| match value {
-        ContextValue::String(text) => text.contains("://") || text.contains("password"),
-        _ => false,
-    };
+    let holds_address =
+        |value: &ContextValue| matches!(value, ContextValue::String(text) if may_be_secret(text));
     let suspects: Vec<ContextKind> =
         error.context().filter(|(_, value)| holds_address(value)).map(|(kind, _)| kind).collect();
     for kind in suspects {
@@ -134,20 +131,9 @@ fn command() -> Command {
 fn init() -> Command {
     settings(Command::new("init"), &["database_url", "table", "open_timeout"])
         .about("Create the outbox table, or bring it up to date")
-        .arg(Arg::new("print").long("print").action(ArgAction::SetTrue).help("print the SQL, change nothing"))
-        .arg(
-            Arg::new("inbox")
-                .long("inbox")
-                .action(ArgAction::SetTrue)
-                .conflicts_with("notify")
-                .help("the table of a consumer instead, event_inbox"),
-        )
-        .arg(
-            Arg::new("notify")
-                .long("notify")
-                .action(ArgAction::SetTrue)
-                .help("also the trigger that tells a relay with --listen of commits"),
-        )
+        .arg(switch("print", "print the SQL, change nothing"))
+        .arg(switch("inbox", "the table of a consumer instead, event_inbox").conflicts_with("notify"))
+        .arg(switch("notify", "also the trigger that tells a relay with --listen of commits"))
         .after_help(examples("outboxd init --print | psql", "outboxd init --table app.event_outbox"))
 }
 
@@ -183,17 +169,23 @@ fn status() -> Command {
     ];
     settings(Command::new("status"), &names)
         .about("Say what the outbox holds and whether both servers are there")
-        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("print JSON"))
+        .arg(switch("json", "print JSON"))
         .after_help(examples("outboxd status", "outboxd status --json --config /etc/outboxd.toml"))
 }
 
+/// A flag without a value.
+pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
+}
+
+/// The names of all settings.
 pub(super) fn all() -> Vec<&'static str> {
     SETTINGS.iter().map(|setting| setting.name).collect()
 }
 
 /// The flags of these settings, under the headings of their groups.
 pub(super) fn settings(command: Command, names: &[&str]) -> Command {
-    // Those of the log are there already, for all commands.
+    // The log's flags are global.
     let used = SETTINGS.iter().filter(|it| it.group != Group::Log && names.contains(&it.name));
     command.args(used.map(flag))
 }

@@ -23,7 +23,7 @@ mod watch;
 use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use outboxd::config::{LogFormat, Problems};
+use outboxd::config::{Config, Database, LogFormat, Operator, Problems, TableName};
 
 use args::{Action, Args};
 use exit::Exit;
@@ -52,7 +52,7 @@ pub(crate) fn main(
         }
     };
     logging::start(args.verbose);
-    // A panic is a bug of ours. It has been logged by then, and must not look like anything else.
+    // The panic hook has logged it. Exit with the code for a bug.
     let exit = catch_unwind(AssertUnwindSafe(|| perform(&args, environment))).unwrap_or(Exit::Internal);
     let exit = print::end(exit);
     logging::flush();
@@ -61,39 +61,27 @@ pub(crate) fn main(
 
 fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Exit {
     let environment: Vec<_> = environment.into_iter().collect();
-    // `check` tells of them itself.
+    // `check` reports exposed passwords as findings.
     if !matches!(args.action, Action::Check { .. }) {
         settings::warn_of_passwords(&args.matches);
     }
+    let (matches, variables) = (&args.matches, || environment.iter().cloned());
+    let config = || settings::read(matches, variables(), Config::from_given);
+    let database = || settings::read(matches, variables(), |given, _| Database::from_given(given));
+    let table = || settings::read(matches, variables(), |given, _| TableName::from_given(given));
+    let operator = || settings::read(matches, variables(), Operator::from_given);
     let done = match &args.action {
         Action::Init { print: true, inbox: true, .. } => Ok(init::print_inbox()),
-        Action::Init { print: false, inbox: true, .. } => {
-            settings::database(&args.matches, environment).map(|it| init::apply_inbox(&it))
-        }
-        Action::Init { print: true, inbox: false, notify } => {
-            settings::table(&args.matches, environment).map(|table| init::print(&table, *notify))
-        }
-        Action::Init { print: false, inbox: false, notify } => {
-            settings::database(&args.matches, environment).map(|it| init::apply(&it, *notify))
-        }
-        Action::Enqueue(event) => {
-            settings::database(&args.matches, environment).map(|it| enqueue::enqueue(&it, event.clone()))
-        }
-        Action::Run => {
-            let manager = Manager::of(&environment, std::process::id());
-            settings::config(&args.matches, environment).map(|it| relay::run(it, manager))
-        }
-        Action::Once(asked) => settings::config(&args.matches, environment).map(|it| match asked.dry_run {
-            true => preview::preview(&it),
-            false => once::once(it, asked),
-        }),
-        Action::Check { json } => Ok(check::check(settings::checked(&args.matches, environment), *json)),
-        Action::Status { json } => {
-            settings::config(&args.matches, environment).map(|it| status::status(it, *json))
-        }
-        Action::Operate(asked) => {
-            settings::operator(&args.matches, environment).map(|it| operate::perform(it, asked))
-        }
+        Action::Init { inbox: true, .. } => database().map(|it| init::apply_inbox(&it)),
+        Action::Init { print: true, notify, .. } => table().map(|it| init::print(&it, *notify)),
+        Action::Init { notify, .. } => database().map(|it| init::apply(&it, *notify)),
+        Action::Enqueue(event) => database().map(|it| enqueue::enqueue(&it, event.clone())),
+        Action::Run => config().map(|it| relay::run(it, Manager::of(&environment, std::process::id()))),
+        Action::Once(asked) if asked.dry_run => config().map(|it| preview::preview(&it)),
+        Action::Once(asked) => config().map(|it| once::once(it, asked)),
+        Action::Check { json } => Ok(check::check(settings::checked(matches, variables()), *json)),
+        Action::Status { json } => config().map(|it| status::status(it, *json)),
+        Action::Operate(asked) => operator().map(|it| operate::perform(it, asked)),
     };
     done.unwrap_or_else(|problems| misconfigured(&problems))
 }

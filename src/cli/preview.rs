@@ -1,9 +1,10 @@
 //! `outboxd once --dry-run`: what a run would do.
 
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgMatches};
 use outboxd::config::Config;
 use outboxd::relay::{Plan, Previewed, preview as look};
 
+use super::args::switch;
 use super::exit::Exit;
 use super::print;
 
@@ -14,10 +15,7 @@ const DRY_RUN: &str = "dry_run";
 
 /// Its flag.
 pub(super) fn flag() -> Arg {
-    Arg::new(DRY_RUN)
-        .long("dry-run")
-        .action(ArgAction::SetTrue)
-        .help("say what would be published, change nothing")
+    switch("dry-run", "say what would be published, change nothing").id(DRY_RUN)
 }
 
 /// Whether it was given.

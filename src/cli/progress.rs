@@ -1,12 +1,11 @@
-//! One line on the terminal that says how far a long command is, how fast it goes and how long it will take: rewritten in
-//! place, gone at the end, and only where standard error is a terminal. Drawn by a thread of its own, so that a terminal
-//! that is stopped holds nobody up.
+//! The progress line of a long command, shown only if standard error is a terminal. It has its own thread, so that a
+//! stopped terminal does not block the command.
 
 use std::env;
 use std::io::{self, IsTerminal, StderrLock, Write};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ const REDRAW: Duration = Duration::from_millis(250);
 /// How long the end of a command waits for the line to be gone.
 const CLEAR_MAX: Duration = Duration::from_millis(500);
 
-/// Has the terminal keep on one line what is longer than it is wide, and wrap what is written afterwards.
+/// Switch the terminal's line wrapping off and on.
 const NO_WRAP: &str = "\x1b[?7l";
 const WRAP: &str = "\x1b[?7h";
 
@@ -26,15 +25,14 @@ static SHOWN: AtomicUsize = AtomicUsize::new(0);
 /// How much there is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Total {
-    /// So much.
     Exactly(u64),
-    /// So much at the moment; others may add to it, or do some of it.
+    /// Other processes may add work or do some of it.
     About(u64),
-    /// That much, and nobody has counted the rest.
+    /// Counting stopped here.
     MoreThan(u64),
 }
 
-/// The line, for as long as this is kept.
+/// Shows the line until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
     count: Count,
@@ -42,24 +40,23 @@ pub(crate) struct Progress {
     ended: Receiver<()>,
 }
 
-/// What was done so far; for whoever does it, on any thread.
+/// The numbers in the line. Any thread may update them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Count(Arc<Counted>);
+pub(crate) struct Count(Arc<SharedCount>);
 
 #[derive(Debug, Default)]
-struct Counted {
+struct SharedCount {
     done: AtomicU64,
-    total: AtomicU64,
-    kind: AtomicU64,
+    total: Mutex<Option<Total>>,
 }
 
-/// Whether there is anybody to look at it, on a terminal that can rewrite a line.
+/// Whether standard error is a terminal that can rewrite a line.
 pub(crate) fn is_wanted() -> bool {
     io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|it| it != "dumb")
 }
 
 impl Progress {
-    /// Shows the line from soon on; `done` is what the command does, such as `purged`. None where nobody would see it.
+    /// Starts drawing; `None` without a terminal. `done` is the verb, such as `purged`.
     pub(crate) fn start(done: &'static str) -> Option<Self> {
         if !is_wanted() {
             return None;
@@ -77,7 +74,7 @@ impl Progress {
         drawing.is_ok().then_some(Self { count, end: Some(end), ended })
     }
 
-    /// Its count, for others.
+    /// A handle for updating the numbers.
     pub(crate) fn count(&self) -> Count {
         self.count.clone()
     }
@@ -91,12 +88,12 @@ impl Drop for Progress {
 }
 
 impl Count {
-    /// So much is done.
+    /// Sets how much is done.
     pub(crate) fn set(&self, done: u64) {
         self.0.done.store(done, Ordering::Relaxed);
     }
 
-    /// So much more is done.
+    /// Adds to what is done.
     pub(crate) fn add(&self, done: u64) {
         self.0.done.fetch_add(done, Ordering::Relaxed);
     }
@@ -106,24 +103,13 @@ impl Count {
         self.0.done.load(Ordering::Relaxed)
     }
 
-    /// How much there is to do.
+    /// Sets the total.
     pub(crate) fn is_of(&self, total: Total) {
-        let (kind, total) = match total {
-            Total::Exactly(total) => (1, total),
-            Total::About(total) => (2, total),
-            Total::MoreThan(total) => (3, total),
-        };
-        self.0.total.store(total, Ordering::Relaxed);
-        self.0.kind.store(kind, Ordering::Release);
+        *self.0.total.lock().unwrap_or_else(PoisonError::into_inner) = Some(total);
     }
 
     fn total(&self) -> Option<Total> {
-        let kind = self.0.kind.load(Ordering::Acquire);
-        let total = self.0.total.load(Ordering::Relaxed);
-        [Total::Exactly(total), Total::About(total), Total::MoreThan(total)]
-            .into_iter()
-            .zip(1..)
-            .find_map(|(it, number)| (number == kind).then_some(it))
+        *self.0.total.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -148,7 +134,7 @@ fn line(what: &str, done: u64, total: Option<Total>, since: Duration) -> String 
 fn draw(text: &str) {
     let mut out = io::stderr().lock();
     let width = text.chars().count();
-    // What is left of a longer one is written over.
+    // Blanks overwrite the rest of a longer line.
     let rest = SHOWN.swap(width, Ordering::Relaxed).saturating_sub(width);
     write_whole(&mut out, &format!("{NO_WRAP}\r{text}{:rest$}{WRAP}", ""));
 }
@@ -161,7 +147,7 @@ pub(crate) fn clear(out: &mut StderrLock<'_>) {
     }
 }
 
-/// At once, so that a process that is killed leaves no terminal that does not wrap.
+/// One write, so that a kill cannot leave wrapping switched off.
 fn write_whole(out: &mut StderrLock<'_>, text: &str) {
     let _ = out.write_all(text.as_bytes());
 }

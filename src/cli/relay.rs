@@ -28,9 +28,9 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
         Ok(relay) => relay,
         Err(exit) => return exit,
     };
-    // Whether the servers are there is no matter of the start: a relay waits for them.
-    if let Some(mut watching) = manager.ready(watch::silence_max(config.database.open_timeout)) {
-        relay = relay.observed_by(move |happening| watching.note(happening));
+    // Ready even if a server is down: the relay waits for it.
+    if let Some(mut notifier) = manager.ready(watch::silence_max(config.database.open_timeout)) {
+        relay = relay.observed_by(move |happening| notifier.observe(happening));
     }
     let total = relay.run(&stop);
     relay.close();
@@ -38,8 +38,7 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
     Exit::Done
 }
 
-/// A request to stop, which SIGTERM and SIGINT make; none when that cannot be, which is said. The end of the grace ends the
-/// process, or is told to `grace_over`, whose receiver ends it.
+/// A [`Stop`] that SIGTERM and SIGINT request; see [`signals::listen`]. Prints the error and returns `None` on failure.
 pub(super) fn stop_on_signals(
     config: &Config,
     manager: &Manager,
@@ -55,8 +54,8 @@ pub(super) fn stop_on_signals(
     }
 }
 
-/// A relay that is frozen and wakes up after others have taken its claim over must find its connection to the
-/// broker closed: what it still had in its buffers would otherwise be sent a second time.
+/// A frozen relay loses its claim after `claim_max_idle`. The broker must have closed its connection by then, or the
+/// relay sends its buffered messages when it wakes up.
 fn warn_of_short_claims(config: &Config) {
     let idle = config.database.claim_max_idle;
     match publisher::cut_off(config.broker.url.expose()) {

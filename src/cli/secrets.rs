@@ -1,5 +1,5 @@
-//! Secrets that stand in files: those that a variable names (`DATABASE_URL_FILE`), and systemd's credentials. Reads them,
-//! and only those that the command uses; what is in them is no business of this file.
+//! Secrets in files: those that a variable names (`DATABASE_URL_FILE`), and systemd's credentials. Reads only the ones
+//! that the command uses, and does not check them.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -12,7 +12,7 @@ use outboxd::config::{Given, Origin, Problem, SETTINGS, Setting};
 /// Where systemd puts a service's credentials.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
-/// Most bytes of a secret; far more than a URL needs, and an end to `/dev/zero`.
+/// Most bytes of a secret; this also bounds `/dev/zero`.
 const SECRET_MAX: u64 = 64 * 1024;
 
 /// Where secrets may be found, by the environment.
@@ -23,7 +23,7 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Whether a variable is one of these, and then takes it. An empty one counts as not set.
+    /// Keeps the variable and returns true if it says where secrets are. An empty one counts as not set.
     pub(super) fn take(&mut self, name: &str, value: &OsString) -> bool {
         if name == CREDENTIALS_VARIABLE {
             self.credentials = (!value.is_empty()).then(|| value.into());
@@ -89,7 +89,7 @@ impl Secrets {
     }
 }
 
-/// Whether the command has use for the setting. Others' files need not be there.
+/// Whether the command uses the setting. If not, its file need not exist.
 fn uses(matches: &ArgMatches, setting: &Setting) -> bool {
     matches.try_contains_id(setting.name).is_ok()
 }
@@ -112,7 +112,7 @@ pub(super) fn text_of(path: &Path, bytes_max: u64) -> io::Result<String> {
     if bytes.len() as u64 > bytes_max {
         return Err(io::Error::other(format!("more than {bytes_max} bytes")));
     }
-    // Its byte order mark, either way round.
+    // UTF-16's byte order marks.
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(io::Error::other(
             "it is UTF-16, as PowerShell and some editors write it; save it as UTF-8",
@@ -121,13 +121,18 @@ pub(super) fn text_of(path: &Path, bytes_max: u64) -> io::Result<String> {
     String::from_utf8(bytes).map_err(|_| io::Error::other("it is not UTF-8"))
 }
 
-/// No word of the content: errors of the operating system, and of our own making.
+/// Why a file cannot be read. These errors never quote its content.
 pub(super) fn why(error: &io::Error) -> String {
     format!("cannot read it: {error}")
 }
 
-/// A secret in the place of a path stays hidden.
+/// Whether a text may be a server's address, given in the wrong place.
+pub(super) fn may_be_secret(text: &str) -> bool {
+    text.contains("://") || text.contains("password")
+}
+
+/// A path for a message; hidden if it may be a secret.
 fn shown(path: &Path) -> String {
     let text = path.to_string_lossy();
-    if text.contains("://") || text.contains("password") { "(hidden)".into() } else { format!("{text:?}") }
+    if may_be_secret(&text) { "(hidden)".into() } else { format!("{text:?}") }
 }

@@ -1,71 +1,28 @@
-//! Gathers what was given: flags, environment, configuration file. What wins and whether it is valid, the
-//! library decides; here is only where it comes from.
+//! Collects the given values from flags, environment and files. The library decides which win and whether they are valid.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use outboxd::config::{
-    Config, Database, Given, GivenRoute, LogFormat, Operator, Origin, Parts, Problem, Problems, SETTINGS,
-    Setting, TableName, exposed_flags, is_ignored_variable, is_libpq_variable, origins, parse_toml,
+    Config, Given, GivenRoute, LogFormat, Origin, Parts, Problem, Problems, SETTINGS, Setting, exposed_flags,
+    is_ignored_variable, is_libpq_variable, origins, parse_toml,
 };
 
-use super::args::CONFIG;
 use super::logging;
 use super::secrets::{Secrets, text_of, why};
 
-/// The configuration for a command that relays or looks.
-///
-/// `environment` is the process's own in the binary, anything in a test.
+/// Collects the given values, and has one of the library's `from_given` constructors read them.
 ///
 /// # Errors
 /// All problems of all sources at once.
-pub(crate) fn config(
+pub(crate) fn read<T>(
     matches: &ArgMatches,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<Config, Problems> {
+    build: impl FnOnce(&[Given], &[GivenRoute]) -> Result<T, Problems>,
+) -> Result<T, Problems> {
     let gathered = gather(matches, environment);
-    let config = Config::from_given(&gathered.given, &gathered.routes);
-    gathered.finish(config)
-}
-
-/// The configuration for a command that works on the table by hand.
-///
-/// # Errors
-/// All problems of all sources at once.
-pub(crate) fn operator(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<Operator, Problems> {
-    let gathered = gather(matches, environment);
-    let operator = Operator::from_given(&gathered.given, &gathered.routes);
-    gathered.finish(operator)
-}
-
-/// The configuration for a command that knows no broker.
-///
-/// # Errors
-/// All problems of all sources at once.
-pub(crate) fn database(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<Database, Problems> {
-    let gathered = gather(matches, environment);
-    let database = Database::from_given(&gathered.given);
-    gathered.finish(database)
-}
-
-/// The table alone, for a command that only prints.
-///
-/// # Errors
-/// All problems of all sources at once.
-pub(crate) fn table(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<TableName, Problems> {
-    let gathered = gather(matches, environment);
-    let table = TableName::from_given(&gathered.given);
-    gathered.finish(table)
+    gathered.finish(build(&gathered.given, &gathered.routes))
 }
 
 /// The log's format by the environment alone, for a command line that is not understood.
@@ -89,23 +46,21 @@ pub(crate) struct Checked {
     pub(crate) routes: usize,
 }
 
-/// The configuration for `check`, which looks at what is right even where something is wrong.
+/// The configuration for `check`, which goes on with the valid parts.
 pub(crate) fn checked(
     matches: &ArgMatches,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Checked {
     let gathered = gather(matches, environment);
-    let (given, routes) = (gathered.given.clone(), gathered.routes.clone());
-    let is_half_read = gathered.is_half_read;
-    let problems = gathered.finish(Config::from_given(&given, &routes)).err();
-    let mut parts = Parts::from_given(&given, &routes);
-    if is_half_read {
-        // What is missing elsewhere would be told of in vain.
-        parts = parts.half_read(&given);
+    let Gathered { given, routes, .. } = &gathered;
+    let parts = Parts::from_given(given, routes);
+    Checked {
+        parts: if gathered.is_half_read { parts.half_read(given) } else { parts },
+        problems: gathered.finish(Config::from_given(given, routes)).err().map_or_else(Vec::new, |it| it.0),
+        origins: origins(given),
+        exposed: exposed_flags(given),
+        routes: routes.len(),
     }
-    let problems = problems.map(|it| it.0).unwrap_or_default();
-    let (origins, exposed) = (origins(&given), exposed_flags(&given));
-    Checked { parts, problems, origins, exposed, routes: routes.len() }
 }
 
 /// Warns of passwords that everyone on the machine can see.
@@ -122,7 +77,7 @@ pub(crate) fn exposed(setting: &Setting) -> String {
     format!("{} holds a password, which everyone on this machine can see (ps)", setting.flag())
 }
 
-/// Where it would be hidden.
+/// Where to put the password instead.
 pub(crate) fn hiding(setting: &Setting) -> String {
     format!("give it as {}, {}, or in the configuration file", setting.variable(), setting.file_variable())
 }
@@ -132,27 +87,11 @@ struct Gathered {
     given: Vec<Given>,
     routes: Vec<GivenRoute>,
     problems: Vec<Problem>,
-    /// Whether any setting may have been given where it could not be read.
+    /// Whether a source could not be read.
     is_half_read: bool,
     secrets: Secrets,
-    /// Variables that are set and mean nothing here.
+    /// libpq's variables that are set and not supported.
     ignored: Vec<String>,
-}
-
-impl Gathered {
-    /// What could not be read comes first. After that, what is missing may well stand there, so it is not
-    /// reported.
-    fn finish<T>(mut self, result: Result<T, Problems>) -> Result<T, Problems> {
-        match result {
-            Ok(value) if self.problems.is_empty() => return Ok(value),
-            Ok(_) => {}
-            Err(Problems(more)) => {
-                let unread = !self.problems.is_empty();
-                self.problems.extend(more.into_iter().filter(|problem| !(unread && problem.is_missing())));
-            }
-        }
-        Err(Problems(self.problems))
-    }
 }
 
 fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Gathered {
@@ -168,15 +107,24 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
     let Gathered { secrets, given, problems, .. } = &mut gathered;
     secrets.add_files(matches, given, problems);
     secrets.add_credentials(matches, given, problems);
-    // The first moment at which it is known.
+    // Only now is the log's format known.
     logging::use_format(LogFormat::from_given(&gathered.given));
     for name in &gathered.ignored {
-        log::warn!(variable = name; "{name} is set, and outboxd does not look at it: what it says must be in DATABASE_URL");
+        log::warn!(variable = name; "{name} is set, and outboxd does not look at it: put the connection settings into DATABASE_URL");
     }
     gathered
 }
 
 impl Gathered {
+    /// Reports sources that could not be read first. Missing values are then not reported: they may be in those sources.
+    fn finish<T>(&self, result: Result<T, Problems>) -> Result<T, Problems> {
+        if self.problems.is_empty() {
+            return result;
+        }
+        let more = result.err().into_iter().flat_map(|it| it.0).filter(|problem| !problem.is_missing());
+        Err(Problems(self.problems.iter().cloned().chain(more).collect()))
+    }
+
     fn add_flags(&mut self, matches: &ArgMatches) {
         for setting in SETTINGS {
             // An error means that this command has no such flag.
@@ -249,6 +197,9 @@ impl Gathered {
     }
 }
 
+/// The id of `--config`.
+pub(super) const CONFIG: &str = "config";
+
 /// The variable that names the configuration file.
 const FILE_VARIABLE: &str = "OUTBOXD_CONFIG";
 
@@ -262,7 +213,7 @@ fn is_ours(name: &str) -> bool {
         || SETTINGS.iter().any(|setting| setting.variable() == name)
 }
 
-/// Most bytes of a configuration file; far more than one needs, and an end to `--config /dev/zero`.
+/// Most bytes of a configuration file; this also bounds `--config /dev/zero`.
 const FILE_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
@@ -272,6 +223,21 @@ mod tests {
 
     use super::*;
     use crate::cli::args;
+    use outboxd::config::{Database, TableName};
+
+    fn database(
+        matches: &ArgMatches,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Database, Problems> {
+        read(matches, variables, |given, _| Database::from_given(given))
+    }
+
+    fn config(
+        matches: &ArgMatches,
+        variables: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Config, Problems> {
+        read(matches, variables, Config::from_given)
+    }
 
     /// A file in the system's folder for temporary ones, removed at the end of the test.
     struct Scratch(PathBuf);
@@ -381,7 +347,8 @@ mod tests {
         assert_eq!(unread.0.len(), 1, "{unread}");
         let missing = database(&matches(&["init"]), none()).unwrap_err();
         assert!(missing.0.iter().all(Problem::is_missing));
-        assert_eq!(table(&matches(&["init", "--print"]), none()).unwrap().name, "event_outbox");
+        let table = read(&matches(&["init", "--print"]), none(), |given, _| TableName::from_given(given));
+        assert_eq!(table.unwrap().name, "event_outbox");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! SIGTERM and SIGINT: the first asks the relay to end, the second ends it at once, and so does the end of the
-//! grace, unless somebody sums up then. Whatever the process leaves behind, the database frees and the broker forgets.
+//! SIGTERM and SIGINT. The first signal asks the relay to stop. A second one, or the end of `grace`, ends the process.
+//! That loses nothing: the database releases the claimed rows.
 
 use std::io;
 use std::thread;
@@ -15,11 +15,11 @@ use super::exit::Exit;
 use super::logging;
 use super::systemd::Manager;
 
-/// How long the end of the grace leaves for summing up: whoever reads it may not.
-const LAST_WORDS: Duration = Duration::from_secs(3);
+/// The time after `grace` for printing a summary. Printing can block on a reader.
+const SUMMARY_MAX: Duration = Duration::from_secs(3);
 
-/// Starts listening. `grace_over` is told when the grace is, and its receiver has to end the process soon; without one that
-/// is done here.
+/// Starts listening. When `grace` has passed, the receiver of `grace_over` gets a moment to print a summary and exit.
+/// Without a receiver the process ends at once.
 ///
 /// # Errors
 /// The system refuses a signal handler or a thread.
@@ -40,7 +40,7 @@ pub(crate) fn listen(
         let timer = thread::Builder::new().name("outboxd-grace".into()).spawn(move || {
             thread::sleep(grace);
             match grace_over {
-                Some(over) if over.send(()).is_ok() => thread::sleep(LAST_WORDS),
+                Some(over) if over.send(()).is_ok() => thread::sleep(SUMMARY_MAX),
                 _ => {
                     log::error!(grace:? = grace; "still not done after the grace: ending; what was in flight is due again");
                 }
@@ -49,7 +49,7 @@ pub(crate) fn listen(
             low_level::exit(i32::from(Exit::Incomplete.code()));
         });
         if let Err(error) = timer {
-            log::error!(error:%; "no thread for the end of the grace");
+            log::error!(error:%; "starting the timer for grace failed: send a second signal if the relay does not stop");
         }
         if let Some(signal) = signals.next() {
             logging::flush();

@@ -1,5 +1,4 @@
-//! What systemd is told of a relay that it started (`sd_notify(3)`): that it runs, that it is alive, how it is doing, that
-//! it ends. Without `NOTIFY_SOCKET` nobody is told anything, and nobody is ever waited for.
+//! Notifies systemd (`sd_notify(3)`): ready, watchdog, status, stopping. Does nothing without `NOTIFY_SOCKET`.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -13,7 +12,7 @@ use outboxd::relay::Happening;
 
 use super::print;
 
-/// The least time between two statuses that only differ in what ticks have done.
+/// The least time between two updates of the counts in the status.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
 /// How long the first message waits for systemd; no other one waits.
@@ -22,7 +21,7 @@ const READY_MAX: Duration = Duration::from_secs(5);
 /// Longest status, in characters. An error may be longer.
 const STATUS_MAX: usize = 300;
 
-/// What systemd wants to know, by its variables.
+/// The service manager, as its variables describe it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Manager {
     socket: Option<SocketAddr>,
@@ -31,7 +30,7 @@ pub(crate) struct Manager {
 }
 
 impl Manager {
-    /// By the environment of the process with this id. A watchdog that waits for another process is none of ours.
+    /// Reads the environment. A watchdog that is meant for another `pid` is ignored.
     pub(crate) fn of(environment: &[(OsString, OsString)], pid: u32) -> Self {
         let text =
             |name: &str| environment.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_os_str());
@@ -45,10 +44,10 @@ impl Manager {
         Self { socket, watchdog: micros.map(Duration::from_micros) }
     }
 
-    /// Says that the relay runs, and what a host of it is to be told from now on; none if there is nobody to tell.
+    /// Sends READY, and returns the observer that keeps systemd informed; `None` without systemd.
     ///
-    /// `silence_max` is how long a relay that works may be silent. A watchdog that is less patient is asked to be.
-    pub(crate) fn ready(&self, silence_max: Duration) -> Option<Watching> {
+    /// `silence_max` is how long a relay that works may be silent. A shorter watchdog limit is raised to it.
+    pub(crate) fn ready(&self, silence_max: Duration) -> Option<Notifier> {
         let socket = self.connect()?;
         let mut text = String::from("READY=1\nSTATUS=started");
         if self.watchdog.is_some_and(|limit| limit < silence_max) {
@@ -60,7 +59,7 @@ impl Manager {
             return None;
         }
         let every = self.watchdog.map(|limit| limit / 2);
-        Some(Watching::new(socket, every))
+        Some(Notifier::new(socket, every))
     }
 
     /// Says that the relay is about to end.
@@ -88,11 +87,11 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
     }
 }
 
-/// The telling. It is done on the relay's own thread: when that is stuck, systemd hears nothing any more.
+/// Runs on the relay's own thread, so that a stuck relay stops feeding the watchdog.
 #[derive(Debug)]
-pub(crate) struct Watching {
+pub(crate) struct Notifier {
     socket: UnixDatagram,
-    /// Between two signs of life, at least; none without a watchdog.
+    /// How often the watchdog is fed, if there is one.
     every: Option<Duration>,
     alive: Instant,
     published: u64,
@@ -102,15 +101,15 @@ pub(crate) struct Watching {
     status_at: Instant,
 }
 
-impl Watching {
+impl Notifier {
     fn new(socket: UnixDatagram, every: Option<Duration>) -> Self {
         let now = Instant::now();
         let (alive, status_at) = (now, now);
         Self { socket, every, alive, published: 0, in_trouble: false, status: String::new(), status_at }
     }
 
-    /// Tells systemd what it is to know of this.
-    pub(crate) fn note(&mut self, happening: Happening<'_>) {
+    /// Updates the status and feeds the watchdog.
+    pub(crate) fn observe(&mut self, happening: Happening<'_>) {
         match happening {
             Happening::TroubleBegan(error) => self.trouble(error),
             Happening::TroubleEnded => self.in_trouble = false,
@@ -148,7 +147,7 @@ impl Watching {
         }
     }
 
-    /// Whether it was taken. A manager that does not read is not waited for.
+    /// Whether the message was sent. Never blocks.
     fn send(&self, text: &str) -> bool {
         self.socket.send(text.as_bytes()).is_ok()
     }

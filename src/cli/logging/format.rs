@@ -1,15 +1,15 @@
 //! What a line of the log looks like: `key=value` pairs or JSON, with the time or, for systemd's journal, the priority.
 //!
-//! Pure. Whatever a line is about, it is one line.
+//! Pure. A record is always one line.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use log::kv::{Error, Key, Value, VisitSource, VisitValue};
+use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
 
-/// Most characters of one text. What needs more has it in the table.
+/// Most characters of one value; the rest is cut.
 const TEXT_MAX: usize = 2000;
 
 #[derive(Debug, Clone, Copy)]
@@ -20,7 +20,7 @@ pub(super) struct Style {
 }
 
 /// A value, as both formats write it.
-enum Shown {
+enum LogValue {
     Text(String),
     /// A number or a truth value.
     Bare(String),
@@ -30,20 +30,19 @@ impl Style {
     /// The line of a record, without its end.
     pub(super) fn line(&self, time: DateTime<Utc>, record: &Record<'_>) -> String {
         let mut pairs = Pairs { message: None, others: Vec::new() };
-        // The visitor fails at nothing.
+        // This visitor never fails.
         let _ = record.key_values().visit(&mut pairs);
-        // Lines that say all in their text as well bring their message as a pair.
+        // The library's records repeat their pairs in the text, and carry a short `msg`.
         let message = pairs.message.unwrap_or_else(|| record.args().to_string());
         self.write(time, record.level(), message, pairs.others)
     }
 
-    /// What ends a command, without the line's end. A person reads it, unless all of the log is for programs.
-    pub(super) fn last_word(&self, time: DateTime<Utc>, text: &str) -> String {
+    /// A command's error, without the line end: plain text, unless the log is JSON.
+    pub(super) fn error_line(&self, time: DateTime<Utc>, text: &str) -> String {
         if self.json {
             return self.write(time, Level::Error, text.into(), Vec::new());
         }
-        let priority = if self.journal { format!("<{}>", priority(Level::Error)) } else { String::new() };
-        format!("{priority}outboxd: {}", one_line(text))
+        format!("{}outboxd: {}", self.prefix(Level::Error), one_line(text))
     }
 
     fn write(
@@ -51,68 +50,51 @@ impl Style {
         time: DateTime<Utc>,
         level: Level,
         message: String,
-        others: Vec<(String, Shown)>,
+        others: Vec<(String, LogValue)>,
     ) -> String {
         let mut pairs = Vec::with_capacity(others.len() + 3);
         if !self.journal {
-            pairs.push(("time".into(), Shown::Text(time.to_rfc3339_opts(SecondsFormat::Millis, true))));
+            pairs.push(("time".into(), LogValue::Text(time.to_rfc3339_opts(SecondsFormat::Millis, true))));
         }
-        pairs.push(("level".into(), Shown::Text(name(level).into())));
-        pairs.push(("msg".into(), Shown::Text(message)));
+        pairs.push(("level".into(), LogValue::Text(level.as_str().to_lowercase())));
+        pairs.push(("msg".into(), LogValue::Text(message)));
         pairs.extend(others);
-        let mut line = if self.journal { format!("<{}>", priority(level)) } else { String::new() };
-        if self.json {
-            line.push('{');
-        }
-        for (index, (key, value)) in pairs.iter().enumerate() {
-            match (index, self.json) {
-                (0, _) => {}
-                (_, true) => line.push(','),
-                (_, false) => line.push(' '),
-            }
-            self.write_pair(&mut line, key, value);
-        }
-        if self.json {
-            line.push('}');
-        }
-        line
+        let pairs: Vec<String> = pairs.iter().map(|(key, value)| self.pair(key, value)).collect();
+        let body = if self.json { format!("{{{}}}", pairs.join(",")) } else { pairs.join(" ") };
+        self.prefix(level) + &body
     }
 
-    fn write_pair(&self, line: &mut String, key: &str, value: &Shown) {
+    fn prefix(&self, level: Level) -> String {
+        if self.journal { format!("<{}>", priority(level)) } else { String::new() }
+    }
+
+    fn pair(&self, key: &str, value: &LogValue) -> String {
+        let mut line = String::new();
         if self.json {
-            quote(line, key);
+            quote(&mut line, key);
             line.push(':');
         } else {
             line.extend(key.chars().map(|c| if is_plain(c) { c } else { '_' }));
             line.push('=');
         }
         match value {
-            Shown::Bare(text) => line.push_str(text),
-            Shown::Text(text) if !self.json && !text.is_empty() && text.chars().all(is_plain) => {
+            LogValue::Bare(text) => line.push_str(text),
+            LogValue::Text(text) if !self.json && !text.is_empty() && text.chars().all(is_plain) => {
                 line.push_str(&cut(text));
             }
-            Shown::Text(text) => quote(line, &cut(text)),
+            LogValue::Text(text) => quote(&mut line, &cut(text)),
         }
+        line
     }
 }
 
-/// What is told instead of so many lines.
+/// The warning that replaces `count` dropped lines.
 pub(super) fn dropped(style: &Style, time: DateTime<Utc>, count: u64) -> Vec<u8> {
     let message = "log lines were dropped: standard error was not read".into();
-    let others = vec![("dropped".into(), Shown::Bare(count.to_string()))];
+    let others = vec![("dropped".into(), LogValue::Bare(count.to_string()))];
     let mut line = style.write(time, Level::Warn, message, others).into_bytes();
     line.push(b'\n');
     line
-}
-
-fn name(level: Level) -> &'static str {
-    match level {
-        Level::Error => "error",
-        Level::Warn => "warn",
-        Level::Info => "info",
-        Level::Debug => "debug",
-        Level::Trace => "trace",
-    }
 }
 
 /// As in sd-daemon(3).
@@ -125,12 +107,12 @@ fn priority(level: Level) -> u8 {
     }
 }
 
-/// Whether a value may stand without quotes that holds this.
+/// Whether this character needs no quotes.
 fn is_plain(c: char) -> bool {
     !c.is_whitespace() && !is_hidden(c) && !"=\"\\".contains(c)
 }
 
-/// Hidden characters as their escapes: what a row holds must not look like another line or text, or move the cursor.
+/// Escapes hidden characters, so that a row's text cannot fake a line or move the cursor.
 pub(crate) fn one_line(text: &str) -> String {
     if !text.contains(is_hidden) {
         return text.into();
@@ -138,8 +120,7 @@ pub(crate) fn one_line(text: &str) -> String {
     text.chars().flat_map(|it| if is_hidden(it) { it.escape_default().collect() } else { vec![it] }).collect()
 }
 
-/// Whether a character shows as nothing and changes how others show: one that controls the terminal, ends a line, or turns
-/// the direction of writing, which makes a text read as another one. All of them are in the first plane.
+/// Whether a character controls the terminal, ends a line or changes the direction of writing. All are below U+10000.
 pub(crate) fn is_hidden(c: char) -> bool {
     let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
@@ -175,17 +156,16 @@ fn quote(line: &mut String, text: &str) {
 
 struct Pairs {
     message: Option<String>,
-    others: Vec<(String, Shown)>,
+    others: Vec<(String, LogValue)>,
 }
 
 impl<'kvs> VisitSource<'kvs> for Pairs {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), Error> {
-        let mut found = Found(None);
-        value.visit(&mut found)?;
-        let value = found.0.unwrap_or_else(|| Shown::Text(value.to_string()));
+        let text = value.to_string();
+        let value = if is_bare(&value) { LogValue::Bare(text) } else { LogValue::Text(text) };
         match (key.as_str(), value) {
-            ("msg", Shown::Text(text)) => self.message = Some(text),
-            // Ours, whoever else says something under these names.
+            ("msg", LogValue::Text(text)) => self.message = Some(text),
+            // These keys are reserved.
             ("time" | "level" | "msg", _) => {}
             (key, value) => self.others.push((key.into(), value)),
         }
@@ -193,36 +173,9 @@ impl<'kvs> VisitSource<'kvs> for Pairs {
     }
 }
 
-/// The value that was visited, where it is no other than a text or bare.
-struct Found(Option<Shown>);
-
-impl<'v> VisitValue<'v> for Found {
-    fn visit_any(&mut self, value: Value<'_>) -> Result<(), Error> {
-        self.0 = Some(Shown::Text(value.to_string()));
-        Ok(())
-    }
-
-    fn visit_u64(&mut self, value: u64) -> Result<(), Error> {
-        self.0 = Some(Shown::Bare(value.to_string()));
-        Ok(())
-    }
-
-    fn visit_i64(&mut self, value: i64) -> Result<(), Error> {
-        self.0 = Some(Shown::Bare(value.to_string()));
-        Ok(())
-    }
-
-    fn visit_f64(&mut self, value: f64) -> Result<(), Error> {
-        // JSON knows no infinity.
-        let text = value.to_string();
-        self.0 = Some(if value.is_finite() { Shown::Bare(text) } else { Shown::Text(text) });
-        Ok(())
-    }
-
-    fn visit_bool(&mut self, value: bool) -> Result<(), Error> {
-        self.0 = Some(Shown::Bare(value.to_string()));
-        Ok(())
-    }
+/// Whether a value is a number or a boolean. JSON has no infinity.
+fn is_bare(value: &Value<'_>) -> bool {
+    value.to_i128().is_some() || value.to_f64().is_some_and(f64::is_finite) || value.to_bool().is_some()
 }
 
 #[cfg(test)]
@@ -287,7 +240,7 @@ mod tests {
     #[test]
     fn what_ends_a_command_is_for_people_or_a_line_like_the_others() {
         let time = DateTime::from_timestamp_millis(0).unwrap();
-        let say = |style: Style| style.last_word(time, "no \"x\"\nand more");
+        let say = |style: Style| style.error_line(time, "no \"x\"\nand more");
         assert_eq!(say(TEXT), "outboxd: no \"x\"\\nand more");
         assert_eq!(say(Style { journal: true, ..TEXT }), "<3>outboxd: no \"x\"\\nand more");
         let object = "\"level\":\"error\",\"msg\":\"no \\\"x\\\"\\nand more\"}";

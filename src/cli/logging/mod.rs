@@ -1,4 +1,4 @@
-//! The log of the process: which lines there are, how they look, and that writing them holds nobody up.
+//! The binary's log. A thread writes the lines to standard error, so logging never blocks.
 
 mod format;
 mod queue;
@@ -28,10 +28,10 @@ use super::progress;
 /// not written, whatever `RUST_LOG` says.
 const CLIENTS: [&str; 4] = ["amiquip", "postgres", "tokio_postgres", "mio"];
 
-/// How long a process that ends, or has something else to say, waits for its log lines to be taken.
+/// The longest wait for queued lines to be written.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
-/// What is written; none where nothing can be.
+/// The queue; unset if the writer's thread did not start.
 static LINES: OnceLock<&'static Queue> = OnceLock::new();
 static AS_JSON: AtomicBool = AtomicBool::new(false);
 
@@ -68,7 +68,7 @@ pub(crate) fn start(verbose: u8) {
     if logger.is_err() || writer.is_err() {
         say("starting the log failed: no thread could be started, or a logger is already set");
     }
-    // One line instead of a trace; where it happened is what a report of the bug needs. What it says may hold anything.
+    // Log only the place. A panic's message may hold a secret.
     std::panic::set_hook(Box::new(|info| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();
         let thread = thread::current().name().unwrap_or_default().to_owned();
@@ -81,7 +81,7 @@ pub(crate) fn use_format(format: LogFormat) {
     AS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
-/// A line whose pairs are not always the same ones; for others there are `log`'s macros.
+/// Logs pairs whose keys are known only at run time.
 pub(crate) fn info(message: &str, counts: &[(&str, u64)]) {
     log::logger().log(
         &Record::builder()
@@ -93,13 +93,12 @@ pub(crate) fn info(message: &str, counts: &[(&str, u64)]) {
     );
 }
 
-/// What ends a command, or is told in spite of it. Whatever the level is and however much waits, it is written, unless
-/// nobody reads it for a short time.
+/// Writes a command's error, whatever the log level and even if the queue is full.
 pub(crate) fn say(text: &str) {
-    say_all(&format!("{}\n", Style::now().last_word(Utc::now(), text)));
+    say_all(&format!("{}\n", Style::now().error_line(Utc::now(), text)));
 }
 
-/// The same with lines as they are.
+/// Like [`say`], without formatting.
 pub(crate) fn say_all(lines: &str) {
     match LINES.get() {
         Some(queue) => queue.put_last(lines.as_bytes()),

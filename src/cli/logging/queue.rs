@@ -1,6 +1,4 @@
-//! The lines on their way to standard error: whoever logs never waits, and what finds no room is counted.
-//!
-//! Knows nothing of what is in a line.
+//! A bounded queue of log lines. Logging never waits: when the queue is full, lines are dropped and counted.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result, Write};
@@ -11,25 +9,25 @@ use std::time::{Duration, Instant};
 /// Most bytes that wait to be read: some thousand lines.
 const BYTES_MAX: usize = 512 * 1024;
 
-/// Between two tries to write where others have made standard error non-blocking.
-const PATROL: Duration = Duration::from_millis(10);
+/// The pause before writing again to a full non-blocking descriptor.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<Waiting>,
     changed: Condvar,
-    /// Makes the line that stands for so many that were dropped.
+    /// Makes the warning about a number of dropped lines.
     dropped: Box<dyn Fn(u64) -> Vec<u8> + Send + Sync>,
 }
 
 #[derive(Default)]
-struct State {
+struct Waiting {
     lines: VecDeque<Vec<u8>>,
     bytes: usize,
     /// Since the last line that was put in.
     dropped: u64,
     /// One was handed out and is not written yet.
     writing: bool,
-    /// Somebody has waited in vain, and none was written since.
+    /// A flush timed out, and no line was written since.
     stalled: bool,
 }
 
@@ -45,7 +43,7 @@ impl Queue {
             state.dropped += 1;
             return;
         }
-        // Told where they are missing.
+        // Report dropped lines at the place of the gap.
         if let count @ 1.. = std::mem::take(&mut state.dropped) {
             state.push((self.dropped)(count));
         }
@@ -54,7 +52,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Puts a line in that must not be dropped, for which there are few reasons.
+    /// Adds a line even if the queue is full. Only for a command's errors.
     pub(super) fn put_last(&self, line: &[u8]) {
         self.lock().push(line.into());
         self.changed.notify_all();
@@ -77,7 +75,7 @@ impl Queue {
         }
     }
 
-    /// Whoever took a line has written it.
+    /// Marks the line from [`Queue::next`] as written.
     pub(super) fn taken(&self) {
         let mut state = self.lock();
         (state.writing, state.stalled) = (false, false);
@@ -85,7 +83,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Waits until all lines are written, for so long at most; not again while none is taken.
+    /// Waits up to `limit` for all lines to be written. Returns at once if the writer is known to be stalled.
     pub(super) fn flush(&self, limit: Duration) {
         let until = Instant::now() + limit;
         let mut state = self.lock();
@@ -99,12 +97,12 @@ impl Queue {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl Waiting {
     fn push(&mut self, line: Vec<u8>) {
         self.bytes += line.len();
         self.lines.push_back(line);
@@ -114,14 +112,14 @@ impl State {
 /// Writes all of a line, however long its reader takes.
 ///
 /// # Errors
-/// There is no reader any more.
+/// The write failed, for example because the reader is gone.
 pub(crate) fn write_until_taken(out: &mut dyn Write, mut line: &[u8]) -> Result<()> {
     while !line.is_empty() {
         match out.write(line) {
             Ok(0) => return Err(ErrorKind::WriteZero.into()),
             Ok(count) => line = line.get(count..).unwrap_or_default(),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(PATROL),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => thread::sleep(RETRY_PAUSE),
             Err(error) => return Err(error),
         }
     }

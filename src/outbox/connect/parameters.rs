@@ -41,7 +41,7 @@ const KEYWORDS: &[&str] = &[
     "keepalives_retries",
 ];
 
-/// Those of libpq that people use and that are not understood; they are named, because none can be a password.
+/// Common keywords of libpq that we do not support. Errors may name them.
 const REFUSED: &[&str] = &[
     "service",
     "require_auth",
@@ -80,7 +80,7 @@ fn keyword(name: &str) -> Option<&'static str> {
 
 fn parse_url(rest: &str) -> Result<Parameters, String> {
     let (place, query) = rest.split_once('?').map_or((rest, None), |(place, query)| (place, Some(query)));
-    // Of two the first would end the password, and what follows it would be shown as a host.
+    // With two `@`, the rest of the password would be shown as a host.
     if place.matches('@').count() > 1 {
         return Err(ENCODE.into());
     }
@@ -122,8 +122,7 @@ fn parse_url(rest: &str) -> Result<Parameters, String> {
     Ok(found)
 }
 
-/// That a parameter is not known. Its name is told where it looks like one, and cannot be the rest of a password that had
-/// a `?` in it: of such a one the `@` would follow.
+/// The error for an unknown parameter. If an `@` follows, the name may be the rest of a password with a `?`, and is hidden.
 fn unknown(name: &str, query: &str) -> String {
     let is_name =
         (1..=40).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');

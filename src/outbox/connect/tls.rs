@@ -16,13 +16,13 @@ use super::parameters::Parameters;
 pub(crate) enum Mode {
     /// In the clear.
     Disable,
-    /// Encrypted if the server can; whoever it is.
+    /// Encrypted if the server can; not verified.
     Prefer,
-    /// Encrypted; whoever it is.
+    /// Encrypted; not verified.
     Require,
     /// Its certificate is signed by the root.
     VerifyCa,
-    /// It is also for the host.
+    /// The certificate also names the host.
     VerifyFull,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Takes what is TLS's out of the parameters.
+    /// Takes out the TLS parameters.
     ///
     /// # Errors
     /// What does not go together; names parameters, never values.
@@ -78,7 +78,7 @@ impl Tls {
             }
             // As libpq has it, for those who believe that `require` verifies.
             (Some(Mode::Require), Some(_)) => Mode::VerifyCa,
-            // Whoever has a certificate by any public authority would do.
+            // With the system's authorities, any public certificate would pass.
             (Some(Mode::VerifyCa), None) => return Err("sslmode=verify-ca needs sslrootcert".into()),
             (asked, _) => asked.unwrap_or(Mode::Prefer),
         };
@@ -110,7 +110,7 @@ impl Tls {
 
 #[cfg(feature = "tls")]
 impl Tls {
-    /// Whether the server decides if there is TLS, and no file of ours may be wrong.
+    /// Whether the connector can be made late: the server may decline TLS, and there are no files to check.
     pub(crate) fn is_optional(&self) -> bool {
         self.mode == Mode::Prefer && self.identity.is_none()
     }

@@ -1,25 +1,22 @@
-//! What may be shown of what the server says. Pure.
+//! Keeps payloads out of the server's error messages. Pure.
 //!
-//! What is wrong with a value the server says together with the value, and where a trigger of the application's handles a
-//! payload, that is the payload. So errors of the classes that are about values are told in words of ours, with the names
-//! that the server gives apart from its own words; and so is every other error that arose inside a function, which may
-//! have taken a payload for a type's name, a query of its own, or what another server is to do. The server's words are in
-//! its log, for whoever may read that.
+//! The server quotes the value that it rejects, and in a trigger that value can be a payload. So we replace its message
+//! for errors about values, and for errors inside a function. Names of tables, columns and constraints are kept. The full
+//! message is in the server's log.
 
 use std::borrow::Cow;
 
 use postgres::error::DbError;
 
-/// The functions of the server whose words hold nothing of a row, wherever they say them. Unlike words, names of functions
-/// are never translated.
+/// Server routines whose messages never quote a row. Their names, unlike messages, are not translated.
 const HARMLESS: [&str; 8] = [
     // A RAISE or an ASSERT: the application's own words, whatever code it gives them.
     "exec_stmt_raise",
     "exec_stmt_assert",
-    // A limit on time, someone who cancels, a server that shuts down; a deadlock.
+    // Timeout, cancel, shutdown, deadlock.
     "ProcessInterrupts",
     "DeadLockReport",
-    // A right that is missing on something that is there, and which.
+    // A missing privilege.
     "aclcheck_error",
     "aclcheck_error_col",
     // A standby.
@@ -30,22 +27,22 @@ const HARMLESS: [&str; 8] = [
 /// The server's function that refuses to change a published table whose replica identity does not fit.
 pub(super) const REPLICA_IDENTITY_CHECK: &str = "CheckCmdReplicaIdentity";
 
-/// Names and syntax that are in no statement, and so in a value: a type's, a table's, a full-text query's.
+/// Syntax errors and unknown names. Without a position in the statement, they come from a value.
 const SPELLED: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
 
-/// What is said of a function that failed, which may be one in another language than the server's own.
+/// Replaces the message of a function that failed.
 const FUNCTION: &str = "a function of the table's own failed, and the database's log says why";
 
 /// The parts of an error that matter here.
 #[derive(Debug, Clone, Copy, Default)]
-struct Said<'a> {
+struct ServerError<'a> {
     code: &'a str,
     message: &'a str,
     routine: Option<&'a str>,
     table: Option<&'a str>,
     column: Option<&'a str>,
     constraint: Option<&'a str>,
-    /// Whether it arose inside something that has a context to tell, such as a function.
+    /// Whether it has a context, as errors inside a function do.
     is_inside: bool,
     /// Whether it is about a place in a statement.
     is_placed: bool,
@@ -53,7 +50,7 @@ struct Said<'a> {
 
 /// What went wrong, without any value. The server's detail, hint and context are never shown.
 pub(crate) fn words(error: &DbError) -> Cow<'_, str> {
-    of(Said {
+    of(ServerError {
         code: error.code().code(),
         message: error.message(),
         routine: error.routine(),
@@ -70,22 +67,21 @@ pub(crate) fn is_inside(error: &DbError) -> bool {
     error.where_().is_some()
 }
 
-fn of(said: Said<'_>) -> Cow<'_, str> {
+fn of(said: ServerError<'_>) -> Cow<'_, str> {
     if said.routine.is_some_and(|it| HARMLESS.contains(&it)) {
         return said.message.into();
     }
     match said.code.get(..2) {
         Some("22") => format!("{}, and the database's log says which", value(said.code)).into(),
         Some("23") => constraint(said).into(),
-        // These also tell their context where no function is near, as a parallel worker does.
+        // These have a context in a parallel worker, too, so no function need be at fault.
         Some("53" | "58") if said.is_inside => {
-            "the server lacks something, or its system failed, and the database's log says what".into()
+            "the server ran out of a resource or had a system error, and the database's log says what".into()
         }
         Some("38" | "39") => FUNCTION.into(),
         _ if said.is_inside => FUNCTION.into(),
         _ if SPELLED.contains(&said.code) && !said.is_placed => {
-            "a value names nothing that is there, or cannot be understood, and the database's log says which"
-                .into()
+            "a value has bad syntax or names an unknown object, and the database's log says which".into()
         }
         _ => said.message.into(),
     }
@@ -104,7 +100,7 @@ fn value(code: &str) -> &'static str {
 }
 
 /// `a row of table "t" violates the check constraint "c"`
-fn constraint(said: Said<'_>) -> String {
+fn constraint(said: ServerError<'_>) -> String {
     let table = said.table.map(|it| format!(" of table {it:?}")).unwrap_or_default();
     let kind = match said.code {
         "23502" => "a not-null constraint",
@@ -128,7 +124,7 @@ mod tests {
     #[test]
     fn values_are_not_shown_and_names_are() {
         let secret = r#"invalid input syntax for type integer: "s3cr3t""#;
-        let said = |code: &'static str| Said { code, message: secret, ..Said::default() };
+        let said = |code: &'static str| ServerError { code, message: secret, ..ServerError::default() };
         for (said, expected) in [
             (
                 said("22P02"),
@@ -137,11 +133,11 @@ mod tests {
             (said("22003"), "a number is out of range, and the database's log says which"),
             (said("22999"), "a value is refused, and the database's log says which"),
             (
-                Said { table: Some("t"), constraint: Some("c"), ..said("23514") },
+                ServerError { table: Some("t"), constraint: Some("c"), ..said("23514") },
                 r#"a row of table "t" violates the check constraint "c""#,
             ),
             (
-                Said { table: Some("t"), column: Some("x"), ..said("23502") },
+                ServerError { table: Some("t"), column: Some("x"), ..said("23502") },
                 r#"a row of table "t" violates a not-null constraint of column "x""#,
             ),
             (said("23505"), "a row violates the unique constraint"),
@@ -165,16 +161,23 @@ mod tests {
             ("55P03", "dblink_res_error", "a function of the table's own failed"),
             ("P0001", "dblink_res_error", "a function of the table's own failed"),
             ("57014", "pgfdw_report_error", "a function of the table's own failed"),
-            ("58P01", "read_binary_file", "the server lacks something, or its system failed"),
+            ("58P01", "read_binary_file", "the server ran out of a resource or had a system error"),
             ("22P02", "boolin", "a value has not the form that its type takes"),
             ("23514", "ExecConstraints", "a row violates the check constraint"),
         ] {
             let routine = Some(routine);
-            let said =
-                Said { code, routine, message: secret, is_inside: true, is_placed: true, ..Said::default() };
+            let said = ServerError {
+                code,
+                routine,
+                message: secret,
+                is_inside: true,
+                is_placed: true,
+                ..ServerError::default()
+            };
             assert!(of(said).starts_with(expected), "{said:?}: {}", of(said));
         }
-        let said = |is_placed| Said { code: "42601", message: secret, is_placed, ..Said::default() };
+        let said =
+            |is_placed| ServerError { code: "42601", message: secret, is_placed, ..ServerError::default() };
         // As a CHECK may have it; as a statement of ours might.
         assert!(!of(said(false)).contains("s3cr3t"));
         assert_eq!(of(said(true)), secret);
@@ -195,7 +198,8 @@ mod tests {
             ("23514", Some("exec_stmt_raise"), true),
             ("P0004", Some("exec_stmt_assert"), true),
         ] {
-            let said = Said { code, routine, is_inside, message: "its words", ..Said::default() };
+            let said =
+                ServerError { code, routine, is_inside, message: "its words", ..ServerError::default() };
             assert_eq!(of(said), "its words", "{said:?}");
         }
     }
