@@ -73,7 +73,12 @@ impl Error {
         self
     }
 
-    /// The same, of another kind.
+    /// Puts words in front of what failed.
+    pub(crate) fn after(self, words: &str) -> Self {
+        Self { what: format!("{words}: {}", self.what), ..self }
+    }
+
+    /// Changes its kind.
     pub(crate) fn of_kind(mut self, kind: Kind) -> Self {
         self.kind = kind;
         self

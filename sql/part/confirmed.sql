@@ -1,12 +1,12 @@
--- Confirmed events that are unfinished still, but for those that an operator has made due again since: they say so, until
--- someone has tried them. That makes them FAILED, so what is WAITING is not among them. Part of several statements.
+-- The rows that a late confirm is still good for: unfinished, holding the same event, and not retried by an operator since.
+-- A retry shows in last_error until the next attempt, and makes the row FAILED. Part of several statements.
 -- Parameters: those of `late_lock`. Index: primary key. A column may hold whole seconds only.
 from {table} as outbox
-join unnest($1, $2, $4) as confirmed (id, retried, age) on confirmed.id = outbox.id
-where outbox.id = any($1)
+join unnest($1, $2, $4, $5) as confirmed (id, retried, age, identity) on confirmed.id = outbox.id
+where coalesce({identity} = confirmed.identity, true)
     and outbox.status in ('WAITING', 'FAILED')
     and (
-        not coalesce(outbox.last_error like any ($3), false)
+        not coalesce(outbox.last_error collate "C" like any ($3), false)
         or left(outbox.last_error, 1000) = confirmed.retried
     )
     and (

@@ -19,4 +19,6 @@ set local enable_bitmapscan = off;
 set local enable_hashjoin = off;
 set local enable_mergejoin = off;
 set local enable_seqscan = off;
-set local jit = off
+set local jit = off;
+-- Only PostgreSQL 17 and later have this limit. It would end a claim that is waiting for its confirms.
+select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null

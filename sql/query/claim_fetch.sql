@@ -1,13 +1,13 @@
 -- Fetches locked rows, payloads as the bytes stored.
--- Parameters: $1 their ids; $2 max_age in seconds, or null; $3 payload_max and $4 the most text that can be
--- headers, both in bytes: what is larger is refused anyway and stays in the table.
+-- Parameters: those of `due` and `size`; $7 the ids. A payload or headers over their limit are refused anyway, and stay in
+-- the table. `claim/fetch.rs` reads the columns by position.
 -- Index: primary key. Locks: none beyond those the claim holds.
 --
 -- Texts that a message cannot carry beyond 255 bytes are cut just above that. Times become what a message can
 -- carry, by the session's zone where they have none; 'infinity' becomes none.
 --
--- The settle's limit is set here, where that costs no round trip: what a row waits for
--- in a trigger of its own must leave time to write the others without it.
+-- The settle's time limit is set here, where it costs no round trip. A trigger that hangs on one row must leave time to
+-- write the others.
 with limits as materialized (
     select set_config('statement_timeout', '5s', true)
 )
@@ -15,9 +15,9 @@ select
     outbox.id::bigint,
     left(coalesce(event_id::text, ''), 256),
     left(coalesce(event_type::text, ''), 256),
-    left(ordering_key, 256),
+    convert_to(left(ordering_key, 256), {wire}),
     octet_length(headers::text),
-    case when octet_length(headers::text) <= $4 then headers::text end,
+    case when octet_length(headers::text) <= $6 then headers::text end,
     left(exchange, 256),
     left(routing_key, 256),
     case
@@ -32,9 +32,9 @@ select
     coalesce(status = 'WAITING' and created_at < statement_timestamp() - make_interval(secs => $2), false),
     status = 'FAILED',
     least(coalesce(fail_count, 0), 2147483647)::integer,
-    left(last_error, 1000),
+    convert_to(left(last_error, 1000), {wire}),
     octet_length({payload_text}),
-    case when octet_length({payload_text}) <= $3 then payload end,
+    case when octet_length({payload_text}) <= $5 then payload end,
     case
         when status = 'FAILED' and isfinite(available_at) and isfinite(last_retried_at) then
             greatest(0, extract(epoch from available_at - last_retried_at))
@@ -43,5 +43,5 @@ select
     {identity}
 from {table} as outbox
 cross join limits
-where outbox.id = any($1)
+where outbox.id = any($7)
 order by outbox.id

@@ -1,4 +1,5 @@
--- The keys of which a walk can get nothing for a while. Leaving them out, it does not pay for what waits behind their
--- first event.
+-- The keys that are held back for a while. A walk leaves them out, and so does not pay for the events that wait in them.
 -- Parameters, indexes and locks: those of the part.
+select convert_to(key, {wire}) from (
 {held_keys}
+) as keys

@@ -1,6 +1,6 @@
 -- The first unfinished events of each claimed key, in id order: as many as are locked by the claim, and one more.
 -- Parameters, one entry per key: $1 keys, $2 how many of its rows the claim has locked; for all: $3 rows that are
--- over, and which the table does not let be marked: nobody waits for them.
+-- confirmed but not marked yet, which hold no key back.
 -- Index: the one on key and id of unfinished rows. Locks: none.
 --
 -- A statement of its own, after the locks: under READ COMMITTED it sees what other relays committed until then, which

@@ -1,16 +1,15 @@
--- How far a walk may go on unseen, where it met nothing but followers of keys that it did not know to be held: the next
--- due event without a key or at the head of its key, among the next rows of a bounded number; the last of these rows;
--- and how many they are.
--- Parameters: those of `due`; $5 after this row; $6 how many rows to look at; $7 rows that claims pass over, $8 those of
--- them for which nobody of their key waits.
+-- How far a walk may skip ahead after it has met only followers of held keys. Scans a bounded span of rows, and returns its
+-- first due event that has no key or is the head of its key; its last row; and its length.
+-- Parameters: those of `due` and `size`; $7 after this row; $8 how many rows to scan; $9 rows that claims pass over; $10 the
+-- confirmed ones among them, which hold no key back.
 -- Index: the one of unfinished rows, and the one on key and id. Locks: none. 20,000 followers take about 0.2 s.
 with span as materialized (
-    select id, ordering_key, id <> all ($7) and {due} as is_due
+    select id, ordering_key, id <> all ($9) and {due} as is_due
     from {table}
     where status in ('WAITING', 'FAILED')
-        and id > $5
+        and id > $7
     order by id
-    limit $6
+    limit $8
 )
 select
     min(span.id) filter (
@@ -24,7 +23,7 @@ select
                         and earlier.ordering_key is not null
                         and earlier.status in ({holding})
                         and earlier.id < span.id
-                        and earlier.id <> all ($8)
+                        and earlier.id <> all ($10)
                 )
             )
     )::bigint,

@@ -1,8 +1,7 @@
 -- Locks the next due rows in id order, and says how large they are and which key they have. They stay locked, and so
 -- are this relay's alone, until the claim's transaction ends.
--- Parameters: those of the parts; $7 at most so many rows; $8 only rows from this id on; $9 but for the events of these
--- keys, which cannot be sent now whatever else is due; $10 and but for these rows, which are passed
--- over: a confirm of theirs is in hand, or the table has just refused to hold what became of them.
+-- Parameters: those of `due` and `size`; $7 at most so many rows; $8 from this id on; $9 keys to leave out; $10 rows to leave
+-- out, because the table does not hold their last outcome.
 -- Index: the partial one on (id) of unfinished rows. Locks: the rows, against other relays' claims and against
 -- changes; rows that are locked already are passed over.
 --

@@ -1,4 +1,4 @@
--- Which of these events are unfinished still, but for those that an operator has sent again since.
+-- Which of these confirms still have to be written.
 -- Parameters: those of `late_lock`. Index: primary key. Locks: none.
 select outbox.id::bigint
 {confirmed}

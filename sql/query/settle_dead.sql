@@ -1,5 +1,5 @@
 -- Marks events as dead: refused for the last time, or unsendable. They wait for an operator.
--- Parameters, one entry per event: $1 ids, $2 fail counts, $3 reasons.
+-- Parameters, one entry per event: $1 ids, $2 fail counts, $4 reasons.
 -- An event that is ended without an attempt keeps its count, and the time of its last attempt.
 -- Returns whether each row is so now, as `settle_published`.
 -- Index: primary key. Locks: the rows, held by the claim already.
@@ -11,7 +11,7 @@ set status = 'DEAD',
         else outbox.last_retried_at
     end,
     last_error = settled.reason
-from unnest($1, $2, $3) as settled (id, fail_count, reason)
+from unnest($1, $2, $4) as settled (id, fail_count, reason)
 where outbox.id = settled.id
     and outbox.status in ('WAITING', 'FAILED')
 returning coalesce(outbox.status = 'DEAD', false)

@@ -1,9 +1,7 @@
--- Which of these events are unfinished and not what this transaction has made of them: something has kept them from it
--- without a word, such as a trigger that returns null, or the old row.
--- Parameters, one entry per event: $1 ids; $2 fail counts of those that are to be FAILED, else null; $3 notes of those that
--- are to be due still, else null. All others are to be finished.
--- Index: primary key. Locks: none beyond those that the transaction holds.
--- The measure is that of the settle statements.
+-- Which of these events are unfinished and not as this transaction wrote them: a trigger has silently undone the change.
+-- Parameters, one entry per event: $1 ids; $2 the fail count if it is to be FAILED; $3 last_error if it is unconfirmed. An
+-- event with neither is to be finished. The tests are those that the settle statements return.
+-- Index: primary key. Locks: none.
 select outbox.id::bigint
 from {table} as outbox
 join unnest($1, $2, $3) as settled (id, fail_count, note) on settled.id = outbox.id
@@ -15,6 +13,6 @@ where outbox.id = any($1)
             and outbox.fail_count = settled.fail_count
             and outbox.available_at >= now() - interval '1 second'
         )
-        or split_part(outbox.last_error, ':', 1) = split_part(settled.note, ':', 1),
+        or split_part(outbox.last_error collate "C", ':', 1) = split_part(settled.note, ':', 1),
         false
     )

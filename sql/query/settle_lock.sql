@@ -1,12 +1,17 @@
--- Locks rows again whose claim was rolled back because the table refused what became of one of them: those that nobody has
--- claimed, tried, or made due again since. Who does the latter (see `retry`) leaves no time of an attempt.
--- Parameters: $1 their ids; $2 how long ago they were claimed, in seconds.
+-- Locks a claim's rows again, after the table refused one of them and the claim was rolled back. Leaves out rows that were
+-- claimed, tried, retried or replaced since. `retry` clears the time of the last attempt.
+-- Parameters: $1 the ids; $2 how long ago they were claimed, in seconds; $3 their identities.
 -- Index: primary key. Locks: as `claim_walk`.
-select id::bigint
-from {table}
-where id = any($1)
+select outbox.id::bigint
+from {table} as outbox
+join unnest($1, $3) as claimed (id, identity) on claimed.id = outbox.id
+where {identity} = claimed.identity
     and status in ('WAITING', 'FAILED')
-    and (last_retried_at is null or last_retried_at < statement_timestamp() - make_interval(secs => $2))
+    -- An attempt that is dated ahead was made before the clock was set back. A column may hold whole seconds only.
+    and not coalesce(
+        last_retried_at between statement_timestamp() - make_interval(secs => $2) and clock_timestamp() + interval '1 second',
+        false
+    )
     and not coalesce(
         status = 'FAILED'
             and last_retried_at is null
@@ -15,4 +20,4 @@ where id = any($1)
             and available_at > statement_timestamp() - make_interval(secs => $2),
         false
     )
-for no key update skip locked
+for no key update of outbox skip locked

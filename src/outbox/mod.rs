@@ -18,7 +18,6 @@
 mod append;
 mod claim;
 mod connect;
-mod identity;
 mod ids;
 pub mod inbox;
 mod inspect;
@@ -35,9 +34,14 @@ use crate::config::{Claim as ClaimConfig, Database, Fallback, TableName};
 use crate::error::Result;
 
 pub use append::{Writer, append, append_all, enqueue};
-pub(crate) use claim::PassedOver;
+pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
 pub use claim::order::Chain;
-pub use claim::{Claim, Claimed, Left, Look, Scope};
+pub(crate) use claim::take::BARRED_MAX;
+pub use claim::{
+    batch::{Left, Scope},
+    lease::Claim,
+    released::{Claimed, Look},
+};
 pub use inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts, Suggestion};
 pub use listen::Listener;
 pub use operate::backlog::{Backlog, ServerInfo, StatusCount, Unfinished};
@@ -46,10 +50,9 @@ pub use operate::{
     OldSnapshot, PURGEABLE, Purge, RETRYABLE, Reference, Retry, SKIPPABLE, SNAPSHOT_AGE,
     SNAPSHOT_TRANSACTIONS, Show, Shown, Skip, Standing, Status, Way, When,
 };
-pub use settle::apart::Unsettled;
-pub(crate) use settle::confirms;
+pub(crate) use settle::apart::confirms;
+pub use settle::apart::{LostClaim, Settled, Unsettled};
 pub use settle::late::{Confirmed, Late};
-pub use settle::{LostClaim, Settled};
 pub use table::advice::advice;
 pub use table::notify::notify_sql;
 pub use table::schema::{Initialised, init, init_notify, schema_sql};
@@ -61,8 +64,8 @@ use connect::address::Address;
 use connect::session::{Opening, Session};
 use sql::Statements;
 
-/// How long a session is used again. A server that is asked to shut down (smartly) waits until it is free of sessions, and
-/// one that became read-only, or whose name leads elsewhere since, is noticed when the next one is opened.
+/// How long a session is reused. A smart shutdown waits for all sessions to end. And only a new session notices that the
+/// server has become read-only, or that its name leads elsewhere.
 const SESSION_LIFE: Duration = Duration::from_secs(30);
 
 /// The outbox, with the sessions that are open on it and at rest.
@@ -71,6 +74,8 @@ pub struct Outbox {
     claim: ClaimConfig,
     resting: Vec<Ready>,
     opening: Opening,
+    /// How many rows are likely to fit into `batch_bytes`, by the last claims.
+    rows_fitting: usize,
 }
 
 impl std::fmt::Debug for Outbox {
@@ -84,14 +89,12 @@ struct Ready {
     session: Session,
     statements: Arc<Statements>,
     opened: Instant,
-    /// How many rows the next claim asks for: `batch_rows`, or fewer while rows are large.
-    rows_max: usize,
 }
 
 impl Outbox {
     /// An outbox without a session; each is opened when it is needed.
     pub fn new(database: Database, claim: ClaimConfig) -> Self {
-        Self { database, claim, resting: Vec::new(), opening: Opening::default() }
+        Self { database, claim, resting: Vec::new(), opening: Opening::default(), rows_fitting: usize::MAX }
     }
 
     /// The table's name.
@@ -99,38 +102,28 @@ impl Outbox {
         &self.database.table
     }
 
-    /// A session: one at rest, else a new one.
-    fn ready(&mut self) -> Result<Ready> {
-        match self.rested() {
-            Some(ready) => Ok(ready),
-            None => Ready::open(&self.database, Some(&self.claim), &mut self.opening),
-        }
-    }
-
-    /// A session at rest that is not too old.
-    fn rested(&mut self) -> Option<Ready> {
-        self.resting.retain(|ready| ready.opened.elapsed() < SESSION_LIFE);
-        self.resting.pop()
-    }
-
-    /// Does `work` on a session. One that was at rest may have been closed meanwhile, which shows only when it is
-    /// used: then `work` is done again on a new one. It must be something that may be done twice.
+    /// Does `work` on a session, which then goes back to rest.
     fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
-        if let Some(mut ready) = self.rested() {
+        let (ready, done) = self.take_session(work)?;
+        self.resting.push(ready);
+        Ok(done)
+    }
+
+    /// Does `work` on a session, and hands the session over. An error drops it, and with it any open transaction.
+    ///
+    /// A resting session may have been closed meanwhile. `work` is then done again on a new one, so it must be repeatable.
+    fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
+        self.resting.retain(|ready| ready.opened.elapsed() < SESSION_LIFE);
+        if let Some(mut ready) = self.resting.pop() {
             match work(&mut ready) {
-                Ok(done) => {
-                    self.resting.push(ready);
-                    return Ok(done);
-                }
+                Ok(done) => return Ok((ready, done)),
                 Err(error) if !error.is_transient() => return Err(error),
-                // Its siblings are as old; none of them is worth a try.
+                // The others are as old, and not worth a try.
                 Err(_) => self.resting.clear(),
             }
         }
         let mut ready = Ready::open(&self.database, Some(&self.claim), &mut self.opening)?;
-        let done = work(&mut ready)?;
-        self.resting.push(ready);
-        Ok(done)
+        work(&mut ready).map(|done| (ready, done))
     }
 }
 
@@ -144,8 +137,7 @@ impl Ready {
             session.call("looking at the table", move |client| table::shape::fit(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
         let statements = Arc::new(Statements::new(database, on_dead, fit));
-        let rows_max = claim.map_or(1, |it| it.batch_rows);
-        Ok(Self { session, statements, opened: Instant::now(), rows_max })
+        Ok(Self { session, statements, opened: Instant::now() })
     }
 }
 

@@ -1,56 +1,41 @@
-//! What a drain needs of either server, and that ours are such. The simulation of the relay has others.
+//! What the relay needs of either server, as traits, so that the simulation can put models in their place. The real ones
+//! are [`Outbox`] and the publisher's [`Session`], where each method is documented.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use crate::config;
 use crate::error::Result;
-use crate::outbox::{self, Claim, Confirmed, Late, Look, LostClaim, Outbox, PassedOver, Scope};
+use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, LostClaim, Outbox, Settled, Wanted};
 use crate::policy::Settlement;
-use crate::publisher::{Job, News, Session, State};
+use crate::publisher::{Heard, Job, Session, State};
 
-/// What a settle comes to.
-pub(super) type Settled = std::result::Result<outbox::Settled, LostClaim>;
-
-/// The table: as [`Outbox`] does it.
 pub(super) trait Table {
-    type Claim: Lease;
+    /// Dropped, it frees its rows.
+    type Claim;
 
-    fn claim(
+    fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
+    fn probe(claim: &mut Self::Claim) -> Result<()>;
+    fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()>;
+    fn settle(
         &mut self,
-        scope: &Scope,
-        drain_age: Duration,
-        rows_max: usize,
-        passed_over: &PassedOver,
-    ) -> Result<Look<Self::Claim>>;
-
-    fn settle(&mut self, claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Settled;
-
-    /// A defect, which only the real table has.
-    #[cfg(feature = "mutants")]
-    fn settle_unclaimed(&mut self, _: &[(i64, Settlement)]) {}
-
-    fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late>;
+        claim: Self::Claim,
+        settlements: Vec<(i64, Settlement)>,
+    ) -> std::result::Result<Settled, LostClaim>;
+    fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late>;
+    fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>>;
 }
 
-/// A claim: as [`Claim`] does it. Dropped, it frees its rows.
-pub(super) trait Lease {
-    fn touch(&mut self, after: Duration) -> Result<()>;
-}
-
-/// Where sessions on the broker come from.
 pub(super) trait Broker {
-    type Session: Connection;
+    type Connection: Connection;
 
-    fn open(&self, config: &config::Broker) -> Result<Self::Session>;
+    fn open(&self, config: &config::Broker) -> Result<Self::Connection>;
 }
 
-/// A session on the broker: as [`Session`] does it.
 pub(super) trait Connection {
     fn state(&mut self) -> &State;
-    fn check_exchange(&mut self, exchange: &str) -> Result<std::result::Result<(), String>>;
-    fn forget_missing(&mut self);
-    fn send(&mut self, jobs: Vec<Job>);
-    fn wait(&mut self, deadline: Instant) -> Option<News>;
+    fn publish(&mut self, jobs: Vec<Job>);
+    fn hear(&mut self, deadline: Instant) -> Option<Heard>;
     fn answers(&mut self) -> Vec<Duration>;
     fn recall(&mut self);
     fn forsake(&mut self, reason: &str);
@@ -60,33 +45,32 @@ pub(super) trait Connection {
 impl Table for Outbox {
     type Claim = Claim;
 
-    fn claim(
-        &mut self,
-        scope: &Scope,
-        drain_age: Duration,
-        rows_max: usize,
-        passed_over: &PassedOver,
-    ) -> Result<Look> {
-        self.claim_within(scope, drain_age, rows_max, passed_over)
+    fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
+        self.claim_batch(wanted)
     }
 
-    fn settle(&mut self, claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settled {
+    fn probe(claim: &mut Self::Claim) -> Result<()> {
+        claim.probe()
+    }
+
+    fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()> {
+        claim.touch(after)
+    }
+
+    fn settle(
+        &mut self,
+        claim: Self::Claim,
+        settlements: Vec<(i64, Settlement)>,
+    ) -> std::result::Result<Settled, LostClaim> {
         Self::settle(self, claim, settlements)
     }
 
-    #[cfg(feature = "mutants")]
-    fn settle_unclaimed(&mut self, settlements: &[(i64, Settlement)]) {
-        Self::settle_unclaimed(self, settlements);
+    fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {
+        Self::write_confirms(self, confirmed, identities)
     }
 
-    fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {
-        Self::settle_late(self, confirmed)
-    }
-}
-
-impl Lease for Claim {
-    fn touch(&mut self, after: Duration) -> Result<()> {
-        Self::touch(self, after)
+    fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
+        Self::identities(self, rows)
     }
 }
 
@@ -95,7 +79,7 @@ impl Lease for Claim {
 pub(super) struct Rabbit;
 
 impl Broker for Rabbit {
-    type Session = Session;
+    type Connection = Session;
 
     fn open(&self, config: &config::Broker) -> Result<Session> {
         Session::open(config)
@@ -107,20 +91,12 @@ impl Connection for Session {
         Self::state(self)
     }
 
-    fn check_exchange(&mut self, exchange: &str) -> Result<std::result::Result<(), String>> {
-        Self::check_exchange(self, exchange)
+    fn publish(&mut self, jobs: Vec<Job>) {
+        Self::publish(self, jobs);
     }
 
-    fn forget_missing(&mut self) {
-        Self::forget_missing(self);
-    }
-
-    fn send(&mut self, jobs: Vec<Job>) {
-        Self::send(self, jobs);
-    }
-
-    fn wait(&mut self, deadline: Instant) -> Option<News> {
-        Self::wait(self, deadline)
+    fn hear(&mut self, deadline: Instant) -> Option<Heard> {
+        Self::hear(self, deadline)
     }
 
     fn answers(&mut self) -> Vec<Duration> {

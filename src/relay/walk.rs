@@ -1,149 +1,104 @@
-//! Where a drain looks for due events next, and when it has seen them all. Pure but for the clock.
+//! Where the relay claims next: along the table in id order, in passes. Pure but for the clock.
 //!
-//! It walks along the table in id order. Keys whose chains just went through are continued apart from the walk, which
-//! may be far ahead of their next events; keys in trouble are passed over.
-//!
-//! A walk from the table's start passes whatever finished events have left in the index, which is nothing to speak of
-//! unless an old snapshot keeps vacuum from its work. Then it takes long, and must not be all that the relay does: it
-//! gets a tenth of the time, and in between the walk starts where the last tick found its first event.
+//! A key whose events just went through is continued by name, since the pass may be far beyond its next event. Keys that
+//! are held back are left out. The walk is over when a whole pass has found nothing.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::outbox::{Look, Scope};
+use crate::event::Tally;
+use crate::outbox::{BARRED_MAX, Batch, Scope};
 
-use super::chain::Rest;
+use super::followers::{Leftover, Rest};
 use super::source::Source;
 
-/// A walk from the table's start that takes this long to find something is no matter.
-const CHEAP: Duration = Duration::from_millis(20);
-
-/// Most keys that it remembers as barred. Those beyond are found out again when the walk meets them.
-const BARRED_MAX: usize = 5000;
-
-/// Most keys that it remembers as to be continued.
-const RESUMED_MAX: usize = 5000;
-
-/// Where the table starts: ids may be below zero, too.
+/// Before the first row. Ids may be negative.
 pub(super) const START: i64 = i64::MIN;
 
-/// Walks from the table's start get this part of the time: one in so many.
-const SHARE: u32 = 10;
+/// Most keys that wait to be continued. The next pass finds the others.
+const RESUMED_MAX: usize = 5000;
+
+/// A search from the table's start that takes less than this is made at every beat.
+const CHEAP: Duration = Duration::from_millis(20);
+
+/// A slower one is repeated only after so many times its duration.
+const REST: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// This walk began behind this row.
-    start: i64,
-    /// And goes on behind this one.
-    after: i64,
-    /// Nothing was looked for yet on this walk.
-    fresh: bool,
-    started: Instant,
-    /// Something was claimed on this walk.
-    has_claimed: bool,
-    /// The first event that was found since the tick began, to be sent or not.
-    found: Option<i64>,
-    /// Where a walk starts that need not start at the table's start.
-    floor: i64,
-    /// When a walk last began at the table's start, and how long it took to find something.
-    whole: Option<(Instant, Duration)>,
-    /// How long a walk from the table's start has been looking for its first event.
-    searching: Option<Duration>,
-    /// Keys that this walk has found to have nothing that may be sent.
-    barred: HashSet<String>,
-    /// Keys whose next events may be had.
+    pass: Pass,
+    shortcut: Shortcut,
+    /// Keys whose next events may be claimed.
     resumed: VecDeque<String>,
-    /// Whose turn it is, when both could be.
-    resumed_first: bool,
-    /// The walk has come to its end.
-    at_end: bool,
-    /// Claims have landed since the walk began for which it passed over events that may be had now: new ones of their
-    /// keys, and those that they had locked and could not send.
-    passed_over: bool,
-    /// The table is not walked through a second time.
-    only_once: bool,
+    turn: Turn,
 }
 
-/// What a look brought, as far as a walk is concerned.
-struct Sight<'a> {
-    /// Of what was claimed, if there was anything: the first event, to be sent or not, and the keys.
-    claimed: Option<(Option<i64>, HashSet<&'a str>)>,
-    barred: &'a [String],
-    unasked: &'a [String],
-    more_after: Option<i64>,
+/// Once along the table.
+#[derive(Debug)]
+struct Pass {
+    /// It began after this row.
+    start: i64,
+    began: Instant,
+    position: Position,
+    /// Keys that it found to be held back.
+    barred: HashSet<String>,
+    repeat: Repeat,
 }
 
-impl Walk {
-    pub(super) fn new() -> Self {
-        Self {
-            start: START,
-            after: START,
-            fresh: true,
-            started: clock::now(),
-            has_claimed: false,
-            found: None,
-            floor: START,
-            whole: None,
-            searching: None,
-            barred: HashSet::new(),
-            resumed: VecDeque::new(),
-            resumed_first: true,
-            at_end: false,
-            passed_over: false,
-            only_once: false,
-        }
-    }
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Position {
+    Start,
+    /// After this row, with nothing claimed yet.
+    Searching(i64),
+    /// After this row.
+    Claiming(i64),
+    End,
+}
 
-    /// From the table's start, if it is time for that.
-    fn begin_walk(&mut self) {
-        let is_time = |(began, took): (Instant, Duration)| took < CHEAP || clock::since(began) > took * SHARE;
-        if self.whole.is_none_or(is_time) {
-            self.walk_from(START);
-        } else {
-            self.walk_from(self.floor);
-        }
-    }
+/// Whether another pass follows this one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    IfItClaimed,
+    /// It skipped rows that our own claims had locked or whose keys were in flight. These are free now.
+    Yes,
+    /// Some rows could not be settled. They may still be due, and would be claimed over and over.
+    Never,
+}
 
-    fn walk_from(&mut self, start: i64) {
-        (self.start, self.after, self.fresh, self.at_end) = (start, start, true, false);
-        self.searching = None;
-        self.started = clock::now();
-        (self.passed_over, self.has_claimed) = (false, false);
-        self.barred.clear();
-    }
+/// The pass and the resumed keys take turns.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    Keys,
+    Pass,
+}
 
-    /// What came in meanwhile is looked for, if only from where this tick found its first event.
-    fn walk_again(&mut self) {
-        self.walk_from(self.found.map_or(self.start, |id| id.saturating_sub(1)));
-    }
+/// While an old snapshot holds up vacuum, the index begins with many finished rows, and a search from the table's start is
+/// slow. Most passes then begin where the last drain found its first event.
+#[derive(Debug)]
+struct Shortcut {
+    /// The row before the first event of the last drain that found any.
+    last: i64,
+    /// The same for this drain.
+    next: Option<i64>,
+    search: Scan,
+}
 
-    fn note(&mut self, scope: &Scope, sight: Sight<'_>, took: Duration) {
-        sight.barred.iter().for_each(|key| self.bar(key.clone()));
-        let Scope::Walk { after, fresh, .. } = scope else {
-            self.resumed.extend(sight.unasked.iter().cloned());
-            return;
-        };
-        if *fresh && *after == START {
-            self.searching = Some(Duration::ZERO);
-        }
-        self.fresh = false;
-        self.searching = self.searching.map(|before| before + took);
-        if sight.claimed.is_some() || sight.more_after.is_none() {
-            self.whole = self.searching.take().map(|took| (self.started, took)).or(self.whole);
-        }
-        if let Some((first, taken)) = &sight.claimed {
-            self.has_claimed = true;
-            self.found = self.found.into_iter().chain(*first).min();
-            self.resumed.retain(|key| !taken.contains(key.as_str()));
-        }
-        match (sight.more_after, &sight.claimed) {
-            (Some(id), _) => self.after = id,
-            // At the table's end.
-            (None, Some(_)) if !self.only_once => self.walk_again(),
-            (None, None) if self.has_claimed && !self.only_once => self.walk_again(),
-            (None, _) => self.at_end = true,
-        }
+/// The latest search for the table's first due event.
+#[derive(Debug, Clone, Copy)]
+enum Scan {
+    /// It has taken so long, and has not found one yet.
+    Running(Duration),
+    Done {
+        began: Instant,
+        took: Duration,
+    },
+}
+
+impl Pass {
+    fn after(start: i64) -> Self {
+        let (position, repeat) = (Position::Start, Repeat::IfItClaimed);
+        Self { start, began: clock::now(), position, barred: HashSet::new(), repeat }
     }
 
     fn bar(&mut self, key: String) {
@@ -153,50 +108,88 @@ impl Walk {
     }
 }
 
+impl Walk {
+    pub(super) fn new() -> Self {
+        let search = Scan::Done { began: clock::now(), took: Duration::ZERO };
+        let shortcut = Shortcut { last: START, next: None, search };
+        Self { pass: Pass::after(START), shortcut, resumed: VecDeque::new(), turn: Turn::Keys }
+    }
+
+    /// Starts over for what has become due meanwhile. A running search goes on instead, or a relay with short beats would
+    /// never get past a long stretch of held events.
+    fn start_over(&mut self) {
+        if let Scan::Done { began, took } = self.shortcut.search {
+            let is_due = took < CHEAP || clock::since(began) > took * REST;
+            self.pass = Pass::after(if is_due { START } else { self.shortcut.last });
+        }
+    }
+
+    /// Another pass, from this drain's first event on.
+    fn repeat(&mut self) {
+        self.pass = Pass::after(self.shortcut.next.unwrap_or(self.pass.start));
+    }
+
+    fn time_search(&mut self, took: Duration, has_ended: bool) {
+        let took = match self.shortcut.search {
+            _ if self.pass.position == Position::Start && self.pass.start == START => took,
+            Scan::Running(before) => before + took,
+            Scan::Done { .. } => return,
+        };
+        self.shortcut.search =
+            if has_ended { Scan::Done { began: self.pass.began, took } } else { Scan::Running(took) };
+    }
+}
+
 impl Source for Walk {
     fn begin(&mut self) {
-        (self.resumed_first, self.only_once) = (true, false);
+        self.turn = Turn::Keys;
         self.resumed.clear();
-        if let Some(id) = self.found.take() {
-            self.floor = id.saturating_sub(1);
+        self.shortcut.last = self.shortcut.next.take().unwrap_or(self.shortcut.last);
+        if self.pass.repeat == Repeat::Never {
+            self.pass.repeat = Repeat::Yes;
         }
-        // One that has found nothing yet goes on, or it would never get past a long way of what is held back.
-        if self.searching.is_none() {
-            self.begin_walk();
-        }
+        self.start_over();
     }
 
     fn next(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: Vec<String>) -> Option<Scope> {
-        if !self.resumed.is_empty() && (self.resumed_first || self.at_end) {
-            self.resumed_first = false;
+        if !self.resumed.is_empty() && (self.turn == Turn::Keys || self.pass.position == Position::End) {
+            self.turn = Turn::Pass;
             return Some(Scope::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
         }
-        self.resumed_first = true;
-        if self.at_end && self.passed_over && !in_flight && !self.only_once {
-            self.walk_again();
+        self.turn = Turn::Keys;
+        match (self.pass.position, self.pass.repeat) {
+            (Position::End, Repeat::Yes) if !in_flight => self.repeat(),
+            (Position::End, _) | (_, Repeat::Never) => {}
+            _ if clock::since(self.pass.began) > beat => self.start_over(),
+            _ => {}
         }
-        if self.at_end {
-            return None;
-        }
-        // Whoever came in before, or is due again, gets its turn at every beat, however long the walk is.
-        if clock::since(self.started) > beat && self.searching.is_none() && !self.only_once {
-            self.begin_walk();
-        }
-        let barred = self.barred.iter().cloned().chain(busy).collect();
-        Some(Scope::Walk { after: self.after, fresh: self.fresh, barred })
+        let (after, fresh) = match self.pass.position {
+            Position::Start => (self.pass.start, true),
+            Position::Searching(row) | Position::Claiming(row) => (row, false),
+            Position::End => return None,
+        };
+        Some(Scope::Walk { after, fresh, barred: self.pass.barred.iter().cloned().chain(busy).collect() })
     }
 
-    fn saw(&mut self, scope: &Scope, look: &Look<()>, took: Duration) {
-        let claimed = look.claimed.as_ref().map(|it| {
-            let ids = it.events.iter().map(|(event, _)| event.id);
-            let keys = it.chains.iter().map(|chain| chain.key.as_str());
-            (ids.chain(it.withheld).min(), keys.collect())
-        });
-        self.note(
-            scope,
-            Sight { claimed, barred: &look.barred, unasked: &look.unasked, more_after: look.more_after },
-            took,
-        );
+    fn saw(&mut self, scope: &Scope, batch: &Batch, took: Duration) {
+        batch.barred.iter().for_each(|key| self.pass.bar(key.clone()));
+        if !matches!(scope, Scope::Walk { .. }) {
+            return self.resumed.extend(batch.unasked.iter().cloned());
+        }
+        let first = batch.events.first().map(|(event, _)| event.id).into_iter().chain(batch.withheld).min();
+        self.time_search(took, first.is_some() || batch.more_after.is_none());
+        self.shortcut.next =
+            self.shortcut.next.into_iter().chain(first.map(|row| row.saturating_sub(1))).min();
+        let taken: HashSet<&String> = batch.chains.iter().map(|chain| &chain.key).collect();
+        self.resumed.retain(|key| !taken.contains(key));
+
+        let has_claimed = first.is_some() || matches!(self.pass.position, Position::Claiming(_));
+        match batch.more_after {
+            Some(row) if has_claimed => self.pass.position = Position::Claiming(row),
+            Some(row) => self.pass.position = Position::Searching(row),
+            None if has_claimed && self.pass.repeat != Repeat::Never => self.repeat(),
+            None => self.pass.position = Position::End,
+        }
     }
 
     fn missed(&mut self, scope: Scope) {
@@ -205,30 +198,30 @@ impl Source for Walk {
         }
     }
 
-    fn landed(&mut self, rests: Vec<Rest>, withheld: bool) {
-        self.passed_over |= withheld || !rests.is_empty();
-        for rest in rests {
+    fn settled(&mut self, left: Leftover, tally: &Tally) {
+        if tally.gone > 0 {
+            self.pass.repeat = Repeat::Never;
+            self.resumed.clear();
+        }
+        if self.pass.repeat == Repeat::IfItClaimed && (left.withheld || !left.keys.is_empty()) {
+            self.pass.repeat = Repeat::Yes;
+        }
+        for (key, rest) in left.keys {
             match rest {
-                Rest::Next(key) if !self.only_once => {
-                    self.barred.remove(&key);
-                    // The walk that comes after this one finds those beyond.
+                Rest::Next if self.pass.repeat != Repeat::Never => {
+                    self.pass.barred.remove(&key);
                     if self.resumed.len() < RESUMED_MAX {
                         self.resumed.push_back(key);
                     }
                 }
-                Rest::Held(key) => self.bar(key),
-                Rest::Next(_) | Rest::Nothing => {}
+                Rest::Held => self.pass.bar(key),
+                Rest::Next | Rest::Nothing => {}
             }
         }
     }
 
-    fn look_only_once(&mut self) {
-        self.only_once = true;
-        self.resumed.clear();
-    }
-
     fn is_over(&self) -> bool {
-        self.at_end && self.resumed.is_empty() && (!self.passed_over || self.only_once)
+        self.pass.position == Position::End && self.pass.repeat != Repeat::Yes && self.resumed.is_empty()
     }
 }
 

@@ -1,9 +1,13 @@
-//! Which of the locked rows may be sent, so that the events of each key leave in id order. Pure.
+//! Which of the locked rows may be sent, so that the events of each key leave in id order.
 //!
 //! Ours is only the gap-free beginning of a key's unfinished events. A follower whose predecessor is in other hands,
 //! not due, or dead is left alone, although its row was locked: whoever has the predecessor comes first.
 
 use std::collections::{HashMap, HashSet};
+
+use crate::error::Result;
+
+use super::take::Ask;
 
 /// A row that the claim has locked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,12 +35,21 @@ pub(crate) struct Ours {
     /// In id order.
     pub(crate) ids: Vec<i64>,
     pub(crate) chains: Vec<Chain>,
-    /// Keys of which nothing is to be had now.
+    /// Keys whose first event is not ours.
     pub(crate) barred: Vec<String>,
+    /// The first locked row that is not ours.
+    pub(crate) withheld: Option<i64>,
+}
+
+/// Asks in a statement of its own, which sees what other relays committed while the rows were being locked.
+pub(super) fn ours(ask: &mut impl Ask, rows: &[Locked]) -> Result<Ours> {
+    let (keys, counts) = keys(rows);
+    let unfinished = if keys.is_empty() { Vec::new() } else { ask.order(&keys, &counts)? };
+    Ok(pick(rows, keys, &unfinished))
 }
 
 /// The keys of locked rows, and how many rows each has; in the order in which they appear.
-pub(crate) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
+fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
     let mut keys: Vec<String> = Vec::new();
     let mut counts: Vec<i64> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();
@@ -55,11 +68,7 @@ pub(crate) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
 
 /// Picks what is ours. `unfinished` are the first unfinished rows of each key, as pairs of the key's place in `keys` and
 /// the row's id, in id order within each key, listed after the locks were taken.
-pub(crate) fn ours(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours {
-    #[cfg(feature = "mutants")]
-    if crate::mutants::is("hold-back-off") {
-        return Ours { ids: rows.iter().map(|row| row.id).collect(), ..Ours::default() };
-    }
+fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours {
     let locked: HashSet<i64> = rows.iter().filter(|row| row.key.is_some()).map(|row| row.id).collect();
     let mut ours = Ours {
         ids: rows.iter().filter(|row| row.key.is_none()).map(|row| row.id).collect(),
@@ -85,6 +94,7 @@ pub(crate) fn ours(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64
         }
     }
     ours.ids.sort_unstable();
+    ours.withheld = rows.iter().map(|row| row.id).find(|id| ours.ids.binary_search(id).is_err());
     ours
 }
 
@@ -103,7 +113,7 @@ mod tests {
         assert_eq!((keys.join(""), &counts[..]), ("abc".into(), &[3, 1, 1][..]));
         // Row 4 of a, and the first of b, are not ours. The list of a is one longer than what is locked.
         let unfinished = [(0, 1), (0, 3), (0, 4), (0, 5), (1, 0), (1, 6), (2, 7)];
-        let ours = ours(&rows, keys, &unfinished);
+        let ours = pick(&rows, keys, &unfinished);
         assert_eq!(ours.ids, [1, 2, 3, 7]);
         assert_eq!(ours.barred, ["b"]);
         let chain = |key: &str, ids: &[i64], more| Chain { key: key.into(), ids: ids.into(), more };
@@ -113,6 +123,6 @@ mod tests {
     #[test]
     fn rows_without_a_key_are_all_ours() {
         let rows = [row(1, ""), row(2, "")];
-        assert_eq!(ours(&rows, Vec::new(), &[]), Ours { ids: vec![1, 2], ..Ours::default() });
+        assert_eq!(pick(&rows, Vec::new(), &[]), Ours { ids: vec![1, 2], ..Ours::default() });
     }
 }

@@ -1,23 +1,21 @@
-//! Confirms that outlived the claim that sent their events, or which the table refused: written without a claim.
+//! Writing confirms without a claim: those that outlived their claim, and those that the table refused before.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use postgres::Client;
 use postgres::types::{ToSql, Type};
 
 use crate::confirm::Receipt;
 use crate::error::Result;
-use crate::policy::{RESENT, RETRIED, Settlement};
+use crate::last_error::{RESENT, RETRIED};
+use crate::outbox::sql::sql;
+use crate::outbox::{Identity, Outbox};
+use crate::policy::Settlement;
 
-use super::apart::{Before, SETTLE_MAX, Unsettled, kept_in_silence, write_apart};
-use super::commit;
-use crate::outbox::Outbox;
-use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{Statements, sql};
-
-const WHAT: &str = "writing late confirms";
+use super::Settle;
+use super::apart::Unsettled;
+use super::halves::Before;
 
 /// A confirm that is not in the table yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,74 +24,90 @@ pub struct Confirmed {
     pub row: i64,
     /// The confirm.
     pub receipt: Receipt,
-    /// The row's `last_error` when it was claimed, where that said that an operator had made the event due again: then the
-    /// confirm is of that sending, and may be written. Of what is made due again later it says nothing.
+    /// The row's `last_error` at the claim, if it showed an operator's retry. The confirm is good for that retry, and not
+    /// for a later one.
     pub retried: Option<String>,
-    /// When nobody else had tried the event since it was sent. A FAILED event that someone has tried later may be one that
-    /// an operator has sent again: of that the confirm says nothing, and it is not written.
+    /// When the event was last known to be ours. A FAILED row with a later attempt may have been retried since, so the
+    /// confirm is not good for it.
     pub since: Instant,
 }
 
 /// What became of such confirms.
 #[derive(Debug, Default)]
 pub struct Late {
-    /// The rows that are PUBLISHED by them.
+    /// The rows that are PUBLISHED now.
     pub written: Vec<i64>,
-    /// Those which the table refuses to have so.
+    /// The rows that the table refused.
     pub refused: Vec<Unsettled>,
-    /// Those that are unfinished still, refused or in other hands. For all others there is nothing more to be written.
+    /// The rows that still have to be written: refused, or locked by others.
     pub open: Vec<i64>,
 }
 
 impl Outbox {
-    /// Writes confirms whose claim was lost, or which the table refused, on whatever session there is. Those whose rows
-    /// someone else holds are not waited for.
-    ///
-    /// Only confirms: they are facts, whoever holds the claim. Rows that are finished or gone need nothing more, nor do
-    /// those that an operator has sent again since: that stands.
+    /// Writes confirms by row id alone. The caller must know that these rows still hold the events that were confirmed.
     ///
     /// # Errors
-    /// The database cannot be reached, or takes no change; all are unwritten still.
+    /// The database cannot be reached, or takes no update. Nothing is written then.
+    #[doc(hidden)]
     pub fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {
+        self.write_confirms(confirmed, &[])
+    }
+
+    /// Marks rows as PUBLISHED that still have these identities. Does not wait for rows that others have locked.
+    pub(crate) fn write_confirms(
+        &mut self,
+        confirmed: &[Confirmed],
+        identities: &[Identity],
+    ) -> Result<Late> {
         self.with_session(|ready| {
-            let (confirmed, statements) = (confirmed.to_vec(), Arc::clone(&ready.statements));
-            let begin = ready.session.begin();
-            ready.session.call(WHAT, move |client| {
-                let failed = |error: postgres::Error| failure(WHAT, &error);
-                client.batch_execute(&begin).map_err(failed)?;
-                client.batch_execute(sql!("query/read_write")).map_err(failed)?;
-                settle_late(client, &statements, &confirmed)
+            let (confirmed, identities) = (confirmed.to_vec(), identities.to_vec());
+            let statements = Arc::clone(&ready.statements);
+            ready.session.call("writing late confirms", move |client| {
+                Settle { client, statements: &statements, began: Instant::now() }
+                    .late(&confirmed, &identities)
+            })
+        })
+    }
+
+    /// Which events these rows hold now. Rows that are finished or gone are left out.
+    pub(crate) fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
+        self.with_session(|ready| {
+            let (rows, sql) = (rows.to_vec(), ready.statements.of(sql!("query/late_identities")));
+            ready.session.within_limits("looking at unmarked events", move |client| {
+                let rows = client.query_typed(&sql, &[(&rows, Type::INT8_ARRAY)])?;
+                rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
             })
         })
     }
 }
 
-fn settle_late(client: &mut Client, statements: &Statements, confirmed: &[Confirmed]) -> Result<Late> {
-    let ids: Vec<i64> = confirmed.iter().map(|it| it.row).collect();
-    let retried: Vec<Option<&str>> = confirmed.iter().map(|it| it.retried.as_deref()).collect();
-    let marks = Vec::from([RETRIED, RESENT].map(|mark| format!("{mark}%")));
-    let ask = |client: &mut Client, sql: &str| -> Result<HashSet<i64>> {
-        let ages: Vec<f64> = confirmed.iter().map(|it| it.since.elapsed().as_secs_f64()).collect();
-        let parameters: &[(&(dyn ToSql + Sync), Type)] = &[
-            (&ids, Type::INT8_ARRAY),
-            (&retried, Type::TEXT_ARRAY),
-            (&marks, Type::TEXT_ARRAY),
-            (&ages, Type::FLOAT8_ARRAY),
-        ];
-        let rows = client.query_typed(sql, parameters);
-        rows.and_then(|rows| rows.iter().map(|row| row.try_get(0)).collect())
-            .map_err(|error| failure(WHAT, &error))
-    };
-    let ours = ask(client, &statements.of(sql!("query/late_lock")))?;
-    let rows = confirmed.iter().filter(|it| ours.contains(&it.row));
-    let rows: Vec<_> = rows.map(|it| (it.row, Settlement::Published(it.receipt.clone()))).collect();
-    let (tally, mut refused) =
-        write_apart(client, statements, &rows, Before::Untried, Instant::now() + SETTLE_MAX)?;
-    if tally.gone > 0 {
-        refused.extend(kept_in_silence(client, statements, &rows, &refused)?);
+impl Settle<'_> {
+    fn late(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {
+        let ids: Vec<i64> = confirmed.iter().map(|it| it.row).collect();
+        let retried: Vec<Option<&str>> = confirmed.iter().map(|it| it.retried.as_deref()).collect();
+        let marks = Vec::from([RETRIED, RESENT].map(|mark| format!("{mark}%")));
+        let ask = |settle: &mut Self, sql: &str| {
+            let ages: Vec<f64> = confirmed.iter().map(|it| it.since.elapsed().as_secs_f64()).collect();
+            let parameters: &[(&(dyn ToSql + Sync), Type)] = &[
+                (&ids, Type::INT8_ARRAY),
+                (&retried, Type::TEXT_ARRAY),
+                (&marks, Type::TEXT_ARRAY),
+                (&ages, Type::FLOAT8_ARRAY),
+                (&identities, Type::INT8_ARRAY),
+            ];
+            settle.ids(sql, parameters)
+        };
+        self.execute(sql!("query/claim_begin"))?;
+        let ours = ask(self, sql!("query/late_lock"))?;
+        let rows = confirmed.iter().filter(|it| ours.contains(&it.row));
+        let rows: Vec<_> = rows.map(|it| (it.row, Settlement::Published(it.receipt.clone()))).collect();
+        let (tally, mut refused) = self.write_in_halves(&rows, Before::Untried)?;
+        if tally.gone > 0 {
+            refused.extend(self.silently_refused(&rows, &refused)?);
+        }
+        let open = ask(self, sql!("query/late_open"))?;
+        self.commit()?;
+        let written = rows.iter().map(|(row, _)| *row).filter(|row| !open.contains(row)).collect();
+        Ok(Late { written, refused, open: open.into_iter().collect() })
     }
-    let open = ask(client, &statements.of(sql!("query/late_open")))?;
-    commit(client)?;
-    let written = rows.iter().map(|(row, _)| *row).filter(|row| !open.contains(row)).collect();
-    Ok(Late { written, refused, open: open.into_iter().collect() })
 }

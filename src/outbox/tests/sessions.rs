@@ -14,8 +14,9 @@ use crate::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};
 use super::statements::Asker;
-use crate::outbox::claim::take::{DrainAge, Taken, take};
-use crate::outbox::{Claimed, Confirmed, Late, Look, LostClaim, PassedOver, Scope, Settled};
+use crate::outbox::claim::take;
+use crate::outbox::claim::take::Search;
+use crate::outbox::{Batch, Confirmed, Late, LostClaim, Settled, Wanted};
 
 /// The way to the database.
 #[derive(Clone)]
@@ -30,7 +31,7 @@ pub(crate) struct Wire<'y> {
 pub(crate) struct Table<'y> {
     wire: Wire<'y>,
     resting: Vec<Session<'y>>,
-    rows_max: usize,
+    rows_fitting: usize,
 }
 
 struct Session<'y> {
@@ -93,8 +94,7 @@ impl Wire<'_> {
 
 impl<'y> Table<'y> {
     pub(crate) fn new(wire: Wire<'y>) -> Self {
-        let rows_max = wire.config.batch_rows;
-        Self { wire, resting: Vec::new(), rows_max }
+        Self { wire, resting: Vec::new(), rows_fitting: usize::MAX }
     }
 
     fn open(&self) -> Result<Session<'y>> {
@@ -129,31 +129,18 @@ impl<'y> Table<'y> {
         self.resting.push(session);
     }
 
-    pub(crate) fn claim(
-        &mut self,
-        scope: &Scope,
-        drain_age: Duration,
-        rows_max: usize,
-        passed_over: &PassedOver,
-    ) -> Result<Look<Claim<'y>>> {
-        let asked_at = DrainAge::now(drain_age);
-        let config = ClaimConfig { batch_rows: rows_max, ..self.wire.config.clone() };
-        let rows_max = self.rows_max.min(rows_max);
-        let (session, taken) = self.with_session(|session| {
-            let mut asker = Asker { wire: &session.wire, session: session.number, passed_over };
-            take(&mut asker, &config, scope.clone(), asked_at, rows_max)
+    pub(crate) fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Claim<'y>>, Batch)> {
+        let search = Search::new(wanted, &self.wire.config, self.rows_fitting);
+        let (session, batch) = self.with_session(|session| {
+            take(&mut Asker { wire: &session.wire, session: session.number, wanted }, search.clone())
         })?;
-        self.rows_max = taken.rows_max;
-        let Taken { events, chains, withheld, barred, unasked, left, more_after, .. } = taken;
-        let claimed = if events.is_empty() {
+        self.rows_fitting = batch.rows_fitting;
+        if batch.events.is_empty() {
             self.rest(session);
-            None
-        } else {
-            let rows = events.iter().map(|(event, _)| event.id).collect();
-            let claim = Claim { session, touched: clock::now(), rows };
-            Some(Claimed { claim, events, chains, withheld })
-        };
-        Ok(Look { claimed, barred, unasked, left, more_after })
+            return Ok((None, batch));
+        }
+        let rows = batch.events.iter().map(|(event, _)| event.id).collect();
+        Ok((Some(Claim { session, touched: clock::now(), rows }), batch))
     }
 
     pub(crate) fn settle(
@@ -205,6 +192,15 @@ impl<'y> Table<'y> {
             }
             Err(error) => Err(LostClaim { error, confirmed }),
         }
+    }
+
+    pub(crate) fn unfinished(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+        let among = |rows: &mut Rows| {
+            ids.iter().copied().filter(|id| rows.get(*id).is_some_and(|it| it.is_unfinished())).collect()
+        };
+        let (session, unfinished) = self.with_session(|it| it.wire.ask(it.number, among))?;
+        self.rest(session);
+        Ok(unfinished)
     }
 
     pub(crate) fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {

@@ -1,21 +1,21 @@
 //! What a claim asks, answered by the modelled rows as READ COMMITTED does it: each statement sees what was committed
 //! when it began, and a row that it locks as it is by then.
 
-use std::time::Duration;
-
+use crate::clock;
 use crate::error::Result;
-use crate::event::{Event, Payload};
+use crate::event::Payload;
 
-use super::rows::{Row, Rows, Status, event_id, micros};
+use super::rows::{Row, Rows, event_id, micros};
 use super::sessions::Wire;
+use crate::outbox::claim::fetch::Fetched;
 use crate::outbox::claim::order::Locked;
-use crate::outbox::claim::take::{Ask, Refusal, SPAN_ROWS};
-use crate::outbox::{Left, PassedOver, Scope};
+use crate::outbox::claim::take::{Ask, SPAN_ROWS};
+use crate::outbox::{Left, PassedOver, Scope, Wanted};
 
 pub(super) struct Asker<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
     pub(super) session: u64,
-    pub(super) passed_over: &'a PassedOver,
+    pub(super) wanted: &'a Wanted,
 }
 
 impl Asker<'_, '_> {
@@ -29,14 +29,6 @@ impl Ask for Asker<'_, '_> {
         self.ask(|_| ())
     }
 
-    fn begin_walk(&mut self) -> Result<bool> {
-        let on_dead = self.wire.config.on_dead;
-        let may_hold = |it: &Row| {
-            it.key.is_some() && it.holds(on_dead) && (it.status == Status::Dead || it.available_at.is_some())
-        };
-        self.ask(|rows| rows.rows.iter().any(may_hold))
-    }
-
     fn rollback(&mut self) -> Result<()> {
         let session = self.session;
         self.ask(|rows| {
@@ -44,7 +36,7 @@ impl Ask for Asker<'_, '_> {
         })
     }
 
-    fn held(&mut self) -> Result<Vec<String>> {
+    fn begin_walk(&mut self) -> Result<Vec<String>> {
         let config = &self.wire.config;
         self.ask(|rows| {
             let heads = rows.rows.iter().filter(|it| {
@@ -56,15 +48,10 @@ impl Ask for Asker<'_, '_> {
         })
     }
 
-    fn lock(
-        &mut self,
-        scope: &Scope,
-        drain_age: Duration,
-        asked: usize,
-    ) -> std::result::Result<Vec<Locked>, Refusal> {
-        let (config, session, drain_age) = (&self.wire.config, self.session, micros(drain_age));
-        let (relay, passed_over) = (self.wire.relay, &self.passed_over.rows);
-        let refused = |error| Refusal { error, is_untranslatable: false };
+    fn lock(&mut self, scope: &Scope, asked: usize) -> Result<Vec<Locked>> {
+        let (config, session, drain_age) =
+            (&self.wire.config, self.session, micros(clock::since(self.wanted.drain_began)));
+        let (relay, passed_over) = (self.wire.relay, &self.wanted.passed_over.rows);
         // The statement's own time is the snapshot's, whatever happens while it runs.
         let seen = |rows: &mut Rows| {
             let is_due = |it: &&Row| it.is_due(config, rows.now, drain_age);
@@ -87,7 +74,7 @@ impl Ask for Asker<'_, '_> {
             };
             (rows.now, seen)
         };
-        let (began, seen) = self.wire.begin_to_ask(session, seen).map_err(refused)?;
+        let (began, seen) = self.wire.begin_to_ask(session, seen)?;
         let each = match scope {
             Scope::Keys(keys) => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,
@@ -110,11 +97,11 @@ impl Ask for Asker<'_, '_> {
             }
             locked
         };
-        self.wire.ask(session, lock).map_err(refused)
+        self.wire.ask(session, lock)
     }
 
     fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let (on_dead, free) = (self.wire.config.on_dead, &self.passed_over.free);
+        let (on_dead, free) = (self.wire.config.on_dead, &self.wanted.passed_over.free);
         self.ask(|rows| {
             let lists = keys.iter().zip(locked).enumerate().flat_map(|(place, (key, locked))| {
                 let firsts = rows
@@ -127,11 +114,16 @@ impl Ask for Asker<'_, '_> {
         })
     }
 
-    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<(Event, Payload)>> {
+    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
         let config = &self.wire.config;
         self.ask(|rows| {
             let rows = ids.iter().filter_map(|id| rows.get(*id).map(|it| (it, rows.now)));
-            rows.map(|(it, now)| (it.event(config, now), Payload::Stored(vec![b' '; it.bytes]))).collect()
+            rows.map(|(it, now)| Fetched {
+                event: it.event(config, now),
+                payload: Payload::Stored(vec![b' '; it.bytes]),
+                identity: it.id,
+            })
+            .collect()
         })
     }
 
@@ -155,9 +147,9 @@ impl Ask for Asker<'_, '_> {
         })
     }
 
-    fn skip(&mut self, last: i64, drain_age: Duration) -> Result<Option<i64>> {
-        let (config, drain_age) = (&self.wire.config, micros(drain_age));
-        let PassedOver { rows: passed_over, free } = self.passed_over;
+    fn skip(&mut self, last: i64) -> Result<Option<i64>> {
+        let (config, drain_age) = (&self.wire.config, micros(clock::since(self.wanted.drain_began)));
+        let PassedOver { rows: passed_over, free } = &self.wanted.passed_over;
         self.ask(|rows| {
             assert!(rows.rows.len() < usize::try_from(SPAN_ROWS).unwrap());
             let is_head = |it: &&Row| {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::{Claim, Config};
+use crate::config::Config;
 use crate::error::Result;
-use crate::event::{Event, Outcome, Payload};
-use crate::message::encode;
-use crate::outbox::{Claimed, Look, Outbox, Scope};
+use crate::event::{Event, Payload};
+use crate::message::Message;
+use crate::outbox::{Claim, Outbox, Scope, Wanted};
 use crate::policy::{Settlement, end, settlement};
 
 use crate::relay::walk::START;
@@ -74,24 +74,22 @@ impl Preview {
 /// # Errors
 /// The database cannot be reached, refuses, or does not hold the table.
 pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
-    let mut outbox =
-        Outbox::new(config.database.clone(), Claim { batch_rows: limit, ..config.claim.clone() });
+    let config = &config.clone().reconciled();
+    let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
     let mut seen = Preview { more: true, ..Preview::default() };
     let (mut after, mut barred) = (START, Vec::new());
     for look in 0..LOOKS_MAX {
         let scope = Scope::Walk { after, fresh: look == 0, barred: barred.clone() };
-        let Look { claimed, barred: held, more_after, .. } =
-            outbox.claim(&scope, std::time::Duration::ZERO)?;
-        barred.extend(held);
-        let events = match claimed {
-            Some(Claimed { claim, events, .. }) => {
-                claim.give_back()?;
-                events
-            }
-            None => Vec::new(),
-        };
-        seen.events.extend(events.into_iter().map(|(event, payload)| previewed(event, payload, config)));
-        match more_after {
+        let (claim, mut batch) = outbox.claim_batch(&Wanted::new(scope, limit, std::time::Instant::now()))?;
+        claim.map_or(Ok(()), Claim::give_back)?;
+        barred.extend(batch.barred);
+        for (event, payload) in batch.events {
+            let plan =
+                batch.unreadable.remove(&event.id).map_or_else(|| plan(&event, payload, config), Plan::Dead);
+            let Event { id, event_id, event_type, ordering_key, .. } = event;
+            seen.events.push(Previewed { id, event_id, event_type, ordering_key, plan });
+        }
+        match batch.more_after {
             Some(last) if seen.events.len() < limit => after = last,
             more => {
                 seen.more = more.is_some() || seen.events.len() > limit;
@@ -106,23 +104,13 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
     Ok(seen)
 }
 
-fn previewed(event: Event, payload: Payload, config: &Config) -> Previewed {
-    let plan = match end(&event, &config.retry) {
-        Some(ended) => unsent(ended),
-        None => match encode(&event, payload, &config.routing) {
-            Ok(message) => Plan::Publish { exchange: message.exchange, routing_key: message.routing_key },
-            Err(outcome @ (Outcome::Refused(_) | Outcome::Invalid(_))) => {
-                unsent(settlement(&event, outcome, &config.retry))
-            }
-            Err(_) => Plan::Refuse("it cannot be sent".into()),
-        },
+fn plan(event: &Event, payload: Payload, config: &Config) -> Plan {
+    let unsent = match (end(event, &config.retry), Message::of(event, payload, &config.routing)) {
+        (Some(ended), _) => ended,
+        (None, Err(attempt)) => settlement(event, attempt.outcome, &config.retry),
+        (None, Ok(Message { exchange, routing_key, .. })) => return Plan::Publish { exchange, routing_key },
     };
-    let Event { id, event_id, event_type, ordering_key, .. } = event;
-    Previewed { id, event_id, event_type, ordering_key, plan }
-}
-
-fn unsent(settlement: Settlement) -> Plan {
-    match settlement {
+    match unsent {
         Settlement::Dead { reason, .. } => Plan::Dead(reason),
         Settlement::Expired { reason } => Plan::Expire(reason),
         Settlement::Failed { reason, .. } | Settlement::Unconfirmed { reason, .. } => Plan::Refuse(reason),

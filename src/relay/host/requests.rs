@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::event::Event;
-use crate::outbox::{Left, Look, Scope};
+use crate::event::{Event, Tally};
+use crate::outbox::{Batch, Left, Scope};
 use crate::policy::Settlement;
 
 use super::stage1::Answer;
-use crate::relay::chain::Rest;
+use crate::relay::followers::{Leftover, Rest};
 use crate::relay::source::Source;
 
 /// How long a drain takes in further requests. An event is tried once per drain, so none may go on for ever.
@@ -47,7 +47,7 @@ pub(crate) struct Requests {
     asked: u64,
     /// The keys that are on their way, as of the last look.
     busy: HashSet<String>,
-    /// Events whose key was among those: they are looked for again when a claim has landed.
+    /// Events whose key was among those: they are looked for again when a claim is settled.
     behind: Vec<String>,
     began: Instant,
 }
@@ -81,7 +81,7 @@ impl Requests {
         for (place, event_id) in request.event_ids.into_iter().enumerate() {
             let caller = (request.answers.clone(), place);
             if event_id.contains('\0') {
-                // The database stores none such, and would refuse all others with it.
+                // PostgreSQL stores no NUL, and would refuse the whole claim over it.
                 let _ = caller.0.send((place, Answer::NotFound));
             } else if let Some(open) = self.open.get_mut(&event_id) {
                 open.callers.push(caller);
@@ -94,7 +94,7 @@ impl Requests {
         }
     }
 
-    /// Has these looked for again, those that nobody waits for any more left out.
+    /// Queues these again, if somebody still waits for them.
     fn look_again(&mut self, event_ids: impl IntoIterator<Item = String>) {
         let open = &self.open;
         let numbered = event_ids.into_iter().filter_map(|id| Some((open.get(&id)?.number, id)));
@@ -143,14 +143,14 @@ impl Source for Requests {
         (!event_ids.is_empty()).then_some(Scope::Events(event_ids))
     }
 
-    fn saw(&mut self, _: &Scope, look: &Look<()>, _: Duration) {
-        self.look_again(look.unasked.iter().cloned());
-        for (event, _) in look.claimed.iter().flat_map(|it| &it.events) {
+    fn saw(&mut self, _: &Scope, batch: &Batch, _: Duration) {
+        self.look_again(batch.unasked.iter().cloned());
+        for (event, _) in &batch.events {
             if let Some(open) = self.open.get_mut(&event.event_id) {
                 open.claimed.clone_from(&event.ordering_key);
             }
         }
-        for (event_id, left) in &look.left {
+        for (event_id, left) in &batch.left {
             let answer = match left {
                 // An event of this key that is ours, and maybe only not settled yet.
                 Left::Held(key) | Left::Locked(Some(key)) if self.busy.contains(key) => {
@@ -188,33 +188,24 @@ impl Source for Requests {
         self.answer(&event.event_id, &answer);
     }
 
-    fn landed(&mut self, rests: Vec<Rest>, _: bool) {
+    fn settled(&mut self, left: Leftover, _: &Tally) {
         let behind = std::mem::take(&mut self.behind);
         self.look_again(behind);
-        let (mut held, mut next) = (HashSet::new(), HashSet::new());
-        for rest in rests {
-            match rest {
-                Rest::Held(key) => held.insert(key),
-                // A long chain is handed back when others have waited for it long enough, and goes on with another claim.
-                Rest::Next(key) => next.insert(key),
-                Rest::Nothing => false,
-            };
-        }
-        if held.is_empty() && next.is_empty() {
-            return;
-        }
+        let rests: HashMap<String, Rest> = left.keys.into_iter().collect();
         let mut held_back = Vec::new();
         for (event_id, open) in &mut self.open {
-            if open.claimed.as_ref().is_some_and(|key| held.contains(key)) {
-                held_back.push(event_id.clone());
-            } else if open.claimed.take_if(|key| next.contains(key)).is_some() {
-                self.waiting.insert(open.number, event_id.clone());
+            match open.claimed.as_ref().and_then(|key| rests.get(key)) {
+                Some(Rest::Held) => held_back.push(event_id.clone()),
+                // The rest of a long chain goes on with another claim.
+                Some(Rest::Next) => {
+                    open.claimed = None;
+                    self.waiting.insert(open.number, event_id.clone());
+                }
+                Some(Rest::Nothing) | None => {}
             }
         }
         held_back.iter().for_each(|event_id| self.answer(event_id, &Answer::HeldBack));
     }
-
-    fn look_only_once(&mut self) {}
 
     fn is_over(&self) -> bool {
         self.waiting.is_empty() && (self.inbox.is_empty() || self.began.elapsed() >= DRAIN_MAX)

@@ -54,13 +54,13 @@ impl Retention {
         let result = outbox.purge(&purge, |so_far| {
             log::debug!("retention: purged {} events so far", so_far.changed);
             alive();
-            // Whoever nudges has something to send.
+            // A nudge means that there is something to send.
             !stop.requested() && !stop.nudged() && now.elapsed() < budget
         });
-        self.note(result, now);
+        self.record(result, now);
     }
 
-    fn note(&mut self, result: Result<Changes, Error>, now: Instant) {
+    fn record(&mut self, result: Result<Changes, Error>, now: Instant) {
         match result {
             Ok(changes) => {
                 self.failed = false;
@@ -96,11 +96,11 @@ mod tests {
         let mut retention = Retention::default();
         let now = Instant::now();
         let stopped = Changes { changed: 5, stopped_at: Some(70), ..Changes::default() };
-        retention.note(Ok(stopped), now);
+        retention.record(Ok(stopped), now);
         assert_eq!((retention.after, retention.purged, retention.rests_until), (Some(70), 5, None));
-        retention.note(Ok(Changes { changed: 2, ..Changes::default() }), now);
+        retention.record(Ok(Changes { changed: 2, ..Changes::default() }), now);
         assert_eq!((retention.after, retention.purged, retention.rests_until), (None, 0, Some(now + REST)));
-        retention.note(Err(Error::new(Kind::Internal, "no")), now);
+        retention.record(Err(Error::new(Kind::Internal, "no")), now);
         assert!(retention.failed);
     }
 }

@@ -17,9 +17,8 @@ use crate::error::Result;
 use super::requests::{Request, Requests};
 use super::thread::Thread;
 use crate::relay::Stop;
-use crate::relay::drain::End;
 use crate::relay::engine::Engine;
-use crate::relay::report::health::Change;
+use crate::relay::report::Logs;
 
 /// Most requests that wait for the thread. Beyond, callers are told that their events are left to the relay.
 const REQUESTS_MAX: usize = 1024;
@@ -178,40 +177,39 @@ impl Drop for Shared {
 }
 
 fn serve(config: Config, mut requests: Requests, stop: &Stop) {
-    let interval = config.interval;
     let mut engine = Engine::new(config);
-    let mut rests_until: Option<Instant> = None;
-    let mut late_after = Instant::now();
+    engine.report.logs = Logs::Trouble;
+    engine.leases.budget.starts_at_full_size = true;
+    // A server in trouble is not tried again for each caller.
+    let next_try =
+        |it: &Engine| clock::after(it.report.health.retry_after(it.config.interval).unwrap_or_default());
+    let (mut try_at, mut write_at) = (Instant::now(), Instant::now());
     while !stop.requested() {
-        let rests = |until: Option<Instant>| until.is_some_and(|until| Instant::now() < until);
         if !requests.wait(PATROL) {
             // Or the relay would send again what is confirmed.
-            if engine.has_late() && Instant::now() >= late_after && !rests(rests_until) {
-                late_after = Instant::now() + LATE_AGAIN;
-                if let Some(change) = engine.write_what_is_late(&mut requests) {
-                    change.log();
-                    rests_until = engine.health.retry_after(interval).map(|pause| Instant::now() + pause);
+            if engine.owes_confirms() && Instant::now() >= write_at.max(try_at) {
+                write_at = clock::after(LATE_AGAIN);
+                if let Err(error) = engine.write_owed() {
+                    engine.report.tried(Some(error));
+                    try_at = next_try(&engine);
                 }
             }
-            engine.digest.tell_due();
+            engine.report.idle();
             continue;
         }
-        // A server in trouble is not tried again for each caller.
-        if !rests(rests_until) {
-            let (_, end, change) = engine.beat(stop, &mut requests);
-            change.log();
-            if end == Some(End::TimeUp) {
+        if Instant::now() >= try_at {
+            if engine.tick(&mut requests, stop).more {
                 continue;
             }
-            rests_until = engine.health.retry_after(interval).map(|pause| Instant::now() + pause);
+            try_at = next_try(&engine);
         }
-        requests.finish(&match engine.health.trouble() {
+        requests.finish(&match engine.report.health.trouble() {
             Some(trouble) => Answer::Left(trouble.error.to_string()),
             None => Answer::HeldBack,
         });
     }
-    if engine.has_late() {
-        engine.write_what_is_late(&mut requests).iter().for_each(Change::log);
+    if let Err(error) = engine.write_owed() {
+        engine.report.tried(Some(error));
     }
     engine.close();
 }

@@ -2,11 +2,10 @@
 //! Knows the time; what is said and when is `fold.rs` and `summary.rs`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use log::Level;
 
-use crate::error::Error;
 use crate::event::{Event, Tally};
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
@@ -15,9 +14,6 @@ use super::fold::{Failure, Folds, Sort};
 use super::line::Line;
 use super::summary::Summary;
 
-/// Longest piece of a drain for which nothing would be told; longer ones are ended in between.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
-
 #[derive(Debug, Default)]
 pub(crate) struct Digest {
     folds: Folds,
@@ -25,7 +21,7 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
-    /// An event's fate: one line if it was not published and needs more than time, or one more that is counted.
+    /// Logs an event that was refused or ended, or counts it if its reason repeats.
     pub(crate) fn decided(&mut self, event: &Event, settlement: &Settlement) {
         let (sort, fail_count, backoff, reason) = match settlement {
             Settlement::Failed { fail_count, backoff, reason } => {
@@ -50,17 +46,7 @@ impl Digest {
         });
     }
 
-    /// The broker's connection ended in mid-drain.
-    pub(crate) fn lost(&mut self, reason: &str) {
-        self.server_failed(Sort::Lost, reason);
-    }
-
-    /// There was no session for a second claim.
-    pub(crate) fn narrowed(&mut self, error: &Error) {
-        self.server_failed(Sort::Narrowed, &error.to_string());
-    }
-
-    /// The table refuses to hold what became of events.
+    /// Logs rows whose settlement the table refused.
     pub(crate) fn unwritable(&mut self, refused: &[Unsettled]) {
         let (alone, together): (Vec<_>, Vec<_>) = refused.iter().partition(|it| it.alone);
         for Unsettled { row, settlement, error, .. } in alone {
@@ -74,7 +60,7 @@ impl Digest {
         self.unwritable_together(&together);
     }
 
-    /// The same of those among which there was no time to find the one that is to blame: most are none of it.
+    /// One line for rows among which there was no time to find the bad one.
     fn unwritable_together(&mut self, refused: &[&Unsettled]) {
         let mut parts = BTreeMap::<String, Vec<i64>>::new();
         for it in refused {
@@ -92,7 +78,7 @@ impl Digest {
         }
     }
 
-    fn server_failed(&mut self, sort: Sort, reason: &str) {
+    pub(super) fn server_failed(&mut self, sort: Sort, reason: &str) {
         self.failed(Failure { sort, event_type: None, reason, row: None }, || {
             Line::new(sort.level(), sort.words_for_one()).with("reason", reason)
         });
@@ -103,28 +89,28 @@ impl Digest {
         if self.folds.due().is_some_and(|due| due <= now) {
             self.folds.lines(now, false).iter().for_each(Line::log);
         }
-        if self.folds.note(failure, now) {
+        if self.folds.add(failure, now) {
             line().log();
         }
     }
 
-    /// A tick of a relay that runs on has ended.
+    /// Adds a tick to the minute's summary.
     pub(crate) fn ticked(&mut self, tally: &Tally, began: Instant) {
         if tally.claimed > 0 && log::log_enabled!(Level::Debug) {
             Line::new(Level::Debug, "ticked").with_all(tally.counts()).with("took", began.elapsed()).log();
         }
-        self.summary.note(tally, began);
+        self.summary.add(tally, began);
         self.tell_due();
     }
 
-    /// What is due by now.
+    /// Logs the counts and the summary that are due.
     pub(crate) fn tell_due(&mut self) {
         let now = Instant::now();
         self.folds.lines(now, false).iter().for_each(Line::log);
         self.summary.line(now).iter().for_each(Line::log);
     }
 
-    /// What was counted, at the end.
+    /// Logs all counts that are left.
     pub(crate) fn tell_rest(&mut self) {
         self.folds.lines(Instant::now(), true).iter().for_each(Line::log);
     }

@@ -68,7 +68,7 @@ struct Fold {
 
 impl Folds {
     /// Takes one in; whether it is the first of its kind, which is to be told in full.
-    pub(crate) fn note(&mut self, failure: Failure<'_>, now: Instant) -> bool {
+    pub(crate) fn add(&mut self, failure: Failure<'_>, now: Instant) -> bool {
         let reason = beginning(failure.reason);
         let is_it = |fold: &&mut Fold| {
             fold.sort == failure.sort
@@ -77,14 +77,14 @@ impl Folds {
                 })
         };
         if let Some(fold) = self.0.iter_mut().find(is_it) {
-            return fold.note(failure.row, now);
+            return fold.add(failure.row, now);
         }
         self.0.retain(|fold| fold.count > 0 || fold.since + WINDOW > now);
         let of = if self.0.iter().filter(|fold| fold.of.is_some()).count() < FOLDS_MAX {
             Some((failure.event_type.map(Into::into), reason.into()))
         } else {
             if let Some(fold) = self.0.iter_mut().find(|it| it.of.is_none() && it.sort == failure.sort) {
-                return fold.note(failure.row, now);
+                return fold.add(failure.row, now);
             }
             None
         };
@@ -105,7 +105,7 @@ impl Folds {
 }
 
 impl Fold {
-    fn note(&mut self, row: Option<i64>, now: Instant) -> bool {
+    fn add(&mut self, row: Option<i64>, now: Instant) -> bool {
         if self.count == 0 && self.since + WINDOW <= now {
             (self.since, self.told) = (now, row);
             return true;
@@ -210,10 +210,10 @@ mod tests {
     #[test]
     fn the_first_is_told_at_once_and_the_others_are_counted_in_one_line_a_minute() {
         let (mut folds, start) = (Folds::default(), Instant::now());
-        assert!(folds.note(refused("t", "312 NO_ROUTE", 7), start));
+        assert!(folds.add(refused("t", "312 NO_ROUTE", 7), start));
         assert_eq!(folds.due(), None, "it is told already");
         for row in [9, 8, 12] {
-            assert!(!folds.note(refused("t", "312 NO_ROUTE", row), start + WINDOW / 2));
+            assert!(!folds.add(refused("t", "312 NO_ROUTE", row), start + WINDOW / 2));
         }
         assert_eq!(folds.due(), Some(start + WINDOW));
         assert_eq!(shown(&folds.lines(start + WINDOW / 2, false)), Vec::<String>::new());
@@ -222,14 +222,14 @@ mod tests {
         assert_eq!(shown(&folds.lines(start + WINDOW, false)), [expected]);
         assert_eq!(shown(&folds.lines(start + WINDOW, true)), Vec::<String>::new(), "counted once");
         // It goes on: told when the next minute is over.
-        assert!(!folds.note(refused("t", "312 NO_ROUTE", 20), start + WINDOW + WINDOW / 2));
+        assert!(!folds.add(refused("t", "312 NO_ROUTE", 20), start + WINDOW + WINDOW / 2));
         assert_eq!(folds.due(), Some(start + WINDOW * 2));
         let line = shown(&folds.lines(start + WINDOW * 2, false));
         assert!(line[0].contains(" count=1 first_id=20 last_id=20 "), "{line:?}");
         // A minute without any, and it is news again.
-        assert!(!folds.note(refused("t", "312 NO_ROUTE", 21), start + WINDOW * 2 + WINDOW / 2));
+        assert!(!folds.add(refused("t", "312 NO_ROUTE", 21), start + WINDOW * 2 + WINDOW / 2));
         folds.lines(start + WINDOW * 3, false);
-        assert!(folds.note(refused("t", "312 NO_ROUTE", 22), start + WINDOW * 4));
+        assert!(folds.add(refused("t", "312 NO_ROUTE", 22), start + WINDOW * 4));
     }
 
     #[test]
@@ -242,22 +242,22 @@ mod tests {
             Failure { sort: Sort::Dead, ..refused("t", "a", 4) },
             Failure { sort: Sort::Lost, event_type: None, reason: "a", row: None },
         ] {
-            assert!(folds.note(failure, now), "{failure:?}");
-            assert!(!folds.note(failure, now), "{failure:?}");
+            assert!(folds.add(failure, now), "{failure:?}");
+            assert!(!folds.add(failure, now), "{failure:?}");
         }
         let lines = shown(&folds.lines(now, true));
         assert_eq!(lines.len(), 5);
         assert_eq!(lines[4], "the broker's connection was lost again reason=a count=1");
         // Reasons that differ only far behind are the same.
         let long = "é".repeat(REASON_MAX);
-        assert!(folds.note(refused("t", &long, 5), now));
-        assert!(!folds.note(refused("t", &(long + "x"), 6), now));
+        assert!(folds.add(refused("t", &long, 5), now));
+        assert!(!folds.add(refused("t", &(long + "x"), 6), now));
     }
 
     #[test]
     fn no_number_of_reasons_fills_the_memory_or_the_log() {
         let (mut folds, start) = (Folds::default(), Instant::now());
-        let told = (0..10_000).filter(|n| folds.note(refused("t", &format!("reason {n}"), *n), start));
+        let told = (0..10_000).filter(|n| folds.add(refused("t", &format!("reason {n}"), *n), start));
         // One more, the first of those that are counted together.
         assert_eq!(told.count(), FOLDS_MAX + 1);
         assert_eq!(folds.0.len(), FOLDS_MAX + 1);
@@ -266,7 +266,7 @@ mod tests {
                         see=\"outboxd list --status failed,dead\"";
         assert_eq!(lines, [expected]);
         // Once they are over they make room.
-        assert!(folds.note(refused("t", "another", 1), start + WINDOW * 2));
+        assert!(folds.add(refused("t", "another", 1), start + WINDOW * 2));
         assert_eq!(folds.0.len(), 1);
     }
 }

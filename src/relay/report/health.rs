@@ -6,7 +6,7 @@ use crate::clock;
 use crate::error::{Error, Kind, Server};
 
 use super::line::Line;
-use super::trouble::Report;
+use super::trouble::TroubleLog;
 
 /// What keeps a server from being used, or the relay from using it. While it lasts nothing is claimed and no attempt is
 /// spent.
@@ -38,40 +38,21 @@ pub(crate) struct Health {
 #[derive(Debug, Default)]
 struct Record {
     trouble: Option<Trouble>,
-    report: Report,
-}
-
-/// What a tick changed, and what the log is to say of it.
-#[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) news: News,
-    lines: Vec<Line>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum News {
-    None,
-    /// Trouble, where there was none, or another kind of it.
-    Began(Error),
-    /// The same trouble.
-    Goes,
-    /// No trouble any more.
-    Ended,
+    log: TroubleLog,
 }
 
 impl Health {
-    /// Notes how a tick went. Whoever met trouble with the database may know that the broker is well.
-    pub(crate) fn note(&mut self, result: Result<(), Error>, broker_is_well: bool) -> Change {
+    /// Takes in how a try went, and returns the lines for the log.
+    pub(super) fn update(&mut self, error: Option<Error>, broker_is_well: bool) -> Vec<Line> {
         let now = clock::now();
-        let Err(error) = result else {
-            self.failures_in_a_row = 0;
-            let news = self.in_trouble.take().map_or(News::None, |_| News::Ended);
-            let lines = [&mut self.broker, &mut self.database].into_iter().filter_map(|it| it.ended(now));
-            return Change { news, lines: lines.collect() };
+        let Some(error) = error else {
+            (self.failures_in_a_row, self.in_trouble) = (0, None);
+            return [&mut self.broker, &mut self.database]
+                .into_iter()
+                .filter_map(|it| it.ended(now))
+                .collect();
         };
         self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-        let is_same = self.trouble().is_some_and(|before| before.error.kind() == error.kind());
-        let news = if is_same { News::Goes } else { News::Began(error.clone()) };
         let server = error.kind().server();
         self.in_trouble = Some(server);
         let (over, record) = match server {
@@ -79,7 +60,7 @@ impl Health {
             Server::Database => (Some(&mut self.broker).filter(|_| broker_is_well), &mut self.database),
         };
         let over = over.and_then(|it| it.ended(now));
-        Change { news, lines: over.into_iter().chain([record.met(error, now)]).collect() }
+        over.into_iter().chain([record.met(error, now)]).collect()
     }
 
     /// The trouble that the last tick met, if it met any.
@@ -105,7 +86,7 @@ impl Health {
 
 impl Record {
     fn met(&mut self, error: Error, now: Instant) -> Line {
-        let line = self.report.met(&error, now);
+        let line = self.log.met(&error, now);
         match &mut self.trouble {
             Some(trouble) => trouble.error = error,
             None => self.trouble = Some(Trouble { error, since: SystemTime::now(), first: now }),
@@ -115,14 +96,7 @@ impl Record {
 
     fn ended(&mut self, now: Instant) -> Option<Line> {
         let trouble = self.trouble.take()?;
-        self.report.ended(&trouble.error, now.saturating_duration_since(trouble.first))
-    }
-}
-
-impl Change {
-    /// What is new is told to everybody, that it is as before to those who debug.
-    pub(crate) fn log(&self) {
-        self.lines.iter().for_each(Line::log);
+        self.log.ended(&trouble.error, now.saturating_duration_since(trouble.first))
     }
 }
 
@@ -131,8 +105,8 @@ mod tests {
     use super::*;
     use crate::relay::report::trouble::BEGAN;
 
-    fn broker() -> Result<(), Error> {
-        Err(Error::new(Kind::Unavailable(Server::Broker), "gone"))
+    fn broker() -> Option<Error> {
+        Some(Error::new(Kind::Unavailable(Server::Broker), "gone"))
     }
 
     #[test]
@@ -140,11 +114,11 @@ mod tests {
         let mut health = Health::default();
         let minute = Duration::from_secs(60);
         assert_eq!(health.retry_after(minute), None);
-        assert!(matches!(health.note(broker(), false).news, News::Began(_)));
+        health.update(broker(), false);
         let since = health.trouble().map(|it| it.since);
         let mut waits = vec![health.retry_after(minute).unwrap()];
         for _ in 0..6 {
-            assert_eq!(health.note(broker(), false).news, News::Goes);
+            health.update(broker(), false);
             assert_eq!(health.trouble().map(|it| it.since), since, "the first time counts");
             waits.push(health.retry_after(minute).unwrap());
         }
@@ -152,7 +126,7 @@ mod tests {
             waits.iter().map(Duration::as_millis).collect::<Vec<_>>(),
             [200, 400, 800, 1600, 3200, 5000, 5000]
         );
-        assert_eq!(health.note(Ok(()), true).news, News::Ended);
+        health.update(None, true);
         assert!(health.trouble().is_none());
         assert_eq!(health.retry_after(minute), None);
     }
@@ -160,17 +134,17 @@ mod tests {
     #[test]
     fn what_does_not_pass_waits_for_the_beat() {
         let mut health = Health::default();
-        health.note(Err(Error::new(Kind::Configuration, "no table")), true);
+        health.update(Some(Error::new(Kind::Configuration, "no table")), true);
         assert_eq!(health.retry_after(Duration::from_secs(30)), Some(Duration::from_secs(30)));
     }
 
     /// One server's trouble neither ends another's nor hides it.
     #[test]
     fn each_server_has_its_own_trouble_and_its_own_end() {
-        let database = || Err(Error::new(Kind::Unavailable(Server::Database), "refused"));
+        let database = || Some(Error::new(Kind::Unavailable(Server::Database), "refused"));
         let mut health = Health::default();
-        let mut words = |result: Result<(), Error>, broker_is_well: bool| -> Vec<String> {
-            let lines = health.note(result, broker_is_well).lines;
+        let mut words = |result: Option<Error>, broker_is_well: bool| -> Vec<String> {
+            let lines = health.update(result, broker_is_well);
             lines.iter().map(|line| line.to_string().split(" lasted=").next().unwrap().to_owned()).collect()
         };
         let began = |error: &str| format!("{BEGAN} error={error}");
@@ -179,7 +153,7 @@ mod tests {
         assert_eq!(words(database(), false), ["still in trouble error=refused"]);
         let back = "the broker is usable again after trouble";
         assert_eq!(words(database(), true), [back, "still in trouble error=refused"]);
-        assert_eq!(words(Ok(()), true), ["the database is usable again after trouble"]);
-        assert_eq!(words(Ok(()), true), Vec::<String>::new());
+        assert_eq!(words(None, true), ["the database is usable again after trouble"]);
+        assert_eq!(words(None, true), Vec::<String>::new());
     }
 }

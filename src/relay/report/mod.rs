@@ -1,10 +1,174 @@
-//! What the host and the log are told.
+//! The one object that is told what happens. It keeps the tally and the health, writes the log, and calls the host's
+//! observers; the binary's metrics are such an observer. It changes nothing that the relay does.
 
-pub(super) mod digest;
-pub(super) mod fold;
+pub(super) mod contact;
+mod digest;
+mod fold;
+pub(super) mod happening;
 pub(super) mod health;
 pub(super) mod line;
-pub(super) mod link;
-pub(super) mod observer;
-pub(super) mod summary;
-pub(super) mod trouble;
+mod summary;
+mod trouble;
+
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::error::{Error, Server};
+use crate::event::{Event, Tally};
+use crate::outbox::Unsettled;
+use crate::policy::Settlement;
+use crate::publisher::State;
+use crate::reason::Reason;
+
+use contact::{Contact, LastContact};
+use digest::Digest;
+use fold::Sort;
+use happening::Happening;
+use health::Health;
+use line::Line;
+
+type Observer = dyn FnMut(Happening<'_>) + Send;
+
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) observers: Vec<Box<Observer>>,
+    pub(super) health: Health,
+    pub(super) logs: Logs,
+    digest: Digest,
+    broker: LastContact,
+    database: LastContact,
+    /// Of the present tick.
+    tally: Tally,
+    /// How many of its unconfirmed events back off.
+    backing_off: u64,
+}
+
+/// How much is logged; each includes those before it. A host that calls `tick` gets the rest as its result.
+#[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Logs {
+    #[default]
+    Events,
+    Trouble,
+    Summaries,
+}
+
+impl Report {
+    pub(super) fn tell(&mut self, happening: Happening<'_>) {
+        self.observers.iter_mut().for_each(|observer| observer(happening));
+    }
+
+    pub(super) fn claimed(&mut self, events: usize, began: Instant) {
+        if events > 0 {
+            self.tell(Happening::Claimed { events: events as u64, took: clock::since(began) });
+        }
+    }
+
+    pub(super) fn decided(&mut self, event: &Event, settlement: &Settlement, reason: Option<Reason>) {
+        self.backing_off += u64::from(matches!(settlement, Settlement::Unconfirmed { backoff: Some(_), .. }));
+        self.tell(Happening::Decided { event, settlement });
+        if let Some(reason) = reason {
+            self.tell(Happening::Unpublished { event, reason });
+        }
+        self.digest.decided(event, settlement);
+    }
+
+    pub(super) fn completed(&mut self, events: usize, departed: Instant) {
+        self.tell(Happening::Completed { events: events as u64, took: clock::since(departed) });
+    }
+
+    pub(super) fn settled(&mut self, tally: &Tally, refused: &[Unsettled], began: Instant) {
+        self.tally += *tally;
+        self.digest.unwritable(refused);
+        self.tell(Happening::Settled { tally, took: clock::since(began) });
+    }
+
+    /// The relay is not stuck. `answers` are the times that the broker took for each message since the last call.
+    pub(super) fn alive(&mut self, answers: Vec<Duration>) {
+        self.tell(Happening::Alive);
+        answers.into_iter().for_each(|took| self.tell(Happening::Answered { took }));
+    }
+
+    /// The relay waits for work.
+    pub(super) fn idle(&mut self) {
+        self.tell(Happening::Alive);
+        self.digest.tell_due();
+    }
+
+    /// Returns whether this state is new.
+    pub(super) fn broker_is(&mut self, state: &State) -> bool {
+        let contact = self.broker.saw(state);
+        if let Some(Contact::Blocked(reason)) = contact {
+            log::debug!("{}; waiting for what is in flight", crate::publisher::blocked(reason));
+        }
+        self.contact(Server::Broker, contact);
+        contact.is_some()
+    }
+
+    fn contact(&mut self, server: Server, contact: Option<Contact<'_>>) {
+        contact.into_iter().for_each(|contact| self.tell(Happening::Contact { server, contact }));
+    }
+
+    /// There was no session for a second claim.
+    pub(super) fn narrowed(&mut self, error: &Error) {
+        self.digest.server_failed(Sort::Narrowed, &error.to_string());
+    }
+
+    /// Whether this tick has handed events back, or left them unconfirmed.
+    pub(super) fn left_unfinished(&self) -> bool {
+        self.tally.unconfirmed + self.tally.released > 0
+    }
+
+    /// The tick goes on with a new connection. Takes the events that it will claim again out of the tally, and returns
+    /// their number.
+    pub(super) fn reconnecting(&mut self, reason: &str) -> u64 {
+        self.digest.server_failed(Sort::Lost, reason);
+        let unconfirmed = self.tally.unconfirmed.saturating_sub(self.backing_off);
+        let again = unconfirmed + std::mem::take(&mut self.tally.released);
+        self.tally.unconfirmed -= unconfirmed;
+        self.tally.claimed -= again;
+        again
+    }
+
+    /// A try to use the servers has ended, with this error or without one.
+    pub(super) fn tried(&mut self, error: Option<Error>) {
+        let lines = self.health.update(error, self.broker == LastContact::Up);
+        if self.logs >= Logs::Trouble {
+            lines.iter().for_each(Line::log);
+        }
+    }
+
+    /// A tick has ended. `unmarked` counts the confirms that the table refuses, with its reason. Returns the tick's tally.
+    pub(super) fn ticked(
+        &mut self,
+        error: Option<Error>,
+        has_connection: bool,
+        unmarked: (u64, Option<&Error>),
+        began: Instant,
+    ) -> Tally {
+        let tally = std::mem::take(&mut self.tally);
+        self.backing_off = 0;
+        let reason = error.as_ref().map(Error::to_string).unwrap_or_default();
+        let (server, contact) = match error.as_ref().map(|it| it.kind().server()) {
+            None => (Server::Database, self.database.is_up()),
+            Some(Server::Database) => (Server::Database, self.database.is_down(&reason)),
+            // A connection tells its own state.
+            Some(Server::Broker) if has_connection => (Server::Broker, None),
+            Some(Server::Broker) => (Server::Broker, self.broker.is_down(&reason)),
+        };
+        self.contact(server, contact);
+        if self.health.trouble().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
+            self.tell(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
+        }
+        self.tell(Happening::Unmarked { events: unmarked.0, reason: unmarked.1 });
+        self.tell(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
+        if self.logs >= Logs::Summaries {
+            self.digest.ticked(&tally, began);
+        }
+        self.tried(error);
+        tally
+    }
+
+    pub(super) fn close(&mut self) {
+        self.digest.tell_rest();
+    }
+}

@@ -24,7 +24,7 @@ pub(crate) struct Summary {
 
 impl Summary {
     /// Takes in what a tick did that began then.
-    pub(crate) fn note(&mut self, tally: &Tally, began: Instant) {
+    pub(crate) fn add(&mut self, tally: &Tally, began: Instant) {
         if tally.claimed > 0 {
             self.tally += *tally;
             self.began.get_or_insert(began);
@@ -72,7 +72,7 @@ mod tests {
         let (mut summary, start) = (Summary::default(), Instant::now());
         let mut line = |at: u64, tally: Tally| {
             let now = start + SECOND * u32::try_from(at).unwrap();
-            summary.note(&tally, now.checked_sub(SECOND * 2).unwrap());
+            summary.add(&tally, now.checked_sub(SECOND * 2).unwrap());
             summary.line(now).map(|line| line.to_string())
         };
         assert_eq!(line(2, moved(0, 0, 0)), None, "nothing was moved");
@@ -92,11 +92,11 @@ mod tests {
     fn it_is_due_when_it_may_be_told() {
         let (mut summary, start) = (Summary::default(), Instant::now());
         assert_eq!(summary.due(), None);
-        summary.note(&moved(1, 1, 0), start);
+        summary.add(&moved(1, 1, 0), start);
         assert_eq!(summary.due(), Some(start));
         assert!(summary.line(start + SECOND).is_some());
         assert_eq!(summary.due(), None);
-        summary.note(&moved(1, 1, 0), start + SECOND * 5);
+        summary.add(&moved(1, 1, 0), start + SECOND * 5);
         assert_eq!(summary.due(), Some(start + SECOND * 61));
         assert!(summary.line(start + SECOND * 60).is_none());
         assert!(summary.line(start + SECOND * 61).is_some());

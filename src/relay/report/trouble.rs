@@ -14,29 +14,29 @@ const REASONS_MAX: usize = 8;
 
 pub(crate) const BEGAN: &str = "trouble began: nothing is claimed and no attempt is spent until that is over";
 
-/// What the log knows of one server. One that comes and goes has a beginning and an end a minute for each reason.
+/// What was logged of one server. If it comes and goes, each reason is logged once a minute.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
-    /// Whether the trouble that there is has been told.
+pub(crate) struct TroubleLog {
+    /// Whether the present trouble was logged.
     is_told: bool,
-    /// The last reasons that were, and when.
+    /// The reasons that were logged, and when.
     reasons: Vec<(String, Instant)>,
 }
 
-impl Report {
+impl TroubleLog {
     /// The line about trouble that a tick has met.
     pub(crate) fn met(&mut self, error: &Error, now: Instant) -> Line {
         if !self.is_told {
             self.reasons.retain(|(_, at)| now.saturating_duration_since(*at) < WINDOW);
         }
         let error = error.to_string();
-        let is_news = self.reasons.len() < REASONS_MAX && self.reasons.iter().all(|(it, _)| *it != error);
-        let (level, words) = match (is_news, self.is_told) {
+        let is_new = self.reasons.len() < REASONS_MAX && self.reasons.iter().all(|(it, _)| *it != error);
+        let (level, words) = match (is_new, self.is_told) {
             (true, false) => (Level::Error, BEGAN),
             (true, true) => (Level::Warn, "the trouble has another reason now"),
             (false, _) => (Level::Debug, "still in trouble"),
         };
-        if is_news {
+        if is_new {
             self.is_told = true;
             self.reasons.push((error.clone(), now));
         }
@@ -51,15 +51,10 @@ impl Report {
 }
 
 fn ended(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Unavailable(Server::Broker) | Kind::Denied(Server::Broker) => {
-            "the broker is usable again after trouble"
-        }
-        Kind::Unavailable(Server::Database)
-        | Kind::Denied(Server::Database)
-        | Kind::Configuration
-        | Kind::Invalid => "the database is usable again after trouble",
-        Kind::Internal => "the relay is usable again after trouble",
+    match kind.server() {
+        _ if kind == Kind::Internal => "the relay is usable again after trouble",
+        Server::Broker => "the broker is usable again after trouble",
+        Server::Database => "the database is usable again after trouble",
     }
 }
 
@@ -75,7 +70,7 @@ mod tests {
 
     #[test]
     fn each_reason_is_told_once_while_it_lasts() {
-        let (mut report, start) = (Report::default(), Instant::now());
+        let (mut report, start) = (TroubleLog::default(), Instant::now());
         let mut words = |what: &str, after: u32| report.met(&error(what), start + SECOND * after).to_string();
         assert_eq!(words("refused", 0), format!("{BEGAN} error=refused"));
         assert_eq!(words("refused", 5), "still in trouble error=refused");
@@ -92,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_server_that_comes_and_goes_each_second_is_two_lines_a_minute() {
-        let (mut report, start) = (Report::default(), Instant::now());
+        let (mut report, start) = (TroubleLog::default(), Instant::now());
         let mut told = Vec::new();
         for second in 0..180 {
             if !report.met(&error("refused"), start + SECOND * second).to_string().starts_with("still") {

@@ -3,6 +3,8 @@
 mod simulation;
 
 use super::*;
+use crate::event::{Event, Payload};
+use crate::outbox::Chain;
 
 /// No walk takes that long.
 const BEAT: Duration = Duration::from_secs(3600);
@@ -25,18 +27,22 @@ fn strings(keys: &[&str]) -> Vec<String> {
     keys.iter().map(|it| (*it).into()).collect()
 }
 
-fn next(key: &str) -> Vec<Rest> {
-    vec![Rest::Next(key.into())]
+fn next(key: &str) -> Vec<(String, Rest)> {
+    vec![(key.into(), Rest::Next)]
 }
 
-fn held(key: &str) -> Vec<Rest> {
-    vec![Rest::Held(key.into())]
+fn held(key: &str) -> Vec<(String, Rest)> {
+    vec![(key.into(), Rest::Held)]
 }
 
 /// What a look brought; `claimed` are the first row and the keys.
-fn sight<'a>(claimed: Option<(i64, &[&'a str])>, more_after: Option<i64>) -> Sight<'a> {
-    let claimed = claimed.map(|(first, keys)| (Some(first), keys.iter().copied().collect()));
-    Sight { claimed, barred: &[], unasked: &[], more_after }
+fn sight(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
+    let mut batch = Batch { more_after, ..Batch::default() };
+    if let Some((first, keys)) = claimed {
+        batch.events.push((Event::new(first, "01", "t"), Payload::Missing));
+        batch.chains.extend(strings(keys).into_iter().map(|key| Chain { key, ids: Vec::new(), more: false }));
+    }
+    batch
 }
 
 /// A walk with its tests' short words.
@@ -67,9 +73,9 @@ impl Tested {
     }
 
     /// The last look brought this, and took as long.
-    fn saw(&mut self, sight: Sight<'_>, took: Duration) {
+    fn saw(&mut self, sight: Batch, took: Duration) {
         let scope = self.scope.take().expect("there was a look");
-        self.walk.note(&scope, sight, took);
+        self.walk.saw(&scope, &sight, took);
     }
 
     /// The last look brought events of these keys, the first of them in this row.
@@ -87,7 +93,7 @@ impl Tested {
         more_after: Option<i64>,
     ) {
         let (barred, unasked) = (strings(barred), strings(unasked));
-        let sight = Sight { barred: &barred, unasked: &unasked, ..sight(Some((first, keys)), more_after) };
+        let sight = Batch { barred, unasked, ..sight(Some((first, keys)), more_after) };
         self.saw(sight, Duration::ZERO);
     }
 
@@ -96,8 +102,8 @@ impl Tested {
         self.saw(sight(None, None), Duration::ZERO);
     }
 
-    fn landed(&mut self, rests: Vec<Rest>, withheld: bool) {
-        self.walk.landed(rests, withheld);
+    fn landed(&mut self, rests: Vec<(String, Rest)>, withheld: bool) {
+        self.walk.settled(Leftover { keys: rests, withheld }, &Tally::default());
     }
 
     fn is_over(&self) -> bool {
@@ -159,7 +165,7 @@ fn keys_on_their_way_and_keys_in_trouble_are_passed_over() {
     assert_eq!(walk.look_beside(&["b"]), walked(9, &["a", "b", "x"]));
     // Another walk asks again: whatever held them back may be over.
     walk.took(10, &[], None);
-    assert_eq!(walk.look_beside(&["b"]), began(START, &["b"]));
+    assert_eq!(walk.look_beside(&["b"]), began(0, &["b"]));
 }
 
 #[test]
@@ -191,7 +197,7 @@ fn keys_are_continued_when_the_walk_is_at_its_end() {
         assert!(!walk.is_over());
         assert_eq!(walk.look_beside(&[]), keys(&["a"]));
     }
-    walk.landed(vec![Rest::Nothing], false);
+    walk.landed(vec![("a".into(), Rest::Nothing)], false);
     // New events of the key may have come in while it was passed over.
     assert!(!walk.is_over());
     assert_eq!(walk.look(), began(START, &[]));
@@ -213,7 +219,7 @@ fn not_more_keys_are_asked_for_than_a_claim_has_rows() {
 #[test]
 fn a_key_that_the_walk_has_taken_is_not_asked_for_again() {
     let mut walk = Tested::new();
-    walk.walk.resumed_first = false;
+    walk.walk.turn = Turn::Pass;
     walk.landed([next("a"), next("b")].concat(), false);
     assert_eq!(walk.look(), began(START, &[]));
     walk.took(1, &["a"], Some(7));
@@ -237,7 +243,7 @@ fn no_more_keys_are_barred_than_a_statement_takes() {
     for n in 0..BARRED_MAX + 5 {
         walk.landed(held(&n.to_string()), false);
     }
-    assert_eq!(walk.walk.barred.len(), BARRED_MAX);
+    assert_eq!(walk.walk.pass.barred.len(), BARRED_MAX);
 }
 
 #[test]
@@ -254,7 +260,8 @@ fn it_starts_over_at_every_beat_however_long_it_is() {
 
 #[test]
 fn what_was_passed_over_is_looked_for_once_all_has_landed() {
-    for (rests, withheld) in [(vec![Rest::Nothing], false), (held("a"), false), (vec![], true)] {
+    for (rests, withheld) in [(vec![("a".into(), Rest::Nothing)], false), (held("a"), false), (vec![], true)]
+    {
         let mut walk = Tested::new();
         walk.look();
         walk.took(5, &["a"], None);
@@ -283,7 +290,7 @@ fn the_last_walk_sees_the_rest_of_the_table_and_nothing_twice() {
     walk.look();
     walk.took(1, &["a"], Some(7));
     walk.landed(next("a"), false);
-    walk.walk.look_only_once();
+    walk.walk.settled(Leftover { keys: vec![], withheld: false }, &Tally { gone: 1, ..Tally::default() });
     walk.landed(next("b"), true);
     std::thread::sleep(Duration::from_millis(2));
     assert_eq!(walk.look_at(Duration::ZERO, 100, false, &[]), walked(7, &[]));
@@ -328,13 +335,13 @@ fn a_walk_that_has_found_nothing_yet_goes_on_in_the_next_tick() {
     walk.begin();
     let scope = walk.next(BEAT, 100, false, Vec::new());
     assert_eq!(scope, began(START, &[]));
-    let nothing = Sight { claimed: None, barred: &[], unasked: &[], more_after: Some(70) };
-    walk.note(&scope.unwrap(), nothing, Duration::ZERO);
+    let nothing = &sight(None, Some(70));
+    walk.saw(&scope.unwrap(), nothing, Duration::ZERO);
     walk.begin();
     assert_eq!(walk.next(Duration::ZERO, 100, false, Vec::new()), walked(70, &[]));
     // Once it has come to the end, the next one starts over.
-    let end = Sight { claimed: None, barred: &[], unasked: &[], more_after: None };
-    walk.note(&walked(70, &[]).unwrap(), end, Duration::ZERO);
+    let end = &sight(None, None);
+    walk.saw(&walked(70, &[]).unwrap(), end, Duration::ZERO);
     walk.begin();
     assert_eq!(walk.next(BEAT, 100, false, Vec::new()), began(START, &[]));
 }

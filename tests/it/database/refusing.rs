@@ -67,7 +67,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
         assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
         let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
         assert!(line.contains("not this one") && line.contains(&format!("id={bad} ")), "{line}");
-        assert!(line.contains("fix that, or what it has against this row"), "{line}");
+        assert!(line.contains("fix that, or the row"), "{line}");
         assert_eq!(lines(&relay, "trouble"), 0, "{relay}");
         // What is told is also in the row, if that takes it.
         let noted = world.row(bad).last_error.is_some_and(|it| it.contains("not this one"));
@@ -128,10 +128,7 @@ fn a_trigger_that_keeps_a_row_as_it_is_without_a_word_does_not_have_it_sent_agai
     assert_eq!(world.row(bad).status, "WAITING");
     assert_eq!(world.arrivals(&queue).len(), 1 + 5, "{relay}");
     let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
-    assert!(
-        line.contains("kept as it was, without a word") && line.contains(&format!("id={bad} ")),
-        "{line}"
-    );
+    assert!(line.contains("silently undone") && line.contains(&format!("id={bad} ")), "{line}");
     world.client.batch_execute(MEND).unwrap();
     published(&mut world, &relay, 1 + 5);
 }
@@ -229,7 +226,7 @@ fn a_run_that_such_a_trigger_keeps_from_its_work_says_so_and_what_to_do() {
         assert_eq!(output.stdout, stdout, "{output:?}");
         let told: Vec<_> = output.stderr.lines().collect();
         assert!(told.len() == 1 && told[0].contains(&format!("id={bad} ")), "{output:?}");
-        assert!(told[0].contains("fix that, or what it has against this row"), "{output:?}");
+        assert!(told[0].contains("fix that, or the row"), "{output:?}");
     }
     assert_eq!((world.row(bad).status.as_str(), world.row(other).status.as_str()), ("WAITING", "PUBLISHED"));
 }
@@ -376,7 +373,7 @@ fn what_follows_a_confirmed_row_is_found_behind_keys_that_others_hold() {
     relay.wait_for_line("a confirm cannot be written", DEADLINE);
     // Two events of each key. None is due before the first of each is locked.
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key)
-        select lpad(n::text, 26, '0'), $1, '{}', clock_timestamp() + interval '1 day', 'held ' || n % $2::bigint
+        select lpad(n::text, 26, '0'), $1, '{}', clock_timestamp() + interval '50 seconds', 'held ' || n % $2::bigint
         from generate_series(1, $2::bigint * 2) as n";
     world.client.execute(sql, &[&queue, &KEYS]).unwrap();
     let heads = "select id from event_outbox where ordering_key <> 'k' order by id limit $1";

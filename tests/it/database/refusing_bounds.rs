@@ -74,7 +74,7 @@ fn such_rows_are_told_of_in_one_line() {
     world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
     let mut relay = world.start(&RUN);
     let line = relay.wait_for_line("no time to find which", DEADLINE);
-    assert!(line.contains(" rows=") && line.contains("fix that, or what it has against"), "{line}");
+    assert!(line.contains(" rows=") && line.contains("fix that, or the row"), "{line}");
     assert_eq!(lines(&relay, "a confirm cannot be written"), 0, "{relay}");
     assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
 }
@@ -143,7 +143,7 @@ fn what_a_trigger_dies_of_is_not_taken_for_the_relays_own() {
         world.client.batch_execute(&refusal).unwrap();
         let output = world.once(&[], 75);
         let line = output.stderr.lines().find(|it| it.contains("cannot be written")).unwrap_or_default();
-        assert!(line.contains("fix that, or what it has against this row") && !line.contains(own), "{line}");
+        assert!(line.contains("fix that, or the row") && !line.contains(own), "{line}");
     }
 }
 

@@ -2,6 +2,7 @@
 //! whenever it does the world goes on; dropped there, it has died there.
 
 use std::cell::RefCell;
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -11,15 +12,13 @@ use crate::config::{self, Config};
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
 use crate::outbox::tests::sessions::{Claim, Table as ModelledTable, Wire};
-use crate::outbox::{Confirmed, Late, Look, PassedOver, Scope};
+use crate::outbox::{Batch, Confirmed, Identity, Late, LostClaim, Settled, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};
-use crate::publisher::{Job, News, State};
+use crate::publisher::{Heard, Job, State};
 use crate::relay::Stop;
-use crate::relay::drain::End;
 use crate::relay::engine::Engine;
-use crate::relay::report::observer::{Observer, Watched};
-use crate::relay::servers::{Broker, Connection, Lease, Settled, Table};
+use crate::relay::servers::{Broker, Connection, Table};
 use crate::relay::walk::Walk;
 use crate::simulated::{Pause, Wish};
 
@@ -48,18 +47,17 @@ fn run(relay: usize, servers: Servers, config: Config, stop: &Stop, pause: &Paus
     let table = ModelledTable::new(wire);
     let door = Door { hub: servers.hub, pause, relay };
     let mut engine = Engine::on(table, door, config);
-    let (mut walk, mut observer) = (Walk::new(), Observer::default());
+    let mut walk = Walk::new();
     while !stop.requested() {
-        let mut source = Watched { walk: &mut walk, observer: &mut observer };
-        let (_, end, _) = engine.beat(stop, &mut source);
-        let rest = match engine.health.retry_after(interval) {
-            _ if end == Some(End::TimeUp) => continue,
+        let tick = engine.tick(&mut walk, stop);
+        let rest = match engine.report.health.retry_after(interval) {
+            _ if tick.more => continue,
             Some(rest) => rest,
             None => interval,
         };
-        if end != Some(End::Stopped) {
+        if !tick.stopped {
             pause(Wish::Time(rest / 2));
-            engine.look_at_broker(&mut source);
+            engine.look_at_broker();
             pause(Wish::Time(rest / 2));
         }
     }
@@ -68,33 +66,39 @@ fn run(relay: usize, servers: Servers, config: Config, stop: &Stop, pause: &Paus
 impl<'y> Table for ModelledTable<'y> {
     type Claim = Claim<'y>;
 
-    fn claim(
-        &mut self,
-        scope: &Scope,
-        drain_age: Duration,
-        rows_max: usize,
-        passed_over: &PassedOver,
-    ) -> Result<Look<Claim<'y>>> {
-        Self::claim(self, scope, drain_age, rows_max, passed_over)
+    fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
+        Self::claim(self, wanted)
     }
 
-    fn settle(&mut self, claim: Claim<'y>, settlements: Vec<(i64, Settlement)>) -> Settled {
+    fn probe(claim: &mut Self::Claim) -> Result<()> {
+        claim.touch(Duration::ZERO)
+    }
+
+    fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()> {
+        claim.touch(after)
+    }
+
+    fn settle(
+        &mut self,
+        claim: Self::Claim,
+        settlements: Vec<(i64, Settlement)>,
+    ) -> std::result::Result<Settled, LostClaim> {
         Self::settle(self, claim, settlements)
     }
 
-    fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {
-        Self::settle_late(self, confirmed)
+    fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {
+        // The model gives no id out twice, so a row's id is its identity.
+        assert!(confirmed.iter().map(|it| &it.row).eq(identities));
+        self.settle_late(confirmed)
     }
-}
 
-impl Lease for Claim<'_> {
-    fn touch(&mut self, after: Duration) -> Result<()> {
-        Self::touch(self, after)
+    fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
+        self.unfinished(rows).map(|rows| rows.into_iter().map(|row| (row, row)).collect())
     }
 }
 
 impl<'y> Broker for Door<'y> {
-    type Session = Session<'y>;
+    type Connection = Session<'y>;
 
     fn open(&self, config: &config::Broker) -> Result<Session<'y>> {
         Self::open(self, config)
@@ -106,20 +110,12 @@ impl Connection for Session<'_> {
         Self::state(self)
     }
 
-    fn check_exchange(&mut self, exchange: &str) -> Result<std::result::Result<(), String>> {
-        Self::check_exchange(self, exchange)
+    fn publish(&mut self, jobs: Vec<Job>) {
+        Self::publish(self, jobs);
     }
 
-    fn forget_missing(&mut self) {
-        Self::forget_missing(self);
-    }
-
-    fn send(&mut self, jobs: Vec<Job>) {
-        Self::send(self, jobs);
-    }
-
-    fn wait(&mut self, deadline: Instant) -> Option<News> {
-        Self::wait(self, deadline)
+    fn hear(&mut self, deadline: Instant) -> Option<Heard> {
+        Self::hear(self, deadline)
     }
 
     fn answers(&mut self) -> Vec<Duration> {

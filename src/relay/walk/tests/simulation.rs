@@ -149,10 +149,10 @@ impl Simulation {
             }
         };
         let relay = &mut self.relays[number];
-        let claimed = flight.as_ref().map(|it| (first, it.chains.iter().map(|it| it.key).collect()));
-        let sight = Sight { claimed, barred: &found, unasked: &[], more_after };
+        let keys: Option<Vec<&str>> = flight.as_ref().map(|it| it.chains.iter().map(|it| it.key).collect());
+        let batch = Batch { barred: found, ..sight(first.zip(keys.as_deref()), more_after) };
         let took = if self.flights % 4 == 0 { BEAT } else { Duration::ZERO };
-        relay.walk.note(&scope, sight, took);
+        relay.walk.saw(&scope, &batch, took);
         relay.flights.extend(flight);
     }
 
@@ -243,12 +243,14 @@ impl Simulation {
         }
         self.rows.iter_mut().filter(|it| it.lock == Some(flight.number)).for_each(|it| it.lock = None);
         let rest = |line: Line| match (line.stopped, line.more) {
-            (true, _) => Rest::Held(line.key.into()),
-            (false, true) => Rest::Next(line.key.into()),
-            (false, false) => Rest::Nothing,
+            (true, _) => (line.key.into(), Rest::Held),
+            (false, true) => (line.key.into(), Rest::Next),
+            (false, false) => (line.key.into(), Rest::Nothing),
         };
         let rests = flight.chains.into_iter().map(rest).collect();
-        self.relays[number].walk.landed(rests, flight.withheld);
+        self.relays[number]
+            .walk
+            .settled(Leftover { keys: rests, withheld: flight.withheld }, &Tally::default());
     }
 
     /// What every relay has seen, and could be sent.

@@ -1,4 +1,4 @@
-//! What was last told of a server's connection, so that only changes are told. Decides nothing else.
+//! The state of a server's connection, of which only changes are told. Pure.
 
 use crate::publisher::State;
 
@@ -17,7 +17,7 @@ pub enum Contact<'a> {
 }
 
 #[derive(Debug, PartialEq, Eq, Default)]
-pub(crate) enum Link {
+pub(crate) enum LastContact {
     #[default]
     Unknown,
     Up,
@@ -25,8 +25,8 @@ pub(crate) enum Link {
     Down(String),
 }
 
-impl Link {
-    /// What to tell of the broker's session, if that is news.
+impl LastContact {
+    /// What to tell of the broker's connection, if its state has changed.
     pub(crate) fn saw<'a>(&mut self, state: &'a State) -> Option<Contact<'a>> {
         match state {
             State::Open => self.is_up(),
@@ -83,7 +83,7 @@ mod tests {
             (&lost, Some(Contact::Lost("gone"))),
             (&State::Open, Some(Contact::Connected)),
         ];
-        let mut link = Link::default();
+        let mut link = LastContact::default();
         for (number, (state, expected)) in steps.into_iter().enumerate() {
             assert_eq!(link.saw(state), expected, "step {number}");
         }
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn a_server_that_was_never_there_is_told_once() {
-        let mut link = Link::default();
+        let mut link = LastContact::default();
         assert_eq!(link.is_down("refused"), Some(Contact::Lost("refused")));
         assert_eq!(link.is_down("refused"), None);
         assert_eq!(link.is_down("no such database"), Some(Contact::Lost("no such database")));

@@ -1,0 +1,95 @@
+//! What a claim is asked for, and what it brings. No I/O.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::event::{Event, Payload};
+
+use super::order::Chain;
+
+/// What to claim.
+#[derive(Debug, Clone)]
+pub(crate) struct Wanted {
+    pub(crate) scope: Scope,
+    pub(crate) rows_max: usize,
+    /// Events that were tried since then are left for the next drain.
+    pub(crate) drain_began: Instant,
+    pub(crate) passed_over: PassedOver,
+}
+
+impl Wanted {
+    pub(crate) fn new(scope: Scope, rows_max: usize, drain_began: Instant) -> Self {
+        Self { scope, rows_max, drain_began, passed_over: PassedOver::default() }
+    }
+}
+
+/// Where a claim looks for due events.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scope {
+    /// Along the table in id order.
+    Walk {
+        /// After this row. `i64::MIN` means from the first row on.
+        after: i64,
+        /// Whether this is a walk's first claim, which also looks for keys that are held back.
+        fresh: bool,
+        /// Keys to leave out.
+        barred: Vec<String>,
+    },
+    /// The next events of these keys.
+    Keys(Vec<String>),
+    /// These events, by their event ids.
+    Events(Vec<String>),
+}
+
+/// Rows that a claim leaves alone, because the table does not hold their last outcome.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PassedOver {
+    pub(crate) rows: Vec<i64>,
+    /// The confirmed ones among them. They do not hold their key back.
+    pub(crate) free: Vec<i64>,
+}
+
+/// Which event a row holds: the number that `part/identity.sql` makes of it. Row ids are given out again after a restore or
+/// a failover, so whatever is remembered of a row beyond its claim is remembered with this.
+pub(crate) type Identity = i64;
+
+/// What a claim took, and what it learned on the way.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Batch {
+    /// In id order.
+    pub(crate) events: Vec<(Event, Payload)>,
+    /// By row, for all events.
+    pub(crate) identities: Arc<HashMap<i64, Identity>>,
+    /// The events whose values cannot be read, by row, and why.
+    pub(crate) unreadable: HashMap<i64, String>,
+    /// The events that have a key.
+    pub(crate) chains: Vec<Chain>,
+    /// The first row that is locked but may not be sent. Its key cannot go on until this claim ends.
+    pub(crate) withheld: Option<i64>,
+    /// Keys whose first event is locked elsewhere, not due, or DEAD.
+    pub(crate) barred: Vec<String>,
+    /// Keys or event ids of the scope for which the bounds left no room.
+    pub(crate) unasked: Vec<String>,
+    /// Event ids of the scope that were not taken, and why.
+    pub(crate) left: Vec<(String, Left)>,
+    /// The last row that was looked at, if a bound stopped the claim before the table's end.
+    pub(crate) more_after: Option<i64>,
+    /// How many rows are likely to fit into `batch_bytes` next time.
+    pub(crate) rows_fitting: usize,
+}
+
+/// Why a claim did not take an event that it was asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Left {
+    /// No event has this id.
+    NotFound,
+    /// It is not to be sent any more: its status.
+    Finished(String),
+    /// Its `available_at` is to come.
+    Later,
+    /// An earlier event of this key is unfinished.
+    Held(String),
+    /// Another claim has it; its key.
+    Locked(Option<String>),
+}

@@ -1,0 +1,60 @@
+//! From a fetched row to an event.
+//!
+//! To claim another column: select it last in `sql/query/claim_fetch.sql` and read it here. `Event` is public and cannot gain
+//! a field, so carry it in `Fetched` and `Batch`, as `identity` is. A new column also needs a file in `sql/schema` and a line in
+//! `table/shape.rs`.
+
+use std::time::Duration;
+
+use postgres::Row;
+
+use crate::event::{Event, Headers, Payload};
+
+use super::batch::Identity;
+use super::bytes::StoredBytes;
+
+pub(crate) struct Fetched {
+    pub(crate) event: Event,
+    pub(crate) payload: Payload,
+    pub(crate) identity: Identity,
+}
+
+/// Reads a row of `claim_fetch.sql`.
+pub(super) fn read(row: &Row) -> Result<Fetched, postgres::Error> {
+    let headers: Option<String> = row.try_get(5)?;
+    let headers = match (headers, row.try_get::<_, Option<i32>>(4)?) {
+        (Some(json), _) => Headers::Json(json),
+        (None, Some(length)) => Headers::TooLarge(usize::try_from(length).unwrap_or(0)),
+        (None, None) => Headers::None,
+    };
+    let payload: Option<StoredBytes> = row.try_get(15)?;
+    let payload = match (payload, row.try_get::<_, Option<i32>>(14)?) {
+        (Some(bytes), _) => Payload::Stored(bytes.0),
+        (None, Some(length)) => Payload::TooLarge(usize::try_from(length).unwrap_or(0)),
+        (None, None) => Payload::Missing,
+    };
+    let event = Event {
+        id: row.try_get(0)?,
+        event_id: row.try_get(1)?,
+        event_type: row.try_get(2)?,
+        ordering_key: lossy(row, 3)?,
+        headers,
+        exchange: row.try_get(6)?,
+        routing_key: row.try_get(7)?,
+        created_at: row.try_get::<_, Option<i64>>(8)?.and_then(|seconds| u64::try_from(seconds).ok()),
+        expires_in: row
+            .try_get::<_, Option<i64>>(9)?
+            .map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
+        over_max_age: row.try_get(10)?,
+        failed: row.try_get(11)?,
+        fail_count: u32::try_from(row.try_get::<_, i32>(12)?).unwrap_or(0),
+        last_error: lossy(row, 13)?,
+        last_backoff: Duration::try_from_secs_f64(row.try_get(16)?).unwrap_or_default(),
+    };
+    Ok(Fetched { event, payload, identity: row.try_get(17)? })
+}
+
+/// A text that comes as bytes, because the server may have cut it within a character.
+pub(super) fn lossy(row: &Row, column: usize) -> Result<Option<String>, postgres::Error> {
+    Ok(row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+}

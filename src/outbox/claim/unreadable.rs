@@ -1,0 +1,172 @@
+//! A claim that failed over a value which the server cannot read or send. It is taken again, reading in halves until the
+//! bad rows are found. They are claimed without their values, and end as DEAD.
+
+use std::collections::HashMap;
+use std::error::Error as _;
+use std::str::Utf8Error;
+
+use postgres::types::Type;
+
+use crate::error::{Error, Result};
+use crate::event::{Event, Payload};
+use crate::outbox::connect::words::words;
+use crate::outbox::sql::sql;
+
+use super::ask::{Asker, locked};
+use super::batch::{Batch, Left, Scope};
+use super::fetch::{Fetched, lossy};
+use super::order::Locked;
+use super::take::{Ask, Search};
+
+/// Most rows of such a claim. Each bad row costs a few round trips, and all must fit into the time of one call.
+const ROWS_MAX: usize = 32;
+
+/// Takes the claim again if `error` is about a value. Any other error is returned.
+pub(super) fn take_again(mut asker: Asker<'_>, mut search: Search, error: Error) -> Result<Batch> {
+    why_unreadable(&mut asker).ok_or(error)?;
+    asker.rollback()?;
+    search.rows_max = search.rows_max.min(ROWS_MAX);
+    let mut careful = Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() };
+    let batch = super::take(&mut careful, search)?;
+    Ok(Batch { unreadable: careful.unreadable, ..batch })
+}
+
+/// The reason for `last_error`, if the last query failed over a value.
+fn why_unreadable(asker: &mut Asker<'_>) -> Option<String> {
+    let failed = asker.failed.take()?;
+    // The server checks a text only if it has to convert it. Otherwise the client is the first to notice.
+    let is_garbled = failed.source().is_some_and(|it| it.is::<Utf8Error>());
+    let code = if is_garbled { "22021" } else { failed.code()?.code() };
+    let why = match code {
+        "22021" | "22P05" => "a text has bytes that are no UTF-8, or have no UTF-8 form".into(),
+        "XX000" | "XX001" => format!("a value is damaged: {}", words(failed.as_db_error()?)),
+        // A number or a time out of range; a value too large or too deep to be written out.
+        "22003" | "22008" | "54000" | "54001" => words(failed.as_db_error()?).into_owned(),
+        _ => return None,
+    };
+    Some(format!(
+        "its row cannot be read: {why} (SQLSTATE {code}); write the value anew and retry it, or skip it"
+    ))
+}
+
+struct Careful<'a> {
+    asker: Asker<'a>,
+    /// By row, with the reason.
+    unreadable: HashMap<i64, String>,
+    /// Event ids of the scope that the database's encoding cannot hold.
+    unstorable: Vec<String>,
+}
+
+/// What was read, and the items that failed alone, each with its reason.
+type Parted<T, I> = (Vec<T>, Vec<(I, String)>);
+
+impl Careful<'_> {
+    fn in_halves<I: Clone, T>(
+        &mut self,
+        items: &[I],
+        read: impl Fn(&mut Asker<'_>, &[I]) -> Result<Vec<T>>,
+    ) -> Result<Parted<T, I>> {
+        let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), vec![items]);
+        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+            // One for each part: rolling back to an earlier one would free the rows that were locked since.
+            self.asker.execute("savepoint part")?;
+            match read(&mut self.asker, part) {
+                Ok(rows) => good.extend(rows),
+                Err(error) => {
+                    let why = why_unreadable(&mut self.asker).ok_or(error)?;
+                    self.asker.execute("rollback to savepoint part; release savepoint part")?;
+                    match part {
+                        [item] => bad.push((item.clone(), why)),
+                        _ => parts.extend(part.chunks(part.len().div_ceil(2))),
+                    }
+                }
+            }
+        }
+        Ok((good, bad))
+    }
+}
+
+impl Ask for Careful<'_> {
+    fn begin(&mut self) -> Result<()> {
+        self.asker.begin()
+    }
+
+    /// The list of held keys is only a hint, and may be what cannot be read.
+    fn begin_walk(&mut self) -> Result<Vec<String>> {
+        self.begin().map(|()| Vec::new())
+    }
+
+    fn rollback(&mut self) -> Result<()> {
+        self.unreadable.clear();
+        self.asker.rollback()
+    }
+
+    fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>> {
+        let blind = |asker: &mut Asker<'_>, scope: &Scope| -> Result<Vec<i64>> {
+            asker.lock_within(sql!("query/claim_blind"), scope, rows_max, |row| row.try_get(0))
+        };
+        let ids = match scope {
+            Scope::Events(all) => {
+                let (ids, bad) =
+                    self.in_halves(all, |asker, part| blind(asker, &Scope::Events(part.into())))?;
+                self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
+                ids
+            }
+            _ => blind(&mut self.asker, scope)?,
+        };
+        let (mut rows, bad) = self.in_halves(&ids, |asker, ids| {
+            asker.query_due(sql!("query/claim_sizes"), &[(&ids, Type::INT8_ARRAY)], locked)
+        })?;
+        // Without a key a row is always ours. It leaves a gap in its real key, so its followers wait.
+        rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
+        self.unreadable.extend(bad);
+        Ok(rows)
+    }
+
+    fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
+        self.asker.order(keys, locked)
+    }
+
+    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
+        let (mut bad, rest): (Vec<i64>, Vec<i64>) =
+            ids.iter().partition(|id| self.unreadable.contains_key(id));
+        let (mut rows, failed) = self.in_halves(&rest, |asker, ids| asker.fetch(ids))?;
+        bad.extend(failed.iter().map(|(id, _)| id));
+        self.unreadable.extend(failed);
+        let (named, nameless) = self.in_halves(&bad, |asker, ids| remains(asker, ids, true))?;
+        let nameless: Vec<i64> = nameless.into_iter().map(|(id, _)| id).collect();
+        rows.extend(named.into_iter().chain(remains(&mut self.asker, &nameless, false)?));
+        rows.sort_by_key(|it| it.event.id);
+        self.asker.execute(sql!("query/settle_limits"))?;
+        Ok(rows)
+    }
+
+    fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+        let (mut left, bad) = self.in_halves(event_ids, |asker, event_ids| asker.left(event_ids))?;
+        for (event_id, _) in bad {
+            let why = if self.unstorable.contains(&event_id) { Left::NotFound } else { Left::Locked(None) };
+            left.push((event_id, why));
+        }
+        Ok(left)
+    }
+
+    fn skip(&mut self, last: i64) -> Result<Option<i64>> {
+        self.asker.skip(last)
+    }
+}
+
+/// What is needed to end and to name events whose rows cannot be fetched.
+fn remains(asker: &mut Asker<'_>, ids: &[i64], with_texts: bool) -> Result<Vec<Fetched>> {
+    asker.query(sql!("query/claim_remains"), &[(&ids, Type::INT8_ARRAY), (&with_texts, Type::BOOL)], |row| {
+        let event = Event {
+            fail_count: u32::try_from(row.try_get::<_, i32>(2)?).unwrap_or(0),
+            last_error: lossy(row, 5)?,
+            ..Event::new(
+                row.try_get(0)?,
+                lossy(row, 3)?.unwrap_or_default(),
+                lossy(row, 4)?.unwrap_or_default(),
+            )
+        };
+        Ok(Fetched { event, payload: Payload::Missing, identity: row.try_get(1)? })
+    })
+}

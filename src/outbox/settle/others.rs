@@ -1,0 +1,74 @@
+//! Writing the settlements that are no confirms: FAILED, DEAD, EXPIRED and unconfirmed.
+
+use postgres::types::{ToSql, Type};
+
+use crate::event::Tally;
+use crate::last_error;
+use crate::outbox::claim::take::count;
+use crate::outbox::sql::sql;
+use crate::policy::Settlement;
+
+use super::Settle;
+
+/// The rows of one kind. Each statement takes all four arrays, and uses those that it needs.
+#[derive(Default)]
+pub(super) struct Arrays {
+    ids: Vec<i64>,
+    fail_counts: Vec<i32>,
+    backoffs_s: Vec<Option<f64>>,
+    reasons: Vec<String>,
+}
+
+impl Arrays {
+    pub(super) fn parameters(&self) -> [(&(dyn ToSql + Sync), Type); 4] {
+        [
+            (&self.ids, Type::INT8_ARRAY),
+            (&self.fail_counts, Type::INT4_ARRAY),
+            (&self.backoffs_s, Type::FLOAT8_ARRAY),
+            (&self.reasons, Type::TEXT_ARRAY),
+        ]
+    }
+}
+
+impl Settle<'_> {
+    pub(super) fn write_others(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+    ) -> Result<Tally, postgres::Error> {
+        let mut tally = Tally::default();
+        let [mut failed, mut dead, mut expired, mut unconfirmed] = <[Arrays; 4]>::default();
+        for (id, settlement) in settlements {
+            tally.released += u64::from(*settlement == Settlement::Released);
+            let (arrays, fail_count, backoff, reason) = match settlement {
+                Settlement::Failed { fail_count, backoff, reason } => {
+                    (&mut failed, *fail_count, Some(*backoff), reason)
+                }
+                Settlement::Dead { fail_count, reason } => (&mut dead, *fail_count, None, reason),
+                Settlement::Expired { reason } => (&mut expired, 0, None, reason),
+                Settlement::Unconfirmed { backoff, reason } => (&mut unconfirmed, 0, *backoff, reason),
+                Settlement::Published(_) | Settlement::Released => continue,
+            };
+            arrays.ids.push(*id);
+            arrays.fail_counts.push(count(fail_count));
+            arrays.backoffs_s.push(backoff.map(|it| it.as_secs_f64()));
+            arrays.reasons.push(self.storable(reason));
+        }
+        for (sql, arrays, written) in [
+            (sql!("query/settle_failed"), failed, &mut tally.failed),
+            (sql!("query/settle_dead"), dead, &mut tally.dead),
+            (sql!("query/settle_expired"), expired, &mut tally.expired),
+            (sql!("query/settle_unconfirmed"), unconfirmed, &mut tally.unconfirmed),
+        ] {
+            if !arrays.ids.is_empty() {
+                *written = self.update(sql, &arrays.parameters())?;
+                tally.gone += (arrays.ids.len() as u64).saturating_sub(*written);
+            }
+        }
+        Ok(tally)
+    }
+
+    /// A reason as `last_error` takes it.
+    pub(super) fn storable(&self, reason: &str) -> String {
+        last_error::fitted(reason, self.statements.fit.last_error_max)
+    }
+}

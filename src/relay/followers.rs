@@ -1,0 +1,151 @@
+//! Order within a claim: one event of each key is on its way, and its followers wait for it. Pure.
+
+use std::collections::{HashMap, VecDeque};
+
+use crate::config::OnDead;
+use crate::event::{Event, Payload};
+use crate::outbox::Chain;
+use crate::policy::{self, Settlement};
+
+type Events = VecDeque<(Event, Payload)>;
+
+pub(super) struct Followers {
+    keys: Vec<Key>,
+    /// Each keyed row's place in `keys`.
+    places: HashMap<i64, usize>,
+    /// Whether the claim has locked rows that it may not send.
+    withheld: bool,
+}
+
+struct Key {
+    name: String,
+    waiting: Events,
+    rest: Rest,
+}
+
+/// What is left of a key when its claim is settled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rest {
+    /// Nothing that was known at the claim.
+    Nothing,
+    /// Its next event may be claimed.
+    Next,
+    /// An event did not go through, and holds the key back.
+    Held,
+}
+
+/// What a claim leaves for later claims.
+pub(super) struct Leftover {
+    pub(super) keys: Vec<(String, Rest)>,
+    pub(super) withheld: bool,
+}
+
+impl Followers {
+    /// Parts the events that may be sent at once from their followers.
+    pub(super) fn split(events: Vec<(Event, Payload)>, chains: Vec<Chain>, withheld: bool) -> (Events, Self) {
+        let (mut keys, mut places) = (Vec::new(), HashMap::new());
+        for Chain { key, ids, more } in chains {
+            places.extend(ids.into_iter().map(|id| (id, keys.len())));
+            keys.push(Key {
+                name: key,
+                waiting: Events::new(),
+                rest: if more { Rest::Next } else { Rest::Nothing },
+            });
+        }
+        let mut ready = Events::with_capacity(events.len());
+        for (event, payload) in events {
+            let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));
+            key.map_or(&mut ready, |key| &mut key.waiting).push_back((event, payload));
+        }
+        ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
+        (ready, Self { keys, places, withheld })
+    }
+
+    /// The event that may be sent now that this row is decided.
+    pub(super) fn after(
+        &mut self,
+        row: i64,
+        settlement: &Settlement,
+        on_dead: OnDead,
+    ) -> Option<(Event, Payload)> {
+        let key = self.keys.get_mut(*self.places.get(&row)?)?;
+        if !policy::frees_key(settlement) {
+            key.hand_back();
+        }
+        if !policy::frees_key_when_written(settlement, on_dead) {
+            key.rest = Rest::Held;
+        }
+        key.waiting.pop_front()
+    }
+
+    /// Leaves all waiting events as they are in the table.
+    pub(super) fn hand_back(&mut self) {
+        self.keys.iter_mut().for_each(Key::hand_back);
+    }
+
+    pub(super) fn any_waits(&self) -> bool {
+        self.keys.iter().any(|key| !key.waiting.is_empty())
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = String> {
+        self.keys.iter().map(|key| key.name.clone())
+    }
+
+    pub(super) fn left(self) -> Leftover {
+        Leftover {
+            keys: self.keys.into_iter().map(|key| (key.name, key.rest)).collect(),
+            withheld: self.withheld,
+        }
+    }
+}
+
+impl Key {
+    fn hand_back(&mut self) {
+        if !self.waiting.is_empty() {
+            self.waiting.clear();
+            self.rest = Rest::Next;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const THROUGH: Settlement = Settlement::Expired { reason: String::new() };
+
+    /// Rows 1 to 3 of one key, and row 4 without one.
+    fn followers() -> Followers {
+        let events = (1..=4).map(|id| (Event::new(id, "01", "t"), Payload::Missing)).collect();
+        let chain = Chain { key: "k".into(), ids: vec![1, 2, 3], more: false };
+        let (ready, followers) = Followers::split(events, vec![chain], false);
+        assert_eq!(ready.iter().map(|(event, _)| event.id).collect::<Vec<_>>(), [4, 1]);
+        followers
+    }
+
+    #[test]
+    fn events_come_one_by_one() {
+        let mut all = followers();
+        let next = [4, 1, 2, 3].map(|row| all.after(row, &THROUGH, OnDead::Block).map(|(event, _)| event.id));
+        assert_eq!(next, [None, Some(2), Some(3), None]);
+        assert_eq!(all.left().keys, [("k".into(), Rest::Nothing)]);
+    }
+
+    #[test]
+    fn nothing_follows_a_dead_event_in_its_claim() {
+        let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
+        for (on_dead, rest) in [(OnDead::Block, Rest::Held), (OnDead::Skip, Rest::Next)] {
+            let mut stopped = followers();
+            assert!(stopped.after(1, &dead, on_dead).is_none() && !stopped.any_waits());
+            assert_eq!(stopped.left().keys, [("k".into(), rest)]);
+        }
+    }
+
+    #[test]
+    fn what_is_handed_back_is_claimed_again() {
+        let mut all = followers();
+        all.hand_back();
+        assert!(all.after(1, &THROUGH, OnDead::Block).is_none());
+        assert_eq!(all.left().keys, [("k".into(), Rest::Next)]);
+    }
+}

@@ -1,0 +1,308 @@
+//! What is decided, but not in the table yet.
+//!
+//! A confirm is a fact. It is kept until it is written, and its event is not sent again meanwhile. Any other outcome that the
+//! table refuses puts its row off for a back-off, and is then decided again. Each is kept with its event's identity, and is
+//! dropped when the row holds another event.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::config::Retry;
+use crate::confirm::Receipt;
+use crate::error::{Error, Kind, Result, Server};
+use crate::event::{Event, Tally};
+use crate::outbox::{Batch, Confirmed, Identity, Late, Left, LostClaim, PassedOver, Settled, Unsettled};
+use crate::policy::{self, Settlement};
+use crate::publisher::JobId;
+use crate::{clock, last_error};
+
+use super::report::Report;
+use super::servers::Table;
+
+/// With more confirms owed, or more rows put off, nothing is claimed: the table seems to refuse everything, and the next
+/// process would send it all again.
+const OWED_MAX: usize = 1000;
+
+/// After trying confirms that were refused before, the relay rests from them so many times as long.
+const REST: u32 = 10;
+
+#[derive(Debug)]
+pub(super) struct Owed {
+    retry: Retry,
+    confirms: BTreeMap<i64, Confirm>,
+    put_off: BTreeMap<i64, PutOff>,
+    /// Events that were settled as unconfirmed. Their confirm may still come.
+    expected: BTreeMap<JobId, Identity>,
+    /// When the refused confirms are tried next.
+    refused_turn: Option<Instant>,
+    last_refusal: Option<Error>,
+    /// Confirms that this run first counted as unwritten, and then wrote.
+    recovered: u64,
+}
+
+#[derive(Debug)]
+struct Confirm {
+    confirmed: Confirmed,
+    identity: Identity,
+    debt: Debt,
+}
+
+/// Why a confirm is owed. That decides when it is tried, and how it is counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Debt {
+    /// Its claim had ended. No tally has counted it.
+    ClaimEnded,
+    /// Someone else had locked its row.
+    RowLocked,
+    Refused,
+    /// Refused, and counted as unwritten by this run.
+    RefusedInThisRun,
+}
+
+#[derive(Debug)]
+struct PutOff {
+    identity: Identity,
+    times: u32,
+    until: Instant,
+}
+
+/// What a claim's rows held when they were claimed.
+pub(super) struct ClaimedRows {
+    identities: Arc<HashMap<i64, Identity>>,
+    /// `last_error` of the rows that an operator had retried.
+    retried: HashMap<i64, String>,
+    at: Instant,
+}
+
+impl ClaimedRows {
+    pub(super) fn of(batch: &Batch) -> Self {
+        let retried =
+            batch.events.iter().filter_map(|(event, _)| Some((event.id, retry_mark(event)?.clone())));
+        Self { identities: Arc::clone(&batch.identities), retried: retried.collect(), at: clock::now() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.identities.len()
+    }
+
+    pub(super) fn overlap(&self, batch: &Batch) -> bool {
+        batch.identities.keys().any(|row| self.identities.contains_key(row))
+    }
+}
+
+fn retry_mark(event: &Event) -> Option<&String> {
+    event.last_error.as_ref().filter(|text| last_error::was_retried(Some(text)))
+}
+
+impl Owed {
+    pub(super) fn new(retry: Retry) -> Self {
+        let (confirms, put_off, expected) = Default::default();
+        Self { retry, confirms, put_off, expected, refused_turn: None, last_refusal: None, recovered: 0 }
+    }
+
+    /// The rows that the next claim is to leave alone. Asks the table only if there are any.
+    ///
+    /// # Errors
+    /// The database does not answer, or too much is owed to claim more.
+    pub(super) fn passed_over(&mut self, table: &mut impl Table) -> Result<PassedOver> {
+        let rows = self.rows().rows;
+        if !rows.is_empty() {
+            self.forget_replaced(&table.identities(&rows)?);
+        }
+        self.within_bounds().map(|()| self.rows())
+    }
+
+    fn rows(&self) -> PassedOver {
+        let free: Vec<i64> = self.confirms.keys().copied().collect();
+        PassedOver { rows: free.iter().copied().chain(self.backing_off()).collect(), free }
+    }
+
+    fn backing_off(&self) -> impl Iterator<Item = i64> {
+        let now = clock::now();
+        self.put_off.iter().filter(move |(_, it)| it.until > now).map(|(row, _)| *row)
+    }
+
+    fn forget_replaced(&mut self, unfinished: &HashMap<i64, Identity>) {
+        let now = clock::now();
+        self.confirms.retain(|row, it| unfinished.get(row) == Some(&it.identity));
+        self.put_off.retain(|row, it| it.until <= now || unfinished.get(row) == Some(&it.identity));
+    }
+
+    /// Stage 1 claims by event id, and passes over nothing. What is confirmed already must not be sent again.
+    pub(super) fn leave_out_confirmed(&self, batch: &mut Batch) {
+        batch.events.retain(|(event, _)| {
+            let is_confirmed = self.confirms.get(&event.id).is_some_and(|it| {
+                batch.identities.get(&event.id) == Some(&it.identity)
+                    && retry_mark(event).is_none_or(|mark| Some(mark) == it.confirmed.retried.as_ref())
+            });
+            if is_confirmed {
+                batch.left.push((event.event_id.clone(), Left::Finished("PUBLISHED".into())));
+            }
+            !is_confirmed
+        });
+    }
+
+    /// Keeps the confirms of a lost claim, and returns why it was lost.
+    pub(super) fn lost(&mut self, rows: &ClaimedRows, lost: LostClaim) -> Error {
+        for (row, receipt) in lost.confirmed {
+            self.keep_of(rows, row, receipt, Debt::ClaimEnded);
+        }
+        lost.error
+    }
+
+    /// Keeps what a settle could not write.
+    ///
+    /// # Errors
+    /// Too much is owed to claim more.
+    pub(super) fn settled(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
+        let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
+        self.put_off.retain(|row, _| refused.contains(row) || !rows.identities.contains_key(row));
+        for (row, receipt) in settled.confirmed {
+            self.keep_of(rows, row, receipt, Debt::RowLocked);
+        }
+        for Unsettled { row, settlement, error, alone } in settled.refused {
+            match settlement {
+                Settlement::Published(receipt) => self.keep_of(rows, row, receipt, Debt::RefusedInThisRun),
+                _ => self.put_off(rows, row, alone),
+            }
+            self.last_refusal = Some(error);
+        }
+        self.within_bounds()
+    }
+
+    /// Remembers which events a claim leaves unconfirmed.
+    pub(super) fn expect_late(&mut self, claim: u64, rows: &ClaimedRows, settlements: &[(i64, Settlement)]) {
+        for (row, _) in settlements.iter().filter(|(_, it)| matches!(it, Settlement::Unconfirmed { .. })) {
+            self.expected.extend(rows.identities.get(row).map(|it| (JobId { claim, row: *row }, *it)));
+        }
+    }
+
+    pub(super) fn expect_nothing(&mut self) {
+        self.expected.clear();
+    }
+
+    /// Keeps a confirm that came late. `open` are the rows of its claim, if that is not settled yet.
+    pub(super) fn confirmed_late(&mut self, job: JobId, receipt: Receipt, open: Option<&ClaimedRows>) {
+        if let Some(identity) = self.expected.remove(&job).or_else(|| open?.identities.get(&job.row).copied())
+        {
+            let confirmed = Confirmed { row: job.row, receipt, retried: None, since: clock::now() };
+            self.keep(Confirm { confirmed, identity, debt: Debt::ClaimEnded });
+        }
+    }
+
+    fn keep_of(&mut self, rows: &ClaimedRows, row: i64, receipt: Receipt, debt: Debt) {
+        let Some(&identity) = rows.identities.get(&row) else { return };
+        // A refused row was locked by us until just now.
+        let since = if debt >= Debt::Refused { clock::now() } else { rows.at };
+        let confirmed = Confirmed { row, receipt, retried: rows.retried.get(&row).cloned(), since };
+        self.keep(Confirm { confirmed, identity, debt });
+    }
+
+    fn keep(&mut self, mut new: Confirm) {
+        if let Some(old) = self.confirms.remove(&new.confirmed.row).filter(|old| old.identity == new.identity)
+        {
+            new.debt = new.debt.max(old.debt);
+            new.confirmed.since = new.confirmed.since.max(old.confirmed.since);
+            new.confirmed.retried = new.confirmed.retried.or(old.confirmed.retried);
+        }
+        self.confirms.insert(new.confirmed.row, new);
+    }
+
+    /// The row backs off as if its outcome had been written. The back-off grows only if the row was refused `alone`.
+    fn put_off(&mut self, rows: &ClaimedRows, row: i64, alone: bool) {
+        let Some(&identity) = rows.identities.get(&row) else { return };
+        let now = clock::now();
+        if self.put_off.len() >= OWED_MAX {
+            self.put_off.retain(|_, it| it.until > now);
+        }
+        let before = self.put_off.get(&row).filter(|it| it.identity == identity).map_or(0, |it| it.times);
+        let times = before.saturating_add(u32::from(alone));
+        let until = clock::after(policy::backoff(times.max(1), &self.retry));
+        self.put_off.insert(row, PutOff { identity, times, until });
+    }
+
+    /// Writes the owed confirms. Those that were refused before go apart and more rarely: they may be many, and slow.
+    pub(super) fn write(&mut self, table: &mut impl Table, report: &mut Report) -> Result<()> {
+        for (were_refused, (confirmed, identities)) in [false, true].map(|it| (it, self.due(it))) {
+            if confirmed.is_empty() {
+                continue;
+            }
+            let began = clock::now();
+            let late = table.write_confirms(&confirmed, &identities)?;
+            report.settled(&self.tried(&confirmed, &late), &late.refused, began);
+            if were_refused {
+                self.refused_turn = Some(clock::after(clock::since(began) * REST));
+            }
+        }
+        Ok(())
+    }
+
+    fn due(&self, refused: bool) -> (Vec<Confirmed>, Vec<Identity>) {
+        let rests = refused && self.refused_turn.is_some_and(|turn| clock::now() < turn);
+        let due = self.confirms.values().filter(|it| !rests && (it.debt >= Debt::Refused) == refused);
+        due.map(|it| (it.confirmed.clone(), it.identity)).unzip()
+    }
+
+    /// Forgets the confirms that need no more writing. Returns what no tally has counted yet.
+    fn tried(&mut self, tried: &[Confirmed], late: &Late) -> Tally {
+        let mut tally = Tally::default();
+        for confirm in late.written.iter().filter_map(|row| self.confirms.get(row)) {
+            tally.published += 1;
+            tally.claimed += u64::from(confirm.debt == Debt::ClaimEnded);
+            self.recovered += u64::from(confirm.debt == Debt::RefusedInThisRun);
+        }
+        let open: HashSet<&i64> = late.open.iter().collect();
+        for done in tried.iter().filter(|it| !open.contains(&it.row)) {
+            self.confirms.remove(&done.row);
+        }
+        for refused in &late.refused {
+            let Some(confirm) = self.confirms.get_mut(&refused.row) else { continue };
+            if confirm.debt == Debt::ClaimEnded {
+                tally += Tally { claimed: 1, unwritten: 1, ..Tally::default() };
+                confirm.debt = Debt::RefusedInThisRun;
+            }
+            confirm.debt = confirm.debt.max(Debt::Refused);
+            self.last_refusal = Some(refused.error.clone());
+        }
+        tally
+    }
+
+    /// Begins a run: several ticks with one tally.
+    pub(super) fn begin_run(&mut self) {
+        self.confirms.values_mut().for_each(|it| it.debt = it.debt.min(Debt::Refused));
+        self.recovered = 0;
+    }
+
+    /// The run's tally, in which nothing counts as unwritten that was written in the end.
+    pub(super) fn end_run(&self, total: Tally) -> Tally {
+        Tally { unwritten: total.unwritten.saturating_sub(self.recovered), ..total }
+    }
+
+    /// How many confirms the table refuses, and its last reason.
+    pub(super) fn refused(&self) -> (u64, Option<&Error>) {
+        let count = self.confirms.values().filter(|it| it.debt >= Debt::Refused).count();
+        (count as u64, self.last_refusal.as_ref().filter(|_| count > 0))
+    }
+
+    pub(super) fn has_confirms(&self) -> bool {
+        !self.confirms.is_empty()
+    }
+
+    fn within_bounds(&self) -> Result<()> {
+        let what = match (self.confirms.len(), self.backing_off().count()) {
+            (confirms, _) if confirms > OWED_MAX => {
+                format!("{confirms} events are confirmed and cannot be marked")
+            }
+            (_, put_off) if put_off > OWED_MAX => {
+                format!("the outcomes of {put_off} events cannot be written")
+            }
+            _ => return Ok(()),
+        };
+        let locked = || Error::new(Kind::Unavailable(Server::Database), "others hold their rows");
+        Err(self.last_refusal.clone().unwrap_or_else(locked).after(&what))
+    }
+}
+
+#[cfg(test)]
+mod tests;

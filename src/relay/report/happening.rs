@@ -1,0 +1,88 @@
+//! What a host may watch: each event's fate, each tick, and trouble as it comes and goes.
+
+use std::time::Duration;
+
+use crate::error::{Error, Server};
+use crate::event::{Event, Tally};
+use crate::policy::Settlement;
+use crate::reason::Reason;
+
+use super::contact::Contact;
+
+/// Something that a host may want to count or to log. It holds no payload, no URL and no password.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Happening<'a> {
+    /// What becomes of an event. It is not written yet: if that fails, the event is decided again later.
+    Decided {
+        /// The event, without its payload.
+        event: &'a Event,
+        /// What it becomes.
+        settlement: &'a Settlement,
+    },
+    /// A claim was taken.
+    Claimed {
+        /// How many events it holds.
+        events: u64,
+        /// How long the claim took.
+        took: Duration,
+    },
+    /// The broker has answered to a message, whatever it said.
+    Answered {
+        /// Since the message was handed to the broker's client.
+        took: Duration,
+    },
+    /// Every event of a claim has its outcome. The settle comes next.
+    Completed {
+        /// How many events it holds.
+        events: u64,
+        /// Since it was taken.
+        took: Duration,
+    },
+    /// What became of a claim's events is committed.
+    Settled {
+        /// What was written.
+        tally: &'a Tally,
+        /// How long writing it took.
+        took: Duration,
+    },
+    /// A tick has ended, or a part of a long one: that is after `interval` at the latest. Also while a server is in
+    /// trouble, at each try.
+    Ticked {
+        /// What it did.
+        tally: &'a Tally,
+        /// How long it took.
+        took: Duration,
+        /// What keeps it from working, if anything does.
+        trouble: Option<&'a Error>,
+    },
+    /// How many events are confirmed while the table refuses to have them marked. Said with each tick.
+    Unmarked {
+        /// So many, as of now.
+        events: u64,
+        /// Why, where there are any.
+        reason: Option<&'a Error>,
+    },
+    /// Trouble with a server has begun, or has changed its kind.
+    TroubleBegan(&'a Error),
+    /// Both servers are usable again.
+    TroubleEnded,
+    /// A server's connection has changed its state. The broker's is watched all the time, the database's at each tick.
+    Contact {
+        /// Which server.
+        server: Server,
+        /// What became of it.
+        contact: Contact<'a>,
+    },
+    /// A nudge has ended the wait for the next beat.
+    Woken,
+    /// The relay goes on, working or waiting. Said at least every second, except while it waits for a server to answer.
+    Alive,
+    /// An attempt did not end in a confirm. Follows the event's [`Happening::Decided`].
+    Unpublished {
+        /// The event, without its payload.
+        event: &'a Event,
+        /// Why.
+        reason: Reason,
+    },
+}

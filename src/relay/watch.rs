@@ -1,0 +1,162 @@
+//! The watch over a drain: whether there is room for a claim, when the drain ends, and how it winds down when a server is
+//! lost or a stop is requested.
+
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::error::{Error, Result};
+use crate::outbox::Scope;
+use crate::publisher::{State, blocked, lost};
+
+use super::Stop;
+use super::drain::Drain;
+use super::flight::Flight;
+use super::servers::{Connection, Table};
+
+/// Claims in flight at once, and how many of them may be wide.
+const FLIGHTS_MAX: usize = 4;
+const WIDE_FLIGHTS_MAX: usize = 2;
+
+/// A flight is narrow if it has fewer events sent, and followers wait for them. It does not keep the workers busy.
+const NARROW: usize = 64;
+
+/// Followers are handed back after this time, so that a long chain holds up neither its batch nor the server's vacuum.
+const FOLLOWERS_MAX: Duration = Duration::from_secs(1);
+
+/// A drain claims for one `interval`, within these bounds. It has to end: what failed in it is due again only in the next.
+const DRAIN_MIN: Duration = Duration::from_secs(1);
+const DRAIN_MAX: Duration = Duration::from_secs(60);
+
+pub(super) enum Phase {
+    Claiming {
+        flights_max: usize,
+    },
+    /// Nothing more is claimed or sent. Confirms are waited for `until` then.
+    WindingDown {
+        until: Instant,
+        error: Option<Error>,
+    },
+}
+
+impl Phase {
+    pub(super) const FIRST: Self = Self::Claiming { flights_max: FLIGHTS_MAX };
+}
+
+/// How a drain ended that met no trouble.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    NothingDue,
+    Stopped,
+    /// Its time or its budget ran out. More may be due.
+    TimeUp,
+}
+
+impl<T: Table, C: Connection> Drain<'_, T, C> {
+    /// Looks after the stop, the claims and the broker. Returns whether there is more to do.
+    pub(super) fn goes_on(&mut self, stop: &Stop) -> bool {
+        let grace = self.config.grace;
+        // Confirms get a part of the grace; settling and closing need the rest.
+        if stop.requested() {
+            self.wind_down(grace / 2, None);
+        }
+        if self.table.budget.is_over_by(grace / 2) {
+            self.wind_down(grace / 4, None);
+        }
+        self.keep_claims_alive();
+        self.watch_broker();
+        for flight in self.flights.iter_mut().filter(|it| clock::since(it.departed) > FOLLOWERS_MAX) {
+            flight.followers.hand_back();
+        }
+        !self.flights.is_empty() || (self.room().is_some() && !self.source.is_over())
+    }
+
+    /// How many rows the next claim may take; none if no claim may be taken now.
+    pub(super) fn room(&self) -> Option<usize> {
+        let Phase::Claiming { flights_max } = self.phase else { return None };
+        let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
+        let has_room = self.flights.len() < flights_max
+            && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX
+            && clock::since(self.began) <= self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
+        Some(self.table.budget.rows(self.config.claim.batch_rows)).filter(|rows| has_room && *rows > 0)
+    }
+
+    pub(super) fn end(&mut self, stop: &Stop) -> Result<End> {
+        if let Phase::WindingDown { error: Some(error), .. } = &self.phase {
+            return Err(error.clone());
+        }
+        let is_over = self.source.is_over();
+        match self.broker.state() {
+            _ if stop.requested() && !is_over => Ok(End::Stopped),
+            // An alarm that was too short to end the drain is still the reason why events are left.
+            State::Blocked { reason, .. } if self.report.left_unfinished() => Err(blocked(reason)),
+            _ if is_over => Ok(End::NothingDue),
+            _ => Ok(End::TimeUp),
+        }
+    }
+
+    pub(super) fn claim_failed(&mut self, scope: Scope, error: Error) {
+        self.keep_claims_alive();
+        match &mut self.phase {
+            // The server may only lack room for a second session.
+            Phase::Claiming { flights_max } if error.is_transient() && !self.flights.is_empty() => {
+                *flights_max = 1;
+                self.report.narrowed(&error);
+                self.source.missed(scope);
+            }
+            _ => self.fail(error),
+        }
+    }
+
+    /// A lost claim has freed its rows for other relays, so nothing more of it may be sent.
+    pub(super) fn keep_claims_alive(&mut self) {
+        if let Err(error) = self.table.keep_alive() {
+            self.fail(error);
+        }
+    }
+
+    fn watch_broker(&mut self) {
+        self.report.alive(self.broker.answers());
+        let state = self.broker.state();
+        self.report.broker_is(state);
+        let error = match state {
+            State::Lost(reason) => Some(lost(reason)),
+            State::Blocked { since, reason } if clock::since(*since) > self.config.broker.publish_timeout => {
+                Some(blocked(reason))
+            }
+            State::Open | State::Blocked { .. } => None,
+        };
+        if let Some(error) = error {
+            self.broker.forsake(&error.to_string());
+            self.fail(error);
+        }
+        if matches!(self.phase, Phase::WindingDown { until, .. } if clock::now() > until) {
+            self.broker.forsake("no confirm before the relay had to go on");
+        }
+    }
+
+    pub(super) fn fail(&mut self, error: Error) {
+        self.wind_down(Duration::MAX, Some(error));
+    }
+
+    /// Takes back what is not sent yet, and waits `limit` at most for the rest. The first error is the drain's.
+    fn wind_down(&mut self, limit: Duration, why: Option<Error>) {
+        let deadline = clock::after(limit.min(self.config.broker.publish_timeout));
+        match &mut self.phase {
+            Phase::WindingDown { until, error } => {
+                (*until, *error) = (deadline.min(*until), error.take().or(why))
+            }
+            Phase::Claiming { .. } => {
+                self.phase = Phase::WindingDown { until: deadline, error: why };
+                self.flights.iter_mut().for_each(|it| it.followers.hand_back());
+                self.broker.recall();
+            }
+        }
+    }
+}
+
+/// A host may catch its observer's panic and keep the relay. The rows must not stay locked then.
+impl<T: Table, C> Drop for Drain<'_, T, C> {
+    fn drop(&mut self) {
+        self.table.drop_claims();
+    }
+}
