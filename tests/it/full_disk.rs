@@ -1,1 +1,71 @@
 //! A database that takes reads and no writes.
+
+use crate::harness::wait_until;
+use crate::world::{DEADLINE, World};
+
+const EVENTS: i64 = 1500;
+
+/// What a process sends before the table has taken an outcome.
+const FIRST_ROWS: usize = 64;
+
+/// The server's own error for a full disk or memory. A real one needs a mount, which a test may not make.
+fn fill(world: &mut World, code: &str) {
+    let sql = format!(
+        "create function fill() returns trigger language plpgsql as
+             $$ begin raise 'no room' using errcode = '{code}'; end $$;
+         create trigger fill before update on event_outbox for each row execute function fill()"
+    );
+    world.client.batch_execute(&sql).unwrap();
+}
+
+#[test]
+fn a_run_sends_little_while_nothing_can_be_marked_and_blames_the_database() {
+    for code in ["53100", "53200"] {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, EVENTS);
+        fill(&mut world, code);
+        let output = world.once(&[], 69);
+        assert!(output.stderr.contains(code) && !output.stderr.contains("trigger"), "{output:?}");
+        assert_eq!(world.arrivals(&queue).len(), FIRST_ROWS);
+    }
+}
+
+#[test]
+fn a_relay_waits_for_room_and_sends_nothing_twice() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, EVENTS);
+    fill(&mut world, "53100");
+    let mut relay = world.start(&["--interval", "200ms"]);
+    relay.wait_for_line("still in trouble", DEADLINE);
+    assert_eq!(world.broker.queue_len(&queue) as usize, FIRST_ROWS);
+    world.client.batch_execute("drop function fill cascade").unwrap();
+    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+    assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
+}
+
+#[test]
+fn nothing_is_sent_from_a_table_whose_publication_forbids_updates() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 2);
+    let publish = "alter table event_outbox replica identity nothing; create publication p for all tables";
+    world.client.batch_execute(publish).unwrap();
+    let output = world.once(&[], 78);
+    assert!(output.stderr.contains("replica identity"), "{output:?}");
+    assert_eq!(world.broker.queue_len(&queue), 0);
+    world.client.batch_execute("alter table event_outbox replica identity default").unwrap();
+    world.once(&[], 0);
+    assert_eq!(world.broker.queue_len(&queue), 2);
+}
+
+#[test]
+fn a_reason_is_cut_to_what_last_error_takes() {
+    let mut world = World::new();
+    world.client.batch_execute("alter table event_outbox alter last_error type varchar(100)").unwrap();
+    let id = world.insert(&"é".repeat(120), "{}");
+    world.once(&[], 75);
+    let row = world.row(id);
+    assert!(row.status == "FAILED" && row.last_error.as_ref().unwrap().starts_with("NO_ROUTE"), "{row:?}");
+}

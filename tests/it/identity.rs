@@ -1,1 +1,123 @@
 //! An id names a row, and not an event for ever: what the relay remembers of an event is of that event alone.
+
+use std::time::Duration;
+
+use outboxd::config::Config;
+use outboxd::relay::{Answer, Relay, Stage1, Stop};
+
+use crate::harness::{Direction, Proxy, wait_until};
+use crate::world::{DEADLINE, World};
+
+const REFUSE: &str =
+    "create function refuse() returns trigger language plpgsql as $$ begin raise 'not now'; end $$;
+    create trigger refuse before update on event_outbox for each row when (old.payload = 'old')
+        execute function refuse()";
+
+/// Empties the table, and writes the event of row 1.
+fn replace(world: &mut World, event_id: &str, created_at: &str, event_type: &str, payload: &str) {
+    let sql = format!(
+        "truncate event_outbox restart identity;
+         insert into event_outbox (event_id, created_at, event_type, payload)
+         values ('{event_id}', '{created_at}', '{event_type}', '{payload}')"
+    );
+    world.client.batch_execute(&sql).unwrap();
+}
+
+fn config(world: &World) -> Config {
+    Config::new(&world.database.url, &world.amqp_url).unwrap()
+}
+
+fn bodies(world: &World, queue: &str) -> Vec<String> {
+    world.broker.drain_ready(queue).iter().map(|it| it.text().to_owned()).collect()
+}
+
+#[test]
+fn a_refused_confirm_marks_its_own_event_and_no_other() {
+    for (event_id, created_at, sent) in [
+        ("2", "2020-01-01", &["old", "new"][..]),
+        ("1", "2020-01-01 00:00:00.000001", &["old", "new"]),
+        // The same event, from a backup.
+        ("1", "2020-01-01", &["old"]),
+    ] {
+        let mut world = World::new();
+        let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+        world.client.batch_execute(REFUSE).unwrap();
+        replace(&mut world, "1", "2020-01-01", &queue, "old");
+        assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
+        replace(&mut world, event_id, created_at, &queue, "new");
+        wait_until("it is published", DEADLINE, || {
+            (relay.tick(&Stop::new()).tally.published == 1).then_some(())
+        });
+        assert_eq!(bodies(&world, &queue), sent, "{event_id} {created_at}");
+    }
+}
+
+#[test]
+fn an_event_is_not_put_off_for_the_one_that_had_its_row() {
+    let mut world = World::new();
+    let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+    world.client.batch_execute(REFUSE).unwrap();
+    replace(&mut world, "1", "2020-01-01", "nowhere", "old");
+    assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
+    replace(&mut world, "1", "2020-01-02", &queue, "new");
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 1);
+}
+
+#[test]
+fn stage_1_sends_another_event_in_the_row_and_not_the_same_one_twice() {
+    let mut world = World::new();
+    let (queue, stage1) = (world.queue(), Stage1::start(config(&world)).unwrap());
+    let publish = || stage1.publish_now(&["1"], DEADLINE).remove(0);
+    world.client.batch_execute(REFUSE).unwrap();
+    replace(&mut world, "1", "2020-01-01", &queue, "old");
+    assert_eq!(publish(), Answer::Published);
+    wait_until("its settle is over", DEADLINE, || (publish() == Answer::AlreadyPublished).then_some(()));
+    replace(&mut world, "1", "2020-01-02", &queue, "new");
+    assert_eq!(publish(), Answer::Published);
+    assert_eq!(bodies(&world, &queue), ["old", "new"]);
+}
+
+/// As in a failover to an older copy.
+#[test]
+fn the_confirm_of_a_lost_claim_marks_no_other_event() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mut url = url::Url::parse(&world.amqp_url).unwrap();
+    let road = Proxy::to(url.port().unwrap());
+    url.set_port(Some(road.port())).unwrap();
+    world.amqp_url = url.into();
+    let relay = Relay::start(Config { interval: Duration::from_millis(100), ..config(&world) }).unwrap();
+    let published = |world: &mut World| {
+        wait_until("it is published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    };
+    replace(&mut world, "0", "2020-01-01", &queue, "first");
+    published(&mut world);
+    road.stall(Direction::ToClient);
+    replace(&mut world, "1", "2020-01-01", &queue, "old");
+    wait_until("it is sent", DEADLINE, || (world.broker.queue_len(&queue) == 2).then_some(()));
+    // With a lock, so that the relay does not claim the old event again in between.
+    let lose = "begin; select pg_terminate_backend(pid) from pg_stat_activity
+        where datname = current_database() and application_name = 'outboxd'; lock table event_outbox";
+    world.client.batch_execute(lose).unwrap();
+    replace(&mut world, "1", "2020-01-02", &queue, "new");
+    world.client.batch_execute("commit").unwrap();
+    road.heal();
+    published(&mut world);
+    drop(relay);
+    assert_eq!(bodies(&world, &queue), ["first", "old", "new"]);
+}
+
+#[test]
+fn one_event_id_in_rows_that_do_not_fit_into_one_claim_does_not_hang_stage_1() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let twins = format!(
+        "alter table event_outbox drop constraint event_outbox_event_id_key;
+         insert into event_outbox (event_id, event_type, payload)
+         select 'twin', '{queue}', repeat('x', 2000) from generate_series(1, 2)"
+    );
+    world.client.batch_execute(&twins).unwrap();
+    let mut config = config(&world);
+    config.claim.batch_bytes = 3000;
+    assert_eq!(Stage1::start(config).unwrap().publish_now(&["twin"], DEADLINE), [Answer::Published]);
+}

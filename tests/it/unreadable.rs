@@ -1,1 +1,114 @@
 //! Rows that cannot be read stop no others.
+
+use outboxd::config::Config;
+use outboxd::relay::{Answer, Stage1};
+
+use crate::harness::Servers;
+use crate::world::{DEADLINE, World, init};
+
+/// More than one careful claim takes.
+const GOOD: i64 = 70;
+
+fn world_in(encoding: &str) -> World {
+    let (servers, database) = (Servers::shared(), Servers::shared().database());
+    let (other, name) = (servers.database(), &database.name);
+    let mut admin = other.connect();
+    admin.batch_execute(&format!("drop database {name}")).unwrap();
+    admin
+        .batch_execute(&format!("create database {name} encoding '{encoding}' locale 'C' template template0"))
+        .unwrap();
+    init(&database.url);
+    World::on(database, servers.amqp_url())
+}
+
+/// Writes a due event, and changes it so.
+fn odd(world: &mut World, queue: &str, change: &str) -> i64 {
+    let id = world.insert(queue, "{}");
+    world.client.batch_execute(&format!("update event_outbox set {change} where id = {id}")).unwrap();
+    id
+}
+
+/// The rows that are DEAD because they cannot be read.
+fn ended(world: &mut World) -> Vec<i64> {
+    let sql = "select id from event_outbox where status = 'DEAD' and last_error like '%cannot be read%' order by id";
+    world.client.query(sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+#[test]
+fn bytes_without_a_utf8_form_end_their_row_alone_in_any_column() {
+    for encoding in ["SQL_ASCII", "WIN1252"] {
+        let mut world = world_in(encoding);
+        let queue = world.queue();
+        let mut bad = Vec::new();
+        for column in ["payload", "event_id", "event_type", "ordering_key", "exchange", "routing_key"] {
+            world.insert_many(&queue, GOOD);
+            bad.push(odd(&mut world, &queue, &format!("{column} = E'a\\x81'")));
+        }
+        bad.push(odd(&mut world, &queue, "headers = jsonb_build_object('a', E'\\x81')"));
+        let output = world.once(&[], 75);
+        assert_eq!(ended(&mut world), bad, "{output:?}");
+        assert!(output.stderr.contains(&format!("id={} ", bad[0])), "{output:?}");
+        assert_eq!(world.arrivals(&queue).len() as i64, 6 * GOOD);
+        // The dead head of a key that cannot be read is in nobody's way.
+        world.insert_many(&queue, GOOD);
+        world.once(&[], 0);
+        assert_eq!(world.count("PUBLISHED"), 7 * GOOD);
+    }
+}
+
+#[test]
+fn a_good_text_that_the_server_cuts_within_a_character_is_no_fault() {
+    let mut world = world_in("SQL_ASCII");
+    let queue = world.queue();
+    odd(&mut world, &queue, "ordering_key = 'x' || repeat('é', 150)");
+    odd(&mut world, &queue, "last_error = 'x' || repeat('é', 500)");
+    world.once(&[], 0);
+    assert_eq!(world.arrivals(&queue).len(), 2);
+}
+
+#[test]
+fn a_damaged_value_ends_its_row_and_holds_only_its_key() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let long = "(select string_agg(md5(n::text), '') from generate_series(1, 500) as n)";
+    let (mut bad, mut followers) = (Vec::new(), Vec::new());
+    for (column, value) in
+        [("payload", long), ("headers", &format!("jsonb_build_object('a', {long})")), ("last_error", long)]
+    {
+        let key = format!("ordering_key = '{column}'");
+        odd(&mut world, &queue, &key);
+        bad.push(odd(&mut world, &queue, &format!("{key}, {column} = {value}")));
+        followers.push(odd(&mut world, &queue, &key));
+    }
+    world.insert_many(&queue, GOOD);
+    let damage = "create extension pg_surgery;
+        do $$ begin
+            execute (select format('select heap_force_kill(%L, array(select ctid from %1$s))', reltoastrelid::regclass)
+                from pg_class where oid = 'event_outbox'::regclass);
+        end $$";
+    world.client.batch_execute(damage).unwrap();
+    let preview = world.once(&["--dry-run"], 0);
+    assert!(preview.stdout.contains("cannot be read"), "{preview:?}");
+    let output = world.once(&[], 75);
+    assert_eq!(ended(&mut world), bad, "{output:?}");
+    assert!(followers.iter().all(|id| world.row(*id).status == "WAITING"));
+    assert_eq!(world.arrivals(&queue).len() as i64, GOOD + 3);
+
+    world.client.execute("update event_outbox set payload = '{}' where id = $1", &[&bad[0]]).unwrap();
+    assert_eq!(world.outboxd(&["retry", "--id", &format!("row:{}", bad[0])]).code, Some(0));
+    world.once(&[], 0);
+    assert_eq!(world.arrivals(&queue), [bad[0], followers[0]].map(|id| world.row(id).event_id));
+}
+
+#[test]
+fn stage_1_says_which_event_cannot_be_read() {
+    let mut world = world_in("SQL_ASCII");
+    let queue = world.queue();
+    let rows = [odd(&mut world, &queue, "payload = E'\\xff'"), world.insert(&queue, "{}")];
+    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    let answers = stage1.publish_now(&rows.map(|id| world.row(id).event_id), DEADLINE);
+    assert!(
+        matches!(&answers[..], [Answer::Refused(why), Answer::Published] if why.contains("cannot be read")),
+        "{answers:?}"
+    );
+}
