@@ -18,7 +18,7 @@ pub struct StatusCount {
     pub count: u64,
 }
 
-/// How many events are unfinished, or would be if nobody had given up on them.
+/// How many events are WAITING, FAILED or DEAD.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unfinished {
     /// WAITING.
@@ -36,19 +36,19 @@ pub struct Backlog {
     pub due: u64,
     /// WAITING and younger than `min_age`.
     pub young: u64,
-    /// FAILED and backing off.
+    /// Backing off after an attempt.
     pub backing_off: u64,
-    /// WAITING, with a due time to come.
+    /// With a due time to come, set by the application or by `retry`.
     pub scheduled: u64,
-    /// Due, but for an earlier event of their key that is dead, backs off or is scheduled.
+    /// Due, but behind an event of their key that is dead or not due.
     pub held_back: u64,
     /// How long the oldest due event has been due; none when nothing is.
     pub oldest_due: Option<Duration>,
-    /// How old the oldest event is that was refused and is to be tried again; none when there is none.
+    /// The age of the oldest refused event that will be tried again.
     pub oldest_refused: Option<Duration>,
 }
 
-/// A relay that runs leaves no event due for so many beats, nor for so long, unless it has a backlog to work off.
+/// A running relay without a backlog sends a due event within so many beats, or within this time.
 const BEATS: u32 = 5;
 const DUE_MIN: Duration = Duration::from_secs(60);
 
@@ -113,6 +113,7 @@ impl Outbox {
         let due = self.due_parameters();
         let query = |by_key: bool| {
             Query::new("looking at the backlog", sql!("query/backlog"), due.clone().with(by_key, Type::BOOL))
+                .after(sql!("query/backlog_begin"))
         };
         // A damaged key cannot be compared with others. Then events that are held back count as due.
         let groups = query(true).attempt(self)?.or_else(|_| query(false).rows(self))?;
@@ -120,7 +121,6 @@ impl Outbox {
         for group in groups {
             let events = group.count("events")?;
             match group.get("state")? {
-                "dead" => {}
                 "young" => backlog.young += events,
                 "backing_off" | "tried" => backlog.backing_off += events,
                 "scheduled" => backlog.scheduled += events,

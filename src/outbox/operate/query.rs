@@ -58,16 +58,20 @@ impl Query {
         Self { what, text: text.into(), parameters, setup: Vec::new() }
     }
 
-    /// Makes it follow an index, whatever the statistics say.
-    pub(super) fn by_index(mut self) -> Self {
-        self.setup.push(sql!("query/walk_begin"));
+    /// Runs this statement first, in the same transaction.
+    pub(super) fn after(mut self, setup: &'static str) -> Self {
+        self.setup.push(setup);
         self
     }
 
+    /// Makes it follow an index, whatever the statistics say.
+    pub(super) fn by_index(self) -> Self {
+        self.after(sql!("query/walk_begin"))
+    }
+
     /// Lets it write, whatever the role's default is.
-    pub(super) fn writing(mut self) -> Self {
-        self.setup.push(sql!("query/read_write"));
-        self
+    pub(super) fn writing(self) -> Self {
+        self.after(sql!("query/read_write"))
     }
 
     pub(super) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
