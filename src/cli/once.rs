@@ -1,12 +1,12 @@
-//! `outboxd once`: what is due is relayed, and what became of it said in one line.
+//! `outboxd once`: relays what is due, and prints a summary in one line.
 
 mod run;
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use humantime::format_duration;
 use outboxd::config::{Config, parse_duration};
 use outboxd::event::Tally;
@@ -14,13 +14,15 @@ use outboxd::outbox::{Backlog, Outbox};
 use outboxd::relay::Trouble;
 use serde_json::{Value, json};
 
+use super::args::switch;
 use super::exit::Exit;
+use super::operate::{merged, valued};
 use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
-use super::watch::Leaving;
+use super::watch::{self, LastRun};
 use super::{preview, print};
-use run::{Late, Run};
+use run::Run;
 
 const MAX_DURATION: &str = "max_duration";
 const MAX_EVENTS: &str = "max_events";
@@ -40,24 +42,12 @@ pub(crate) struct Once {
 
 /// Adds its flags.
 pub(super) fn flags(command: Command) -> Command {
+    let time = valued(MAX_DURATION, "max-duration", "TIME").value_parser(duration);
+    let events = valued(MAX_EVENTS, "max-events", "N").value_parser(value_parser!(u64).range(1..));
     command
-        .arg(
-            Arg::new(MAX_DURATION)
-                .long("max-duration")
-                .value_name("TIME")
-                .value_parser(duration)
-                .allow_hyphen_values(true)
-                .help("claim nothing once this time is over"),
-        )
-        .arg(
-            Arg::new(MAX_EVENTS)
-                .long("max-events")
-                .value_name("N")
-                .value_parser(value_parser!(u64).range(1..))
-                .allow_hyphen_values(true)
-                .help("claim at most so many events"),
-        )
-        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("print the summary as JSON"))
+        .arg(time.help("claim nothing once this time is over"))
+        .arg(events.help("claim at most so many events"))
+        .arg(switch("json", "print the summary as JSON"))
         .arg(preview::flag().conflicts_with_all([MAX_DURATION, MAX_EVENTS, "json"]))
 }
 
@@ -75,72 +65,41 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
     parse_duration(text).filter(|time| !time.is_zero()).ok_or("expected a duration, such as 50s or 10m")
 }
 
-/// How a run went.
-struct Report {
-    tally: Tally,
-    took: Duration,
-    stopped: bool,
-    /// Which bound ended it, if one did: its flag, and its name in JSON.
-    bound: Option<(String, &'static str)>,
-    /// Whether events were refused or are due still.
-    leaves_work: bool,
-    /// Why nothing was due, if nothing was.
-    backlog: Option<Backlog>,
-    min_age: Duration,
-    error: Option<String>,
-    exit: Exit,
-}
-
 /// Drains what is due and ends.
 pub(crate) fn once(config: Config, asked: &Once) -> Exit {
-    let mut leaving = Leaving::new(config.metrics.file.clone());
-    let report = relay(config, asked, &mut leaving);
-    let exit = report.as_ref().map_or(Exit::Internal, |it| it.exit);
-    // Before anything is said: whoever reads that may take long.
-    leaving.write(exit);
-    if let Some(report) = report {
-        report.print(asked.json);
+    let (began, file) = (Instant::now(), config.metrics.file.clone());
+    let (min_age, grace) = (config.claim.min_age, config.grace);
+    let run = relay(config, asked);
+    let (error, exit) = run.as_ref().map_or((None, Exit::Internal), |it| it.result(grace));
+    // The file comes first, because printing may wait for a slow reader.
+    if let Some(path) = file {
+        let last = LastRun {
+            ended: SystemTime::now(),
+            took: began.elapsed(),
+            tally: run.as_ref().map(|it| it.tally).unwrap_or_default(),
+            succeeded: run.as_ref().is_some_and(|it| it.ended && it.trouble.is_none()),
+            exit_code: exit.code(),
+            figures: run.as_ref().and_then(|it| it.figures.clone()),
+        };
+        watch::write_last_run(&path, &last);
     }
+    match run {
+        Some(run) if asked.json => print::line(run.json(asked, error.as_deref(), exit)),
+        Some(run) if run.tally.claimed > 0 || error.is_none() => print::line(run.text(asked, min_age)),
+        _ => {}
+    }
+    error.iter().for_each(print::error);
     exit
 }
 
-/// Relays; none when it could not even begin, which is said.
-fn relay(config: Config, asked: &Once, leaving: &mut Leaving) -> Option<Report> {
-    // Room for the one word that is told, so that nobody has to be there to hear it.
+/// Returns none if the run could not start or panicked. The reason has been printed then.
+fn relay(config: Config, asked: &Once) -> Option<Run> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
     let stop = stop_on_signals(&config, &Manager::default(), Some(over))?;
-    let (min_age, grace) = (config.claim.min_age, config.grace);
-    let progress = show(&config, asked);
-    let count = progress.as_ref().map(Progress::count);
-    let run = run::run(config, asked, stop, grace_is_over, count, leaving.is_wanted())
+    let progress = start_progress(&config, asked);
+    run::run(config, asked, stop, grace_is_over, progress.as_ref().map(Progress::count))
         .inspect_err(|error| print::error(format_args!("starting a thread failed: {error}")))
-        .ok()?;
-    drop(progress);
-    let Run { tally, tick, took, trouble, backlog, is_left, figures, late } = run;
-    let ended = tick.is_some();
-    leaving.note(tally, ended && trouble.is_none(), figures);
-    if !ended && late.is_none() {
-        // It has panicked, which is told.
-        return None;
-    }
-    let was_signalled = late == Some(Late::Signalled);
-    let (stopped, more) = tick.map_or((was_signalled, !was_signalled), |it| (it.stopped, it.more));
-    let bound = more.then(|| asked.bound(&tally));
-    let leaves_work = stopped || more && is_left != Some(false) || tally.leaves_work();
-    let (backlog, unseen) = match backlog {
-        Some(Ok(backlog)) => (Some(backlog), None),
-        Some(Err(error)) => (None, Some(error)),
-        None => (None, None),
-    };
-    let (error, exit) = match (&trouble, &unseen) {
-        (Some(trouble), _) => (Some(since(trouble)), trouble.error.kind().into()),
-        (None, Some(error)) => (Some(error.to_string()), error.kind().into()),
-        // A server that does not answer keeps it for so long, or what the table does by itself with each settle.
-        (None, None) if !ended => (Some(overdue(grace, was_signalled)), Exit::Unavailable),
-        (None, None) if leaves_work => (None, Exit::Incomplete),
-        (None, None) => (None, Exit::Done),
-    };
-    Some(Report { tally, took, stopped, bound, leaves_work, backlog, min_age, error, exit })
+        .ok()?
 }
 
 fn overdue(grace: Duration, was_signalled: bool) -> String {
@@ -151,12 +110,12 @@ fn overdue(grace: Duration, was_signalled: bool) -> String {
     )
 }
 
-/// Shows how far it is, where somebody looks. How much there is to do is asked on a session of its own, beside the work.
-fn show(config: &Config, asked: &Once) -> Option<Progress> {
+/// Starts the progress line on a terminal. A second session counts the due events meanwhile.
+fn start_progress(config: &Config, asked: &Once) -> Option<Progress> {
     let progress = Progress::start("relayed")?;
     let (count, most) = (progress.count(), asked.max_events.unwrap_or(u64::MAX));
     let (database, claim) = (config.database.clone(), config.claim.clone());
-    // Without a thread, or an answer, the line does without.
+    // If this fails, the line shows no total.
     let _ = thread::Builder::new().name("outboxd-count".into()).spawn(move || {
         if let Ok(backlog) = Outbox::new(database, claim).backlog() {
             count.is_of(Total::About(count.done().saturating_add(backlog.due).min(most)));
@@ -171,7 +130,7 @@ fn since(trouble: &Trouble) -> String {
 }
 
 impl Once {
-    /// Which of its bounds a run has met that claimed so much.
+    /// The bound that a run has reached: its flag, and its name in JSON.
     fn bound(&self, tally: &Tally) -> (String, &'static str) {
         match (self.max_events, self.max_duration) {
             (Some(events), None) => (format!("--max-events {events}"), MAX_EVENTS),
@@ -184,36 +143,34 @@ impl Once {
     }
 }
 
-impl Report {
-    /// The summary on standard output, the error on standard error.
-    fn print(&self, json: bool) {
-        if json {
-            print::line(self.json());
-        } else if let Some(text) = self.text() {
-            print::line(text);
-        }
-        if let Some(error) = &self.error {
-            print::error(error);
+impl Run {
+    /// Whether events were refused or are still due.
+    fn leaves_work(&self) -> bool {
+        self.stopped || (self.at_bound && !self.drained) || self.tally.leaves_work()
+    }
+
+    /// The error to print, and the exit code.
+    fn result(&self, grace: Duration) -> (Option<String>, Exit) {
+        match (&self.trouble, &self.backlog) {
+            (Some(trouble), _) => (Some(since(trouble)), trouble.error.kind().into()),
+            (None, Some(Err(error))) => (Some(error.to_string()), error.kind().into()),
+            _ if !self.ended => (Some(overdue(grace, self.stopped)), Exit::Unavailable),
+            _ if self.leaves_work() => (None, Exit::Incomplete),
+            _ => (None, Exit::Done),
         }
     }
 
-    fn text(&self) -> Option<String> {
-        match (&self.backlog, &self.bound) {
-            (Some(backlog), _) if self.error.is_none() => Some(nothing_due(backlog, self.min_age)),
-            // The error says what kept it from looking.
-            _ if self.tally.claimed == 0 && self.error.is_some() => None,
-            (_, Some((flag, _))) => {
-                let left = if self.leaves_work { "more is due" } else { "nothing more is due" };
-                Some(format!("{}; {flag} ended it, {left}", self.tally))
-            }
-            _ => Some(self.tally.to_string()),
+    fn text(&self, asked: &Once, min_age: Duration) -> String {
+        let left = if self.leaves_work() { "more is due" } else { "nothing more is due" };
+        match &self.backlog {
+            Some(Ok(backlog)) => nothing_due(backlog, min_age),
+            _ if self.at_bound => format!("{}; {} ended it, {left}", self.tally, asked.bound(&self.tally).0),
+            _ => self.tally.to_string(),
         }
     }
 
-    fn json(&self) -> Value {
-        let Tally { claimed, published, failed, dead, expired, unconfirmed, released, gone, unwritten } =
-            self.tally;
-        let not_due = self.backlog.as_ref().map(|it| {
+    fn json(&self, asked: &Once, error: Option<&str>, exit: Exit) -> Value {
+        let not_due = self.backlog.as_ref().and_then(|it| it.as_ref().ok()).map(|it| {
             json!({
                 "young": it.young,
                 "backing_off": it.backing_off,
@@ -222,24 +179,16 @@ impl Report {
                 "being_sent": it.due,
             })
         });
-        json!({
-            "claimed": claimed,
-            "published": published,
-            "failed": failed,
-            "dead": dead,
-            "expired": expired,
-            "unconfirmed": unconfirmed,
-            "released": released,
-            "gone": gone,
-            "unwritten": unwritten,
+        let summary = json!({
             "seconds": self.took.as_secs_f64(),
             "stopped": self.stopped,
-            "limit": self.bound.as_ref().map(|it| it.1),
-            "leaves_work": self.leaves_work,
+            "limit": self.at_bound.then(|| asked.bound(&self.tally).1),
+            "leaves_work": self.leaves_work(),
             "not_due": not_due,
-            "error": self.error,
-            "exit_code": self.exit.code(),
-        })
+            "error": error,
+            "exit_code": exit.code(),
+        });
+        merged(watch::outcomes(self.tally).into_iter().collect(), summary)
     }
 }
 

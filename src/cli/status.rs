@@ -5,13 +5,14 @@ use std::time::Duration;
 use outboxd::config::{Config, TableName};
 use outboxd::error::{Error, Result};
 use outboxd::outbox::{self, Backlog, Outbox, ServerInfo, StatusCount};
+use outboxd::problem::{Condition, Observed, Problem};
 use outboxd::publisher::{self, Alarms, BrokerInfo, Session};
 use outboxd::remedy;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
 use super::print;
-use super::trouble::{self, Trouble};
+use super::trouble::{self, Warnings};
 
 /// The statuses in the order of an event's life; others that the table holds follow.
 const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
@@ -19,24 +20,24 @@ const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED"
 /// The longest wait for the broker's goodbye.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-struct Status {
+struct Overview {
     table: TableName,
-    database: (String, Result<Database>),
-    broker: (String, Result<Broker>),
+    database: (String, Result<DatabaseView>),
+    broker: (String, Result<BrokerView>),
 }
 
-struct Broker {
+struct BrokerView {
     info: BrokerInfo,
     /// An error when it blocks publishers.
     alarms: Result<Alarms>,
 }
 
-struct Database {
+struct DatabaseView {
     server: ServerInfo,
     /// An error when the table is too large to be counted in time.
     counts: Result<Vec<StatusCount>>,
     backlog: Backlog,
-    trouble: Trouble,
+    trouble: Warnings,
 }
 
 /// Prints the status; the exit code is that of the first server in trouble.
@@ -54,7 +55,7 @@ pub(crate) fn status(config: Config, as_json: bool) -> Exit {
     broken.into_iter().flatten().next().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn look(config: Config) -> Status {
+fn look(config: Config) -> Overview {
     let table = config.database.table.clone();
     let database = outbox::describe(&config.database);
     let broker = publisher::describe_url(config.broker.url.expose());
@@ -62,17 +63,27 @@ fn look(config: Config) -> Status {
     let mut outbox = Outbox::new(config.database, config.claim);
     let look = |outbox: &mut Outbox| {
         let (server, counts, backlog) = (outbox.server()?, outbox.counts(), outbox.backlog()?);
-        Ok(Database { server, counts, backlog, trouble: trouble::look(outbox) })
+        Ok(DatabaseView { server, counts, backlog, trouble: trouble::look(outbox) })
     };
     let seen = Session::open(&config.broker).map(|mut session| {
-        let seen = Broker { info: session.broker(), alarms: session.probe() };
+        let seen = BrokerView { info: session.broker(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen
     });
-    let takes_messages = seen.as_ref().is_ok_and(|it| it.alarms.is_ok());
     let looked = look(&mut outbox).map(|mut it| {
-        if it.backlog.is_left_lying(interval) && takes_messages && !it.server.read_only {
-            let send = remedy::outboxd("once", &table);
+let observed = Observed {
+    broker: match &seen {
+        Ok(broker) => Condition::of_broker(&broker.alarms),
+        Err(error) => Condition::Unusable(error.to_string()),
+    },
+    database: if it.server.read_only { Condition::Unusable("it takes no writes".into()) } else { Condition::Usable },
+    backlog: Some(&it.backlog),
+    interval: Some(interval),
+    ..Observed::default()
+};
+// Every other problem has a line of its own in the output.
+if let Some(problem) = observed.problems().iter().find(|it| matches!(it, Problem::Unattended { .. })) {
+let send = remedy::outboxd(problem.command(), &table);
             it.trouble.warn(&format!(
                 "events have been due for several beats, and both servers are well: is a relay running? See systemctl \
                  status outboxd, or send them now with {send}"
@@ -80,44 +91,38 @@ fn look(config: Config) -> Status {
         }
         it
     });
-    Status { table, database: (database, looked), broker: (broker, seen) }
+    Overview { table, database: (database, looked), broker: (broker, seen) }
 }
 
-impl Status {
+impl Overview {
     fn print(&self, min_age: &str) {
         let (database, seen) = &self.database;
-        match seen {
-            Ok(seen) => {
-                let mode = if seen.server.read_only { ", takes no writes" } else { "" };
-                print::line(format_args!("table     {}", self.table));
-                print::line(format_args!(
-                    "database  {database} ok, PostgreSQL {}{mode}",
-                    seen.server.version
-                ));
-                self.print_broker();
-                print::line("");
-                match &seen.counts {
-                    Ok(counts) => {
-                        for (status, count) in ordered(counts) {
-                            let status = print::one_line(&status);
-                            print::line(format_args!("{status:<9} {count:>10}{}", self.see(&status, count)));
-                        }
-                    }
-                    Err(error) => print::line(format_args!("not counted: {error}")),
-                }
-                print::line("");
-                print_backlog(&seen.backlog, min_age);
-                seen.trouble.print();
+        print::line(format_args!("table     {}", self.table));
+        match seen.as_ref().map(|it| &it.server) {
+            Ok(ServerInfo { version, read_only }) => {
+                let mode = if *read_only { ", takes no writes" } else { "" };
+                print::line(format_args!("database  {database} ok, PostgreSQL {version}{mode}"));
             }
-            Err(error) => {
-                print::line(format_args!("table     {}", self.table));
-                print::line(format_args!("database  UNUSABLE: {error}"));
-                self.print_broker();
-            }
+            Err(error) => print::line(format_args!("database  UNUSABLE: {error}")),
         }
+        self.print_broker();
+        let Ok(seen) = seen else { return };
+        print::line("");
+        match &seen.counts {
+            Ok(counts) => {
+                for (status, count) in ordered(counts) {
+                    let status = print::one_line(&status);
+                    print::line(format_args!("{status:<9} {count:>10}{}", self.see(&status, count)));
+                }
+            }
+            Err(error) => print::line(format_args!("not counted: {error}")),
+        }
+        print::line("");
+        print_backlog(&seen.backlog, min_age);
+        seen.trouble.print();
     }
 
-    /// The command that shows events which want a look.
+    /// The hint behind a status's count.
     fn see(&self, status: &str, count: u64) -> String {
         match status {
             "DEAD" | "FAILED" if count > 0 => {
@@ -132,7 +137,7 @@ impl Status {
     fn print_broker(&self) {
         let (broker, seen) = &self.broker;
         match seen {
-            Ok(Broker { info, alarms }) => {
+            Ok(BrokerView { info, alarms }) => {
                 let state = match alarms {
                     Ok(Alarms::None) => "reachable, takes messages".into(),
                     Ok(Alarms::NotKnown) => "reachable, alarms not known".into(),
@@ -154,7 +159,7 @@ impl Status {
             Err(error) => failed(error),
         };
         let broker = match &self.broker.1 {
-            Ok(Broker { info, alarms }) => {
+            Ok(BrokerView { info, alarms }) => {
                 let (state, alarms) = match alarms {
                     Ok(Alarms::None) => ("reachable", "none".into()),
                     Ok(Alarms::NotKnown) => ("reachable", "not known".into()),
@@ -181,20 +186,13 @@ impl Status {
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
         });
-        super::operate::merged(
-            document,
-            seen.map(|it| it.trouble.json().into_iter().collect()).unwrap_or_default(),
-        )
+        super::operate::merged(document, seen.map(|it| it.trouble.json()).unwrap_or_default())
     }
 }
 
 fn print_backlog(backlog: &Backlog, min_age: &str) {
-    let oldest = match backlog.oldest_due {
-        Some(age) => {
-            format!(", the oldest for {}", humantime::format_duration(Duration::from_secs(age.as_secs())))
-        }
-        None => String::new(),
-    };
+    let oldest =
+        backlog.oldest_due.map_or(String::new(), |age| format!(", the oldest for {}", trouble::short(age)));
     print::line(format_args!("due now   {:>10}{oldest}", backlog.due));
     print::line(format_args!("too young {:>10} (min_age {min_age})", backlog.young));
     print::line(format_args!("back-off  {:>10}", backlog.backing_off));

@@ -10,22 +10,22 @@ use serde_json::{Value, json};
 
 use super::print;
 
-/// What was seen. An error says why it could not be looked at.
-pub(super) struct Trouble {
+/// Each part holds an error if it could not be read.
+pub(super) struct Warnings {
     blocked: Result<BlockedKeys>,
     snapshots: Result<Vec<OldSnapshot>>,
     advice: Result<Vec<String>>,
 }
 
-pub(super) fn look(outbox: &mut Outbox) -> Trouble {
-    Trouble {
+pub(super) fn look(outbox: &mut Outbox) -> Warnings {
+    Warnings {
         blocked: outbox.blocked_keys(),
         snapshots: outbox.old_snapshots(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS),
         advice: outbox.advice(),
     }
 }
 
-impl Trouble {
+impl Warnings {
     /// Adds a warning of the caller's own.
     pub(super) fn warn(&mut self, warning: &str) {
         if let Ok(advice) = &mut self.advice {
@@ -33,7 +33,7 @@ impl Trouble {
         }
     }
 
-    /// Says nothing when there is none.
+    /// Prints nothing if there is no warning.
     pub(super) fn print(&self) {
         match &self.blocked {
             Ok(keys) if keys.count == 0 && !keys.more => {}
@@ -66,7 +66,7 @@ impl Trouble {
     }
 
     /// Three fields, null where it could not be looked at.
-    pub(super) fn json(&self) -> [(&'static str, Value); 3] {
+    pub(super) fn json(&self) -> Value {
         let blocked = self.blocked.as_ref().ok().map(|keys| {
             json!({
                 "count": keys.count,
@@ -76,8 +76,7 @@ impl Trouble {
         });
         let snapshots = self.snapshots.as_ref().ok();
         let snapshots = snapshots.map(|all| all.iter().map(snapshot).collect::<Vec<_>>());
-        let warnings = self.advice.as_ref().ok();
-        [("blocked_keys", json!(blocked)), ("old_snapshots", json!(snapshots)), ("warnings", json!(warnings))]
+        json!({ "blocked_keys": blocked, "old_snapshots": snapshots, "warnings": self.advice.as_ref().ok() })
     }
 }
 
@@ -85,16 +84,10 @@ impl Trouble {
 fn sentence(head: &BlockedKey) -> String {
     let age = head.age.map(|age| format!(" for {}", short(age))).unwrap_or_default();
     let due = head.due_at.as_ref().map(|at| format!(", due at {at}")).unwrap_or_default();
-    print::one_line(&format!(
-        "  {}: event {} ({}, {}) {}{age}{due}, {} wait: {}",
-        head.key,
-        head.id,
-        head.event_id,
-        head.event_type,
-        head.status,
-        depth(head),
-        reason(head),
-    ))
+    let BlockedKey { key, id, event_id, event_type, status, .. } = head;
+    let depth = if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() };
+    let event = format!("event {id} ({event_id}, {event_type})");
+    print::one_line(&format!("  {key}: {event} {status}{age}{due}, {depth} wait: {}", reason(head)))
 }
 
 fn reason(head: &BlockedKey) -> &str {
@@ -103,10 +96,6 @@ fn reason(head: &BlockedKey) -> &str {
     } else {
         "no reason given"
     })
-}
-
-fn depth(head: &BlockedKey) -> String {
-    if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() }
 }
 
 fn head(head: &BlockedKey) -> Value {
@@ -139,6 +128,7 @@ fn snapshot(it: &OldSnapshot) -> Value {
     })
 }
 
-fn short(age: Duration) -> String {
+/// In whole seconds.
+pub(super) fn short(age: Duration) -> String {
     humantime::format_duration(Duration::from_secs(age.as_secs())).to_string()
 }

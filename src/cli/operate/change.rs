@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::filter;
 use super::report::{self, events};
+use crate::cli::args::switch;
 use crate::cli::exit::Exit;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, Total};
@@ -45,7 +46,7 @@ pub(super) struct Performed<'a> {
 
 /// Adds the flags that all three commands have.
 pub(super) fn flags(command: Command) -> Command {
-    command.arg(filter::switch("dry-run", "change nothing, say what would be changed")).arg(filter::json())
+    command.arg(switch("dry-run", "change nothing, say what would be changed")).arg(filter::json())
 }
 
 /// Runs `change`, which gets the filter with its names resolved and whether it is a dry run.

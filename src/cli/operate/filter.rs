@@ -7,6 +7,8 @@ use outboxd::config::parse_duration;
 use outboxd::outbox::{Filter, Outbox, Reference, Status, When};
 use outboxd::route::Pattern;
 
+use crate::cli::args::switch;
+
 /// The flags of times.
 pub(super) const TIMES: [&str; 4] =
     ["filter_older_than", "filter_newer_than", "filter_since", "filter_until"];
@@ -18,8 +20,7 @@ pub(super) fn flags(command: Command, times: &[&str]) -> Command {
     let time = |id, long| flag(id, long, "TIME").value_parser(duration);
     let moment = |id, long| flag(id, long, "TIME").value_parser(when);
     let all = [
-        many(flag("filter_id", "id", "ID"))
-            .help("this one, by row id or event id, or as row:ID or event:ID; may be repeated"),
+        many(flag("filter_id", "id", "ID")).help("by row id, event id, row:ID or event:ID; may be repeated"),
         many(flag("filter_type", "type", "TYPE").value_parser(Pattern::parse))
             .help("of this type, * stands for anything; may be repeated"),
         flag("filter_key", "key", "KEY").help("with this ordering key"),
@@ -44,11 +45,6 @@ pub(super) fn flags(command: Command, times: &[&str]) -> Command {
 /// A flag with a value, which may begin with a hyphen.
 pub(crate) fn valued(id: &'static str, long: &'static str, value: &'static str) -> Arg {
     Arg::new(id).long(long).value_name(value).allow_hyphen_values(true)
-}
-
-/// A flag without a value.
-pub(crate) fn switch(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
 }
 
 pub(super) fn json() -> Arg {
@@ -120,7 +116,7 @@ fn status(text: &str) -> Result<Status, String> {
     Status::parse(text).ok_or_else(|| format!("expected one of {}", names()))
 }
 
-/// Why a command refuses these statuses, if it does: it takes only some, because of `why`.
+/// The error for a status that the command does not take.
 pub(super) fn refuse(filter: &Filter, taken: &[Status], why: &str) -> Option<String> {
     let other = filter.statuses.iter().find(|status| !taken.contains(status))?;
     let taken: Vec<_> = taken.iter().map(|status| status.name()).collect();

@@ -6,7 +6,7 @@ use outboxd::outbox::{self, Outbox};
 use serde_json::json;
 
 use super::{filter, report};
-use crate::cli::args::{examples, settings};
+use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
 use crate::cli::print;
 
@@ -18,7 +18,7 @@ pub(super) fn command() -> Command {
         .about("List events, without their payloads");
     filter::flags(command, &filter::TIMES)
         .arg(filter::valued("after", "after", "ID").value_parser(row).help("go on after this row id"))
-        .arg(filter::switch("newest", "the highest row ids first"))
+        .arg(switch("newest", "the highest row ids first"))
         .arg(filter::json())
         .after_help(examples(
             "outboxd list --status dead",

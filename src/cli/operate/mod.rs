@@ -17,6 +17,7 @@ use outboxd::outbox::Outbox;
 use super::exit::Exit;
 use super::print;
 
+pub(super) use filter::valued;
 pub(super) use report::merged;
 
 /// One of the commands, with what it was given.

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::change::{self, Verb};
 use super::{filter, report};
-use crate::cli::args::{examples, settings};
+use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
 
 pub(super) fn command() -> Command {
@@ -30,10 +30,7 @@ pub(super) fn command() -> Command {
                 .value_parser(filter::duration)
                 .help("their new deadline, from when they are due"),
         )
-        .arg(
-            filter::switch("no-deadline", "they have no deadline any more")
-                .conflicts_with("retry_expires_in"),
-        );
+        .arg(switch("no-deadline", "they have no deadline any more").conflicts_with("retry_expires_in"));
     change::flags(command).after_help(examples(
         "outboxd retry --status dead --type 'order.*' --dry-run",
         "outboxd retry --status published --since 2026-01-31T10:00:00Z --until 2026-01-31T12:00:00Z",

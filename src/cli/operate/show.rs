@@ -9,7 +9,7 @@ use outboxd::remedy;
 use serde_json::{Value, json};
 
 use super::{filter, report};
-use crate::cli::args::{examples, settings};
+use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
 use crate::cli::print;
 
@@ -39,7 +39,7 @@ pub(super) fn command() -> Command {
                 .allow_negative_numbers(true)
                 .help("the row id or the event id; or row:ID or event:ID, which say which it is"),
         )
-        .arg(filter::switch("payload", "print its payload, too"))
+        .arg(switch("payload", "print its payload, too"))
         .arg(filter::json())
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::change::{self, Verb};
 use super::{filter, report};
-use crate::cli::args::{examples, settings};
+use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
 use crate::cli::print;
 
@@ -18,7 +18,7 @@ pub(super) fn command() -> Command {
     let command = filter::flags(command, &["filter_older_than", "filter_newer_than"])
         .arg(filter::all())
         .arg(
-            filter::switch("head", "only the key's first unfinished one, if it blocks the others")
+            switch("head", "only the key's first unfinished one, if it blocks the others")
                 .requires("filter_key")
                 .help_heading("Which events"),
         )

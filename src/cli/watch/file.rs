@@ -1,11 +1,11 @@
-//! The metrics file: whoever reads it sees either the last text or this one, whole.
+//! Writes the metrics file atomically: a reader sees the old text or the new one.
 
 use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Most bytes that are read of the last text; far more than it has.
+/// Most bytes read from the previous file.
 const READ_MAX: u64 = 256 * 1024;
 
 /// Writes `text` beside the file and renames it into its place. Readers may be other users, so it is readable for
@@ -15,7 +15,7 @@ const READ_MAX: u64 = 256 * 1024;
 /// Names the file and the reason.
 pub(super) fn write(path: &Path, text: &str) -> Result<(), String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // Not the collector's suffix, so that it does not read a half; and not another process's name.
+    // The collector ignores this suffix, and no other process has the same one.
     let beside = path.with_file_name(format!("{name}.{}", std::process::id()));
     let written = may_replace(path).and_then(|()| {
         let written = write_new(&beside, text).and_then(|()| fs::rename(&beside, path));
@@ -26,7 +26,7 @@ pub(super) fn write(path: &Path, text: &str) -> Result<(), String> {
     })
 }
 
-/// Whether what is there, if anything is, is a file.
+/// Fails if the path exists and is not a regular file.
 fn may_replace(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
         Ok(there) if !there.is_file() => Err(io::Error::other("what is there is not a file")),
@@ -37,7 +37,7 @@ fn may_replace(path: &Path) -> io::Result<()> {
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let open = || OpenOptions::new().write(true).create_new(true).open(path);
     let mut file = match open() {
-        // Left behind by a process of the same number that was killed.
+        // Left behind by a killed process that had the same id.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             fs::remove_file(path).and_then(|()| open())
         }
@@ -47,7 +47,7 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(0o644))
 }
 
-/// The value of a sample without labels in the text that is there, if there is one.
+/// The value of a sample without labels in the previous file.
 pub(super) fn last_value(path: &Path, name: &str) -> Option<f64> {
     may_replace(path).ok()?;
     let mut text = String::new();

@@ -1,8 +1,6 @@
-//! The figures that only the table knows, gathered beside the relay: on a thread and a session of their own, at most
-//! every half a minute, and less often where that is expensive. The same thread keeps the last hour's samples, and writes
-//! `metrics_file` while `run` runs.
+//! Reads the backlog from the table, on a thread and a session of its own. The thread also takes the samples for the
+//! plots and writes `metrics_file`.
 
-use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,18 +14,18 @@ use super::{Shared, file, text};
 /// The least time between two looks at the table.
 const GATHER_EVERY: Duration = Duration::from_secs(30);
 
-/// The next look comes after so many times what one took: a twentieth of one session's time at most goes into it.
+/// The pause is at least this many times as long as the last look took.
 const REST_FACTOR: u32 = 20;
 
-/// From which age on figures say nothing about now.
+/// Older figures are not shown.
 const STALE: Duration = Duration::from_secs(10 * 60);
 
-/// What was found in the table. What could not be looked at within the statement's limit is none.
+/// What was found in the table. A part that could not be read is none.
 #[derive(Debug, Clone)]
 pub(crate) struct Figures {
     pub(super) at: SystemTime,
     pub(super) looked: Instant,
-    pub(super) unfinished: Option<Unfinished>,
+    pub(super) unfinished: Unfinished,
     pub(super) backlog: Option<Backlog>,
     pub(super) blocked: Option<BlockedKeys>,
 }
@@ -37,11 +35,10 @@ impl Figures {
         self.looked.elapsed() > STALE
     }
 
-    /// Looks at the table; also why a part of it could not be looked at. A backlog that was looked at just now is not
-    /// looked at again.
+    /// Reads the figures, but not a `backlog` that the caller has already. Also returns why a part is missing.
     ///
     /// # Errors
-    /// None of it could.
+    /// Not even the counts could be read.
     pub(crate) fn gather(
         outbox: &mut Outbox,
         backlog: Option<Result<Backlog>>,
@@ -52,7 +49,7 @@ impl Figures {
         let backlog = backlog.map_err(|error| problem = Some(error.to_string())).ok();
         let blocked = outbox.blocked_keys().map_err(|error| problem = Some(error.to_string())).ok();
         let (at, looked) = (SystemTime::now(), Instant::now());
-        Ok((Self { at, looked, unfinished: Some(unfinished), backlog, blocked }, problem))
+        Ok((Self { at, looked, unfinished, backlog, blocked }, problem))
     }
 }
 
@@ -63,12 +60,13 @@ impl Figures {
 pub(super) fn start(shared: &Shared, config: &Config) -> std::io::Result<()> {
     let shared = shared.clone();
     let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
-    let mut output = config.metrics.file.clone().map(Output::new);
+    let path = config.metrics.file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
         let mut rhythm = Rhythm::new(Instant::now());
+        let mut is_failing = false;
         loop {
             if rhythm.is_time_to_look() {
-                // One that does not answer is no load on it: it is asked again soon.
+                // A database that does not answer is asked again at the next sample.
                 let answers = outbox.server();
                 let began = Instant::now();
                 let gathered = answers.and_then(|_| {
@@ -85,9 +83,13 @@ pub(super) fn start(shared: &Shared, config: &Config) -> std::io::Result<()> {
                 }
             }
             shared.lock().sample();
-            if let Some(output) = &mut output {
+            if let Some(path) = &path {
                 // The node exporter reads the file, and has `process_*` metrics of its own.
-                output.write(&text::of_run(&shared.copy(), None));
+                let written = file::write(path, &text::of_run(&shared.copy(), &[]));
+                if let (Err(error), false) = (&written, is_failing) {
+                    log::warn!("{error}; trying again every {SAMPLE_EVERY:?}");
+                }
+                is_failing = written.is_err();
             }
             thread::sleep(rhythm.rest(Instant::now()));
         }
@@ -95,8 +97,8 @@ pub(super) fn start(shared: &Shared, config: &Config) -> std::io::Result<()> {
     Ok(())
 }
 
-/// When a sample is taken, and with which of them the table is looked at. Goes by the moments that were meant: one that
-/// comes a little late must not put off the look by a whole sample.
+/// The schedule of samples and looks. It uses the planned times, so a late wake-up does not delay a look by a whole
+/// sample.
 struct Rhythm {
     sample_at: Instant,
     look_at: Instant,
@@ -115,33 +117,10 @@ impl Rhythm {
         self.look_at = self.sample_at + GATHER_EVERY.max(took * REST_FACTOR);
     }
 
-    /// How long it is until the next sample. What a slow database has cost is not made up for.
+    /// The time until the next sample. Missed samples are skipped.
     fn rest(&mut self, now: Instant) -> Duration {
         self.sample_at = (self.sample_at + SAMPLE_EVERY).max(now);
         self.sample_at.saturating_duration_since(now)
-    }
-}
-
-/// The metrics file of a relay that runs.
-struct Output {
-    path: PathBuf,
-    failed: bool,
-}
-
-impl Output {
-    fn new(path: PathBuf) -> Self {
-        Self { path, failed: false }
-    }
-
-    /// Says once that it fails, and not at every try.
-    fn write(&mut self, text: &str) {
-        let written = file::write(Path::new(&self.path), text);
-        if let Err(error) = &written {
-            if !self.failed {
-                log::warn!("{error}; trying again every {SAMPLE_EVERY:?}");
-            }
-        }
-        self.failed = written.is_err();
     }
 }
 

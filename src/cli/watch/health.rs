@@ -2,16 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use super::numbers::{Numbers, Standing};
+use outboxd::problem::Problem;
 
-/// How long the relay may be silent beside the opening of sessions: while one call to the database does not come back
-/// another may follow, and each is given up after 20 s.
+use super::numbers::Numbers;
+
+/// The longest silence apart from opening sessions. Several database calls in a row may each time out after 20 s.
 const SILENCE: Duration = Duration::from_secs(150);
 
 /// How many sessions may be opened in a row without a sign of life.
 const OPENINGS: u32 = 3;
 
-/// The longest time without a sign of life of a relay that works, in whatever state both servers are.
+/// The longest silence of a working relay, whatever the servers do.
 pub(crate) fn silence_max(open_timeout: Duration) -> Duration {
     SILENCE + OPENINGS * open_timeout
 }
@@ -20,28 +21,24 @@ pub(crate) fn silence_max(open_timeout: Duration) -> Duration {
 pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) -> Option<String> {
     let silence = now.saturating_duration_since(numbers.alive);
     (silence > silence_max).then(|| {
-        format!("no sign of life for {} s, {} s are the most", silence.as_secs(), silence_max.as_secs())
+        format!("no sign of life for {} s, {} s are allowed", silence.as_secs(), silence_max.as_secs())
     })
 }
 
 /// Why the relay is not ready to publish, if it is not.
 pub(super) fn unreadiness(numbers: &Numbers) -> Option<String> {
-    let of = |server: &str, standing: &Standing| match standing {
-        Standing { blocked: true, reason, .. } => {
-            Some(format!("the {server} blocks publishers ({})", reason.as_deref().unwrap_or_default()))
-        }
-        Standing { up: Some(false), reason, .. } => Some(reason.clone().unwrap_or_default()),
-        _ => None,
-    };
-    of("broker", &numbers.broker)
-        .or_else(|| of("database", &numbers.database))
-        .or_else(|| numbers.trouble.clone())
-        .or_else(|| numbers.last_tick.is_none().then(|| "the first tick has not ended".into()))
+    match numbers.problems().into_iter().next() {
+        Some(Problem::Blocked(reason)) => Some(format!("the broker blocks publishers ({reason})")),
+        Some(Problem::Unusable(_, reason) | Problem::TickFailed(reason)) => Some(reason),
+        _ => numbers.last_tick.is_none().then(|| "the first tick has not ended".into()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::SystemTime;
+
+    use outboxd::problem::Condition;
 
     use super::*;
 
@@ -55,7 +52,7 @@ mod tests {
         assert_eq!(after(most), None);
         assert_eq!(
             after(most + Duration::from_secs(1)).as_deref(),
-            Some("no sign of life for 181 s, 180 s are the most")
+            Some("no sign of life for 181 s, 180 s are allowed")
         );
     }
 
@@ -67,11 +64,9 @@ mod tests {
         assert_eq!(unreadiness(&numbers), None);
         numbers.trouble = Some("the table is missing".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the table is missing"));
-        numbers.database =
-            Standing { up: Some(false), reason: Some("no database".into()), ..Standing::default() };
+        numbers.database.condition = Condition::Unusable("no database".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("no database"));
-        let reason = Some("low on memory".into());
-        numbers.broker = Standing { up: Some(true), blocked: true, reason, ..Standing::default() };
+        numbers.broker.condition = Condition::Blocked("low on memory".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the broker blocks publishers (low on memory)"));
     }
 }

@@ -33,7 +33,7 @@ impl History {
         self.0.push_back(sample);
     }
 
-    /// What `read` makes of each sample, with its age at `now` in seconds.
+    /// One value of each sample, with its age in seconds.
     pub(super) fn points(
         &self,
         now: Instant,
@@ -43,14 +43,12 @@ impl History {
         self.0.iter().map(|it| (ago(it.at), read(it))).collect()
     }
 
-    /// How fast what `read` counts has grown between each two samples, per second, with the second one's age at `now` in
-    /// seconds.
+    /// The growth per second of a counter between neighbouring samples, each with its age in seconds.
     pub(super) fn rates(&self, now: Instant, read: impl Fn(&Sample) -> u64) -> Vec<(f64, Option<f64>)> {
         let pairs = self.0.iter().zip(self.0.iter().skip(1));
         pairs
             .map(|(before, after)| {
                 let time = after.at.saturating_duration_since(before.at).as_secs_f64();
-                #[allow(clippy::cast_precision_loss, reason = "a plot is not that precise")]
                 let grown = read(after).saturating_sub(read(before)) as f64;
                 let ago = now.saturating_duration_since(after.at).as_secs_f64();
                 (ago, (time > 0.0).then(|| grown / time))

@@ -1,7 +1,7 @@
 //! How others see what the relay does: metrics for Prometheus, health, a status page, a file.
 //!
-//! It only watches: what it knows, the relay's observer has told it, or a session of its own has read. The relay never
-//! waits for it, but for the lock while numbers are copied.
+//! The numbers come from the relay's observer and from a separate session. The relay waits only for the lock while they
+//! are copied.
 
 mod file;
 mod gather;
@@ -10,7 +10,6 @@ mod histogram;
 mod history;
 mod names;
 mod numbers;
-mod once;
 mod page;
 mod process;
 mod request;
@@ -19,6 +18,7 @@ mod text;
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -28,13 +28,12 @@ use outboxd::relay::Relay;
 use super::exit::Exit;
 use super::print;
 use numbers::Numbers;
-use page::Facts;
-use process::Process;
+use page::Deployment;
 use request::Reply;
 
 pub(crate) use gather::Figures;
 pub(crate) use health::silence_max;
-pub(crate) use once::Leaving;
+pub(crate) use text::{LastRun, outcomes};
 
 /// The numbers, as their writer and their readers share them.
 #[derive(Debug, Clone)]
@@ -45,16 +44,16 @@ impl Shared {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What takes longer than copying is done with a copy.
+    /// Readers work on a copy, to keep the lock short.
     fn copy(&self) -> Numbers {
         self.lock().clone()
     }
 }
 
-/// Starts whatever watches a relay that is to run, and has it tell what it does.
+/// Starts the HTTP server and the gathering thread, if configured, and observes the relay.
 ///
 /// # Errors
-/// The address cannot be listened on, which is said; the exit code is 69 where that may pass.
+/// The address cannot be bound. The reason is printed; the exit code is 69 if it may be temporary.
 pub(crate) fn start(config: &Config, relay: Relay) -> Result<Relay, Exit> {
     if config.metrics.addr.is_none() && config.metrics.file.is_none() {
         return Ok(relay);
@@ -66,18 +65,18 @@ pub(crate) fn start(config: &Config, relay: Relay) -> Result<Relay, Exit> {
     };
     if let Some(addr) = config.metrics.addr {
         let listener = listen(addr)?;
-        let look = Look { shared: shared.clone(), facts: Facts::of(config) };
-        serve::start(listener, move |path| look.at(path)).map_err(no_thread)?;
+        let (shared, deployment) = (shared.clone(), Deployment::of(config));
+        serve::start(listener, move |path| reply(path, &deployment, &shared.copy())).map_err(no_thread)?;
     }
     gather::start(&shared, config).map_err(no_thread)?;
-    Ok(relay.observed_by(move |happening| shared.lock().note(happening)))
+    Ok(relay.observed_by(move |happening| shared.lock().record(happening)))
 }
 
 fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     let listener = TcpListener::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
     let (listener, bound) = listener.map_err(|error| {
         let (hint, exit) = match error.kind() {
-            // Another one may be about to end, or the network about to be there.
+            // These may be temporary: another relay is stopping, or the network is starting.
             ErrorKind::AddrInUse => (": another program, or another relay, listens there", Exit::Unavailable),
             ErrorKind::AddrNotAvailable => (": this machine does not have it", Exit::Unavailable),
             ErrorKind::PermissionDenied => (": take a port above 1023", Exit::Denied),
@@ -95,33 +94,33 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     Ok(listener)
 }
 
-/// What every answer is made of.
-struct Look {
-    shared: Shared,
-    facts: Facts,
+/// Writes the metrics file of `once`. A failure is printed and does not change the exit code.
+pub(crate) fn write_last_run(path: &Path, run: &LastRun) {
+    let last_success = match run.succeeded {
+        true => Some(text::unix(run.ended)),
+        false => file::last_value(path, names::LAST_SUCCESS.name),
+    };
+    file::write(path, &text::of_once(run, last_success)).unwrap_or_else(print::error);
 }
 
-impl Look {
-    fn at(&self, path: &str) -> Reply {
-        let numbers = self.shared.copy();
-        let verdict = |problem: Option<String>| match problem {
-            None => Reply::plain(200, "ok"),
-            Some(problem) => Reply::plain(503, print::one_line(&problem)),
-        };
-        match path {
-            "/" => Reply {
-                status: 200,
-                content_type: "text/html; charset=utf-8",
-                body: page::html(&self.facts, &numbers),
-            },
-            "/metrics" => Reply {
-                status: 200,
-                content_type: text::CONTENT_TYPE,
-                body: text::of_run(&numbers, Some(&Process::read())),
-            },
-            "/healthz" => verdict(health::illness(&numbers, self.facts.silence_max, Instant::now())),
-            "/readyz" => verdict(health::unreadiness(&numbers)),
-            _ => Reply::plain(404, "there are /, /metrics, /healthz and /readyz"),
-        }
+fn reply(path: &str, deployment: &Deployment, numbers: &Numbers) -> Reply {
+    let verdict = |problem: Option<String>| match problem {
+        None => Reply::plain(200, "ok"),
+        Some(problem) => Reply::plain(503, print::one_line(&problem)),
+    };
+    match path {
+        "/" => Reply {
+            status: 200,
+            content_type: "text/html; charset=utf-8",
+            body: page::html(deployment, numbers),
+        },
+        "/metrics" => Reply {
+            status: 200,
+            content_type: text::CONTENT_TYPE,
+            body: text::of_run(numbers, &process::read(numbers.started)),
+        },
+        "/healthz" => verdict(health::illness(numbers, deployment.silence_max, Instant::now())),
+        "/readyz" => verdict(health::unreadiness(numbers)),
+        _ => Reply::plain(404, "there are /, /metrics, /healthz and /readyz"),
     }
 }

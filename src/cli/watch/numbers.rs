@@ -1,13 +1,15 @@
-//! What the relay has told so far, as numbers and a few last words; and what was gathered from the table beside it.
+//! The counters, histograms and latest failures that the metrics and the page show.
 //!
-//! Bounded, however long the relay runs. No I/O: who reads it copies it.
+//! Their size is bounded. No I/O.
 
 use std::collections::VecDeque;
+use std::mem::discriminant;
 use std::time::{Duration, Instant, SystemTime};
 
 use outboxd::error::{Error, Server};
 use outboxd::event::{Event, Tally};
 use outboxd::policy::Settlement;
+use outboxd::problem::{Condition, Observed, Problem};
 use outboxd::relay::{Contact, Happening, Reason};
 
 use super::gather::Figures;
@@ -41,30 +43,33 @@ impl ByReason {
 
 /// What is known of a server.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Standing {
-    /// None before it was used.
-    pub(super) up: Option<bool>,
-    /// Since when that is so.
+pub(super) struct ServerRecord {
+    pub(super) condition: Condition,
+    /// When that condition began.
     pub(super) since: Option<SystemTime>,
-    /// Why it is not usable, or blocked.
-    pub(super) reason: Option<String>,
-    pub(super) blocked: bool,
     /// How often it was usable again after it had not been.
     pub(super) reconnects: u64,
+}
+
+/// What an event became instead of PUBLISHED.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Became {
+    Failed,
+    Dead,
+    Expired,
+    Unconfirmed,
 }
 
 /// Events of one type that were not published for one reason.
 #[derive(Debug, Clone)]
 pub(super) struct Failure {
-    /// Of the last of them.
+    /// When the latest failed.
     pub(super) at: SystemTime,
-    /// Of the last of them.
+    /// The row of the latest.
     pub(super) id: i64,
-    /// How many they are.
     pub(super) count: u64,
     pub(super) event_type: String,
-    /// What it became.
-    pub(super) became: &'static str,
+    pub(super) became: Became,
     pub(super) reason: String,
 }
 
@@ -86,8 +91,8 @@ pub(super) struct Numbers {
     pub(super) publish: Histogram,
     pub(super) settle: Histogram,
     pub(super) confirm: Histogram,
-    pub(super) broker: Standing,
-    pub(super) database: Standing,
+    pub(super) broker: ServerRecord,
+    pub(super) database: ServerRecord,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
     pub(super) last_tick: Option<SystemTime>,
@@ -97,7 +102,7 @@ pub(super) struct Numbers {
     pub(super) not_marked: Option<String>,
     /// When it last gave a sign of life.
     pub(super) alive: Instant,
-    /// The last first.
+    /// The latest first.
     pub(super) failures: VecDeque<Failure>,
     pub(super) figures: Option<Figures>,
     /// Why the table could not be looked at the last time.
@@ -123,8 +128,8 @@ impl Numbers {
             publish: answer(),
             settle: answer(),
             confirm: answer(),
-            broker: Standing::default(),
-            database: Standing::default(),
+            broker: ServerRecord::default(),
+            database: ServerRecord::default(),
             wakeups: 0,
             last_success: None,
             last_tick: None,
@@ -140,14 +145,20 @@ impl Numbers {
     }
 
     /// Takes in what the relay tells.
-    pub(super) fn note(&mut self, happening: Happening<'_>) {
-        // Whatever it says, it says something.
+    pub(super) fn record(&mut self, happening: Happening<'_>) {
+        // Every happening is a sign of life.
         self.alive = Instant::now();
         match happening {
-            Happening::Decided { event, settlement } => self.note_settlement(event, settlement),
+            Happening::Decided { event, settlement } => self.record_settlement(event, settlement),
+            // It follows the event's `Decided`, which has become the latest failure.
+            Happening::Unpublished { reason, .. } => match self.failures.front().map(|it| it.became) {
+                Some(Became::Failed) => self.failed.count(reason),
+                Some(Became::Dead) => self.dead.count(reason),
+                Some(Became::Unconfirmed) => self.possible_duplicates.count(reason),
+                Some(Became::Expired) | None => {}
+            },
             Happening::Claimed { events, took } => {
                 self.claimed += events;
-                #[allow(clippy::cast_precision_loss, reason = "a claim has 10,000 events at most")]
                 self.batch.observe(events as f64);
                 self.claim.observe(took.as_secs_f64());
             }
@@ -160,12 +171,28 @@ impl Numbers {
             Happening::Unmarked { events, reason } => {
                 (self.unmarked, self.not_marked) = (events, reason.map(ToString::to_string));
             }
-            Happening::Ticked { took, trouble, .. } => self.note_tick(took, trouble),
-            Happening::Contact { server: Server::Broker, contact } => self.broker.note(contact),
-            Happening::Contact { server: Server::Database, contact } => self.database.note(contact),
+            Happening::Ticked { took, trouble, .. } => self.record_tick(took, trouble),
+            Happening::Contact { server: Server::Broker, contact } => self.broker.update(contact),
+            Happening::Contact { server: Server::Database, contact } => self.database.update(contact),
             Happening::Woken => self.wakeups += 1,
             _ => {}
         }
+    }
+
+    /// What is wrong now.
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let figures = self.figures.as_ref().filter(|it| !it.is_stale());
+        let observed = Observed {
+            broker: self.broker.condition.clone(),
+            database: self.database.condition.clone(),
+            tick_error: self.trouble.as_deref(),
+            backlog: figures.and_then(|it| it.backlog.as_ref()),
+            unmarked: self.unmarked,
+            dead: figures.map_or(0, |it| it.unfinished.dead),
+            blocked_keys: figures.and_then(|it| it.blocked.as_ref()).map_or(0, |it| it.count),
+            interval: None,
+        };
+        observed.problems()
     }
 
     /// Keeps a sample of how things stand, for the plots.
@@ -181,7 +208,7 @@ impl Numbers {
         self.history.push(sample);
     }
 
-    fn note_tick(&mut self, took: Duration, trouble: Option<&Error>) {
+    fn record_tick(&mut self, took: Duration, trouble: Option<&Error>) {
         let now = SystemTime::now();
         self.tick.observe(took.as_secs_f64());
         self.last_tick = Some(now);
@@ -196,22 +223,12 @@ impl Numbers {
         self.trouble = trouble.map(ToString::to_string);
     }
 
-    fn note_settlement(&mut self, event: &Event, settlement: &Settlement) {
-        let reason_class = Reason::of(settlement);
+    fn record_settlement(&mut self, event: &Event, settlement: &Settlement) {
         let (became, reason) = match settlement {
-            Settlement::Failed { reason, .. } => {
-                reason_class.into_iter().for_each(|it| self.failed.count(it));
-                ("FAILED", reason)
-            }
-            Settlement::Dead { reason, .. } => {
-                reason_class.into_iter().for_each(|it| self.dead.count(it));
-                ("DEAD", reason)
-            }
-            Settlement::Expired { reason } => ("EXPIRED", reason),
-            Settlement::Unconfirmed { reason, .. } => {
-                reason_class.into_iter().for_each(|it| self.possible_duplicates.count(it));
-                ("unconfirmed", reason)
-            }
+            Settlement::Failed { reason, .. } => (Became::Failed, reason),
+            Settlement::Dead { reason, .. } => (Became::Dead, reason),
+            Settlement::Expired { reason } => (Became::Expired, reason),
+            Settlement::Unconfirmed { reason, .. } => (Became::Unconfirmed, reason),
             Settlement::Published(_) | Settlement::Released => return,
         };
         let failure = Failure {
@@ -222,19 +239,20 @@ impl Numbers {
             became,
             reason: cut(reason).into(),
         };
-        self.note_failure(failure);
+        self.record_failure(failure);
     }
 
-    /// The same as an earlier one takes its place: a thousand of a kind must not push the only one of another out.
-    fn note_failure(&mut self, mut failure: Failure) {
+    /// Merges equal failures, so that a thousand of one kind do not push out another kind.
+    fn record_failure(&mut self, mut failure: Failure) {
         let same = |it: &Failure| {
             it.became == failure.became && it.reason == failure.reason && it.event_type == failure.event_type
         };
         let before = self.failures.iter().position(same).and_then(|place| self.failures.remove(place));
         failure.count += before.map_or(0, |it| it.count);
         if self.failures.len() >= FAILURES_MAX {
-            // What waits for a person stays longest.
-            let place = self.failures.iter().rposition(|it| it.became != "DEAD").unwrap_or(FAILURES_MAX - 1);
+            // DEAD events stay longest.
+            let place =
+                self.failures.iter().rposition(|it| it.became != Became::Dead).unwrap_or(FAILURES_MAX - 1);
             self.failures.remove(place);
         }
         self.failures.push_front(failure);
@@ -247,26 +265,24 @@ fn cut(text: &str) -> &str {
     text.get(..end).unwrap_or_default()
 }
 
-impl Standing {
-    fn note(&mut self, contact: Contact<'_>) {
-        let (was_down, before) = (self.up == Some(false), (self.up, self.blocked));
-        match contact {
-            Contact::Connected | Contact::Unblocked => {
-                self.reconnects += u64::from(was_down);
-                (self.up, self.blocked, self.reason) = (Some(true), false, None);
-            }
-            Contact::Blocked(reason) => {
-                (self.up, self.blocked, self.reason) = (Some(true), true, Some(reason.into()));
-            }
-            Contact::Lost(reason) => {
-                (self.up, self.blocked, self.reason) = (Some(false), false, Some(reason.into()));
-            }
+impl ServerRecord {
+    fn update(&mut self, contact: Contact<'_>) {
+        let condition = match contact {
+            Contact::Connected | Contact::Unblocked => Condition::Usable,
+            Contact::Blocked(reason) => Condition::Blocked(reason.into()),
+            Contact::Lost(reason) => Condition::Unusable(reason.into()),
             _ => return,
-        }
-        // Another reason is no other trouble.
-        if (self.up, self.blocked) != before {
+        };
+        self.reconnects += u64::from(self.is_down() && condition == Condition::Usable);
+        // A new reason for the same condition does not restart its time.
+        if discriminant(&condition) != discriminant(&self.condition) {
             self.since = Some(SystemTime::now());
         }
+        self.condition = condition;
+    }
+
+    pub(super) fn is_down(&self) -> bool {
+        matches!(self.condition, Condition::Unusable(_))
     }
 }
 
@@ -276,25 +292,23 @@ mod tests {
 
     #[test]
     fn a_server_that_comes_and_goes_is_followed() {
-        let mut standing = Standing::default();
-        let steps = [
-            (Contact::Connected, Some(true), false, 0),
-            (Contact::Blocked("low on memory"), Some(true), true, 0),
-            (Contact::Unblocked, Some(true), false, 0),
-            (Contact::Lost("gone"), Some(false), false, 0),
-            (Contact::Connected, Some(true), false, 1),
-            (Contact::Blocked("low on memory"), Some(true), true, 1),
-            (Contact::Lost("gone"), Some(false), false, 1),
-            (Contact::Lost("refused"), Some(false), false, 1),
-            (Contact::Connected, Some(true), false, 2),
-        ];
-        for (contact, up, blocked, reconnects) in steps {
-            let (was, since) = ((standing.up, standing.blocked), standing.since);
-            standing.note(contact);
-            assert!(standing.since == since || was != (up, blocked), "{contact:?}");
-            assert_eq!((standing.up, standing.blocked, standing.reconnects), (up, blocked, reconnects));
-            let has_reason = matches!(contact, Contact::Blocked(_) | Contact::Lost(_));
-            assert_eq!(standing.reason.is_some(), has_reason, "{contact:?}");
+        let mut standing = ServerRecord::default();
+        let (blocked, down) =
+            (|it: &str| Condition::Blocked(it.into()), |it: &str| Condition::Unusable(it.into()));
+        for (contact, condition, is_new, reconnects) in [
+            (Contact::Connected, Condition::Usable, true, 0),
+            (Contact::Blocked("memory"), blocked("memory"), true, 0),
+            (Contact::Unblocked, Condition::Usable, true, 0),
+            (Contact::Lost("gone"), down("gone"), true, 0),
+            (Contact::Connected, Condition::Usable, true, 1),
+            (Contact::Blocked("memory"), blocked("memory"), true, 1),
+            (Contact::Lost("gone"), down("gone"), true, 1),
+            (Contact::Lost("refused"), down("refused"), false, 1),
+            (Contact::Connected, Condition::Usable, true, 2),
+        ] {
+            standing.update(contact);
+            assert_eq!((&standing.condition, standing.reconnects), (&condition, reconnects));
+            assert_eq!(standing.since.take().is_some(), is_new, "{contact:?}");
         }
     }
 
@@ -306,7 +320,8 @@ mod tests {
             let event = Event { id, ..event.clone() };
             let reason = format!("NO_ROUTE {id} {}", "é".repeat(1000));
             let settlement = Settlement::Dead { fail_count: 3, reason };
-            numbers.note(Happening::Decided { event: &event, settlement: &settlement });
+            numbers.record(Happening::Decided { event: &event, settlement: &settlement });
+            numbers.record(Happening::Unpublished { event: &event, reason: Reason::Unroutable });
         }
         assert_eq!(numbers.failures.len(), FAILURES_MAX);
         assert_eq!(numbers.failures.front().map(|it| it.id), Some(99));
@@ -315,7 +330,7 @@ mod tests {
         for id in 200..300 {
             let event = Event { id, ..event.clone() };
             let settlement = Settlement::Expired { reason: "max_age passed".into() };
-            numbers.note(Happening::Decided { event: &event, settlement: &settlement });
+            numbers.record(Happening::Decided { event: &event, settlement: &settlement });
         }
         let kept: Vec<_> = numbers.failures.iter().map(|it| (it.id, it.count)).collect();
         assert_eq!((kept[0], kept[1], kept.len()), ((299, 100), (99, 1), FAILURES_MAX));
@@ -323,10 +338,12 @@ mod tests {
         for id in 300..400 {
             let settlement =
                 Settlement::Failed { fail_count: 1, backoff: Duration::ZERO, reason: format!("full {id}") };
-            numbers
-                .note(Happening::Decided { event: &Event { id, ..event.clone() }, settlement: &settlement });
+            numbers.record(Happening::Decided {
+                event: &Event { id, ..event.clone() },
+                settlement: &settlement,
+            });
         }
-        let dead = numbers.failures.iter().filter(|it| it.became == "DEAD").count();
+        let dead = numbers.failures.iter().filter(|it| it.became == Became::Dead).count();
         assert_eq!((dead, numbers.failures.len()), (FAILURES_MAX - 1, FAILURES_MAX));
         assert_eq!(numbers.dead.sum(), 100);
         assert_eq!(numbers.dead.iter().find(|(_, count)| *count > 0), Some((Reason::Unroutable, 100)));

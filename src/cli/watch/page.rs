@@ -11,63 +11,64 @@ use std::time::{Duration, Instant, SystemTime};
 
 use outboxd::config::Config;
 use outboxd::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
+use outboxd::problem::Condition;
 use outboxd::publisher;
 use outboxd::remedy;
 
 use super::health;
-use super::numbers::{Failure, Numbers, Standing};
+use super::numbers::{Became, Failure, Numbers, ServerRecord};
 use crate::cli::print;
 use plot::Plot;
-use verdict::Verdict;
+use verdict::Banner;
 use words::{ago, clock, count, escape, rate, time};
 
 const STYLE: &str = include_str!("page/style.css");
 
-/// How often a browser asks again, in seconds: there is a sample as often.
+/// How often a browser reloads, in seconds: once per sample.
 const REFRESH_S: u64 = 15;
 
-/// From which age on the table's figures are marked as old: two looks were missed.
+/// Older figures are marked as old: two looks were missed.
 const OLD: Duration = Duration::from_secs(90);
 
 /// What does not change while the relay runs.
 #[derive(Debug, Clone)]
-pub(super) struct Facts {
+pub(super) struct Deployment {
     table: String,
     /// What a command needs to find the table, where it is not the usual one.
     at_table: String,
     database: String,
     broker: String,
-    interval: Duration,
     /// How long the relay may be silent.
     pub(super) silence_max: Duration,
 }
 
-impl Facts {
+impl Deployment {
     pub(super) fn of(config: &Config) -> Self {
-        let table = config.database.table.to_string();
         Self {
-            table,
+            table: config.database.table.to_string(),
             at_table: remedy::at(&config.database.table),
             database: outbox::describe(&config.database),
             broker: publisher::describe_url(config.broker.url.expose()),
-            interval: config.interval,
             silence_max: health::silence_max(config.database.open_timeout),
         }
     }
 
-    /// A command line to be copied.
+    /// An `outboxd` command for this table.
     fn command(&self, line: &str) -> String {
-        let at_table = if line.starts_with("outboxd ") { self.at_table.as_str() } else { "" };
-        format!("<code class=\"command\">{}{}</code>", escape(line), escape(at_table))
+        copyable(&format!("{line}{}", self.at_table))
     }
 }
 
+fn copyable(command: &str) -> String {
+    format!("<code class=\"command\">{}</code>", escape(command))
+}
+
 /// The page as things stand now.
-pub(super) fn html(facts: &Facts, numbers: &Numbers) -> String {
-    let illness = health::illness(numbers, facts.silence_max, Instant::now());
+pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
+    let illness = health::illness(numbers, deployment.silence_max, Instant::now());
     let now = SystemTime::now();
-    let verdicts = verdict::of(numbers, illness.as_ref(), now);
-    let page = Page { facts, numbers, now };
+    let verdicts = verdict::of(numbers, illness, &deployment.at_table, now);
+    let page = Page { deployment, numbers, now };
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
@@ -87,7 +88,7 @@ pub(super) fn html(facts: &Facts, numbers: &Numbers) -> String {
 }
 
 struct Page<'a> {
-    facts: &'a Facts,
+    deployment: &'a Deployment,
     numbers: &'a Numbers,
     now: SystemTime,
 }
@@ -97,8 +98,8 @@ impl Page<'_> {
         format!(
             "<header><h1>outboxd</h1><span>{table} &rarr; {broker}</span><span>version {version}</span>\
              <span class=\"now\">{now} UTC, every {REFRESH_S} s</span></header>",
-            table = escape(&self.facts.table),
-            broker = escape(&self.facts.broker),
+            table = escape(&self.deployment.table),
+            broker = escape(&self.deployment.broker),
             version = env!("CARGO_PKG_VERSION"),
             now = clock(self.now, self.now),
         )
@@ -109,29 +110,29 @@ impl Page<'_> {
         let tick = last_tick.map_or("none yet".into(), |at| format!("{} ago", ago(at, self.now)));
         let list = definitions(&[
             ("last tick", tick, ""),
-            ("beat", time(self.facts.interval), ""),
+            ("beat", time(self.numbers.interval), ""),
             ("running for", ago(*started, self.now), ""),
             ("published", count(settled.published), ""),
         ]);
         format!(
             "<div class=\"cards\">{}{}<section class=\"card\"><h3>Relay</h3>{list}</section>{}</div>",
-            self.server("Broker", &self.facts.broker, broker),
-            self.server("Database", &self.facts.database, database),
+            self.server("Broker", &self.deployment.broker, broker),
+            self.server("Database", &self.deployment.database, database),
             self.outcomes(),
         )
     }
 
-    fn server(&self, name: &str, place: &str, standing: &Standing) -> String {
-        let (class, state) = match standing {
-            Standing { blocked: true, .. } => ("bad", "blocked"),
-            Standing { up: Some(true), .. } => ("good", "usable"),
-            Standing { up: Some(false), .. } => ("bad", "not usable"),
-            Standing { up: None, .. } => ("none", "not used yet"),
+    fn server(&self, name: &str, place: &str, record: &ServerRecord) -> String {
+        let (class, state) = match record.condition {
+            Condition::Blocked(_) => ("bad", "blocked"),
+            Condition::Usable => ("good", "usable"),
+            Condition::Unusable(_) => ("bad", "not usable"),
+            Condition::Unknown => ("none", "not used yet"),
         };
-        let since = standing.since.map_or(String::new(), |at| {
+        let since = record.since.map_or(String::new(), |at| {
             format!("for {}, since {} UTC", ago(at, self.now), clock(at, self.now))
         });
-        let again = match standing.reconnects {
+        let again = match record.reconnects {
             0 => String::new(),
             1 => "; back once".into(),
             many => format!("; back {} times", count(many)),
@@ -164,16 +165,16 @@ impl Page<'_> {
         let age = figures.looked.elapsed();
         let old = if age > OLD { " <span class=\"pill warn\">old</span>" } else { "" };
         let known = |it: Option<u64>| it.map_or("not known".into(), count);
-        let (states, counts) = (figures.backlog.as_ref(), figures.unfinished.as_ref());
+        let (states, counts) = (figures.backlog.as_ref(), figures.unfinished);
         let oldest = |age: fn(&Backlog) -> Option<Duration>| match states.map(age) {
             None => "not known".into(),
             Some(None) => "none".into(),
             Some(Some(age)) => time(age),
         };
         let first = definitions(&[
-            ("WAITING", known(counts.map(|it| it.waiting)), ""),
-            ("FAILED", known(counts.map(|it| it.failed)), ""),
-            ("DEAD", known(counts.map(|it| it.dead)), "alarm"),
+            ("WAITING", count(counts.waiting), ""),
+            ("FAILED", count(counts.failed), ""),
+            ("DEAD", count(counts.dead), "alarm"),
             ("blocked keys", known(figures.blocked.as_ref().map(|it| it.count)), "alarm"),
         ]);
         let second = definitions(&[
@@ -198,7 +199,6 @@ impl Page<'_> {
         let (history, now) = (&self.numbers.history, Instant::now());
         let rates = history.rates(now, |it| it.published);
         let ages = history.points(now, |it| it.age.map(|age| age.as_secs_f64()));
-        #[allow(clippy::cast_precision_loss, reason = "a plot is not that precise")]
         let due = history.points(now, |it| it.due.map(|due| due as f64));
         let seconds = |value: f64| time(Duration::try_from_secs_f64(value).unwrap_or_default());
         let plots = [
@@ -247,10 +247,10 @@ impl Page<'_> {
         );
         html += "<div class=\"commands\">";
         if head.status != "WAITING" {
-            html += &self.facts.command(&format!("outboxd retry --id row:{}", head.id));
+            html += &self.deployment.command(&format!("outboxd retry --id row:{}", head.id));
         }
-        // What does not show cannot be copied.
-        html += &self.facts.command(&match head
+        // A key with hidden or unreadable characters cannot be copied.
+        html += &self.deployment.command(&match head
             .key
             .contains(|c| print::is_hidden(c) || c == char::REPLACEMENT_CHARACTER)
         {
@@ -267,7 +267,7 @@ impl Page<'_> {
         let rows: String = self.numbers.failures.iter().map(|it| self.failure(it)).collect();
         format!(
             "<h2>Last failures</h2><ul class=\"rows\">{rows}</ul>{}",
-            self.facts.command("outboxd list --status failed,dead")
+            self.deployment.command("outboxd list --status failed,dead")
         )
     }
 
@@ -277,7 +277,12 @@ impl Page<'_> {
             1 => format!("event {id}"),
             number => format!("{} events, last {id}", count(*number)),
         };
-        let class = if *became == "DEAD" { "bad" } else { "warn" };
+        let (became, class) = match became {
+            Became::Failed => ("FAILED", "warn"),
+            Became::Dead => ("DEAD", "bad"),
+            Became::Expired => ("EXPIRED", "warn"),
+            Became::Unconfirmed => ("unconfirmed", "warn"),
+        };
         format!(
             "<li><div class=\"row\"><span class=\"pill {class}\">{became}</span><span>{which}</span>\
              <code>{}</code><span class=\"when\">{} ago, {}</span></div><p class=\"faint\">{}</p></li>",
@@ -288,7 +293,7 @@ impl Page<'_> {
         )
     }
 
-    fn verdicts(&self, verdicts: &[Verdict]) -> String {
+    fn verdicts(&self, verdicts: &[Banner]) -> String {
         let mut html = String::new();
         for it in verdicts {
             let _ =
@@ -297,7 +302,7 @@ impl Page<'_> {
                 let _ = write!(html, "<p>{}</p>", escape(why));
             }
             html += "<div class=\"commands\">";
-            it.commands.iter().for_each(|line| html += &self.facts.command(line));
+            it.commands.iter().for_each(|line| html += &copyable(line));
             html += "</div></section>";
         }
         html
@@ -308,12 +313,12 @@ impl Page<'_> {
             "<footer><p>More than is shown here: <code>outboxd status{at}</code>. One event, and why it is not sent: \
              <code>outboxd show row:ID{at}</code>. For machines: <code>/metrics</code>, <code>/healthz</code>, \
              <code>/readyz</code>.</p></footer>",
-            at = escape(&self.facts.at_table),
+            at = escape(&self.deployment.at_table),
         )
     }
 }
 
-/// Names and figures; an alarming one is one only when it is not zero.
+/// A list of names, values and CSS classes. A zero is never shown as an alarm.
 fn definitions(rows: &[(&str, String, &str)]) -> String {
     let mut html = String::from("<dl>");
     for (name, value, class) in rows {

@@ -1,36 +1,27 @@
 //! What the kernel says of this process, from /proc/self only: a hardened unit hides the rest of /proc.
 
 use std::fs;
+use std::time::SystemTime;
+
+use super::names::{self, Metric};
+use super::text::unix;
 
 /// Ticks of the kernel's clock per second, as programs see it: 100 on every architecture that Linux runs on today.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-#[derive(Debug, Clone, Default)]
-pub(super) struct Process {
-    pub(super) cpu_seconds: Option<f64>,
-    pub(super) resident_bytes: Option<f64>,
-    pub(super) virtual_bytes: Option<f64>,
-    pub(super) threads: Option<f64>,
-    pub(super) open_fds: Option<f64>,
-    pub(super) max_fds: Option<f64>,
-}
-
-impl Process {
-    /// What can be read is there, and nothing else.
-    pub(super) fn read() -> Self {
-        let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
-        let (stat, status, limits) = (read("stat"), read("status"), read("limits"));
-        #[allow(clippy::cast_precision_loss, reason = "there are not that many")]
-        let open_fds = fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as f64);
-        Self {
-            cpu_seconds: cpu_seconds(&stat),
-            resident_bytes: status_field(&status, "VmRSS:").map(|kib| kib * 1024.0),
-            virtual_bytes: status_field(&status, "VmSize:").map(|kib| kib * 1024.0),
-            threads: status_field(&status, "Threads:"),
-            open_fds,
-            max_fds: status_field(&limits, "Max open files"),
-        }
-    }
+/// The `process_*` metrics. What cannot be read has no value.
+pub(super) fn read(started: SystemTime) -> [(Metric, Option<f64>); 7] {
+    let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
+    let status = read("status");
+    [
+        (names::CPU, cpu_seconds(&read("stat"))),
+        (names::RESIDENT, status_field(&status, "VmRSS:").map(|kib| kib * 1024.0)),
+        (names::VIRTUAL, status_field(&status, "VmSize:").map(|kib| kib * 1024.0)),
+        (names::OPEN_FDS, fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as f64)),
+        (names::MAX_FDS, status_field(&read("limits"), "Max open files")),
+        (names::THREADS, status_field(&status, "Threads:")),
+        (names::START_TIME, Some(unix(started))),
+    ]
 }
 
 /// The 14th and 15th field; the second one is a name in brackets that may hold anything.
@@ -53,16 +44,8 @@ mod tests {
 
     #[test]
     fn this_process_has_its_figures() {
-        let Process { cpu_seconds, resident_bytes, virtual_bytes, threads, open_fds, max_fds } =
-            Process::read();
-        for (name, figure, least) in [
-            ("cpu", cpu_seconds, 0.0),
-            ("resident", resident_bytes, 1e5),
-            ("virtual", virtual_bytes, 1e6),
-            ("threads", threads, 1.0),
-            ("open", open_fds, 3.0),
-            ("max", max_fds, 16.0),
-        ] {
+        let least = [0.0, 1e5, 1e6, 3.0, 16.0, 1.0, 1e9];
+        for ((Metric { name, .. }, figure), least) in read(SystemTime::now()).into_iter().zip(least) {
             assert!(figure.is_some_and(|it| it >= least), "{name}: {figure:?}");
         }
     }

@@ -9,7 +9,7 @@ use httparse::{EMPTY_HEADER, Error, Status};
 pub(super) const HEAD_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 48;
 
-/// What there is to say to a client.
+/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reply {
     pub(super) status: u16,
@@ -31,15 +31,15 @@ pub(super) enum Head {
     /// A request for what is at this path.
     Get {
         path: String,
-        /// Without the body, please.
+        /// A HEAD request.
         head_only: bool,
     },
-    /// No request that is answered here.
+    /// A bad request, with the reply.
     Wrong(Reply),
 }
 
-/// Reads as much of a head as there is, which is at most [`HEAD_MAX`] bytes. What is only for this machine, `is_local`, is
-/// not for a page from elsewhere whose host's name has come to lead here (DNS rebinding): its browser names that host.
+/// Parses a head, which may be incomplete. A listener on loopback (`is_local`) refuses other host names, against DNS
+/// rebinding.
 pub(super) fn read(bytes: &[u8], is_local: bool) -> Head {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -77,8 +77,7 @@ fn is_loopback(host: &[u8]) -> bool {
     name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-/// The path of a request's target: that may be a whole address, as proxies are asked with (RFC 9112, 3.2.2). Whose it is
-/// does not matter, there is only this host.
+/// The path of a request's target. The target may be an absolute URL (RFC 9112, 3.2.2), whose host is ignored.
 fn path(target: &str) -> &str {
     let path = match target.split_once("://") {
         Some((scheme, rest)) if ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it)) => {
@@ -97,7 +96,7 @@ pub(super) fn response(reply: &Reply, head_only: bool) -> Vec<u8> {
     let Reply { status, content_type, body } = reply;
     let mut head = format!("HTTP/1.1 {status} {}\r\n", phrase(*status));
     let _ = write!(head, "Content-Type: {content_type}\r\nContent-Length: {}\r\n", body.len());
-    // What a browser shows is ours alone, is read anew each time, and loads nothing from anywhere.
+    // The page is not cached or framed, and loads nothing.
     head += "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\n\
              Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'\r\n";
     if *status == 405 {

@@ -1,9 +1,9 @@
-//! The connections of those who look: one thread serves them all without ever waiting for one of them.
+//! The HTTP server: one thread with non-blocking connections.
 //!
-//! Everything is bounded: how many there are, how much one may send, and how long it may take. Where there are too many,
-//! the oldest has to go, so whoever holds connections open keeps nobody else from being answered.
+//! Connections, request sizes and times are bounded. At the limit the oldest connection is closed, so idle clients lock
+//! nobody out.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
@@ -20,10 +20,10 @@ const HEAD_TIME: Duration = Duration::from_secs(5);
 const RESPONSE_TIME: Duration = Duration::from_secs(10);
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
-/// Most bytes that are read and thrown away, so that a client that sends too much still gets to read why that is wrong.
+/// Most bytes that are read and discarded, so that a client that sends too much can still read the error.
 const REST_MAX: usize = 4 * 1024 * 1024;
 
-/// Between two rounds in which nothing happened: doubles from one to the other.
+/// The pause after an idle round doubles from the first to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
@@ -37,7 +37,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(200);
 pub(super) fn start(
     listener: TcpListener,
     answer: impl Fn(&str) -> Reply + Send + 'static,
-) -> std::io::Result<()> {
+) -> io::Result<()> {
     let is_local = listener.local_addr()?.ip().is_loopback();
     let respond = move |head: &[u8]| respond(head, is_local, &answer);
     thread::Builder::new().name("outboxd-http".into()).spawn(move || {
@@ -45,13 +45,13 @@ pub(super) fn start(
         let mut pause = PAUSE_MIN;
         loop {
             let mut moved = accept(&listener, &mut connections);
-            connections.retain_mut(|it: &mut Connection| {
+            connections.retain_mut(|it: &mut Visitor| {
                 let step = it.step(&respond);
-                moved |= step != Step::Waits;
-                step != Step::Done
+                moved |= step != Turn::Waits;
+                step != Turn::Done
             });
             pause = if moved { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
-            // With nobody there, the next one is waited for where the system waits.
+            // Without connections, `accept` blocks instead.
             if !moved && !connections.is_empty() {
                 thread::sleep(pause);
             }
@@ -60,8 +60,8 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Takes the connections that wait; whether there were any. Waits for one when there is none at all.
-fn accept(listener: &TcpListener, connections: &mut Vec<Connection>) -> bool {
+/// Accepts waiting connections, and returns whether there were any. Blocks if none is open.
+fn accept(listener: &TcpListener, connections: &mut Vec<Visitor>) -> bool {
     let mut taken = 0;
     while taken < ACCEPTED_MAX {
         let may_wait = connections.is_empty();
@@ -74,7 +74,7 @@ fn accept(listener: &TcpListener, connections: &mut Vec<Connection>) -> bool {
                 }
                 if stream.set_nonblocking(true).is_ok() {
                     let _ = stream.set_nodelay(true);
-                    connections.push(Connection::new(stream));
+                    connections.push(Visitor::new(stream));
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -88,95 +88,79 @@ fn accept(listener: &TcpListener, connections: &mut Vec<Connection>) -> bool {
     taken > 0
 }
 
-struct Connection {
+struct Visitor {
     stream: TcpStream,
-    stage: Stage,
+    stage: HttpStage,
     /// When it is closed, whatever it is doing.
     until: Instant,
 }
 
-enum Stage {
+enum HttpStage {
     Reading(Vec<u8>),
     Writing {
         response: Vec<u8>,
         written: usize,
     },
-    /// The response is written, and ended; what still comes is read so that it does not reset the connection.
+    /// The response is sent. Further input is discarded, because unread input would reset the connection.
     Closing {
         left: usize,
     },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum Turn {
     /// It is the client's turn.
     Waits,
     Moved,
     Done,
 }
 
-impl Connection {
+impl Visitor {
     fn new(stream: TcpStream) -> Self {
-        Self { stream, stage: Stage::Reading(Vec::new()), until: Instant::now() + HEAD_TIME }
+        Self { stream, stage: HttpStage::Reading(Vec::new()), until: Instant::now() + HEAD_TIME }
     }
 
-    /// Goes on as far as that is possible without waiting, and in one bounded step.
-    fn step(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> Step {
+    /// Does one read or write, without blocking.
+    fn step(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> Turn {
         if Instant::now() >= self.until {
-            return Step::Done;
+            return Turn::Done;
         }
-        let moved = match &mut self.stage {
-            Stage::Reading(head) => {
-                let mut buffer = [0; HEAD_MAX];
+        match self.transfer(respond).map_err(|error| error.kind()) {
+            Ok(step) => step,
+            Err(ErrorKind::WouldBlock) => Turn::Waits,
+            Err(ErrorKind::Interrupted) => Turn::Moved,
+            Err(_) => Turn::Done,
+        }
+    }
+
+    fn transfer(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> io::Result<Turn> {
+        let mut buffer = [0; HEAD_MAX];
+        match &mut self.stage {
+            HttpStage::Reading(head) => {
                 let room = HEAD_MAX.saturating_sub(head.len());
-                match self.stream.read(buffer.get_mut(..room).unwrap_or_default()) {
-                    // It has gone, or will send no more of it.
-                    Ok(0) => return Step::Done,
-                    Ok(count) => {
-                        head.extend_from_slice(buffer.get(..count).unwrap_or_default());
-                        if let Some(response) = respond(head) {
-                            self.stage = Stage::Writing { response, written: 0 };
-                            self.until = Instant::now() + RESPONSE_TIME;
-                        }
-                        Ok(())
-                    }
-                    Err(error) => Err(error),
+                match self.stream.read(buffer.get_mut(..room).unwrap_or_default())? {
+                    0 => return Ok(Turn::Done),
+                    count => head.extend(buffer.iter().take(count)),
+                }
+                if let Some(response) = respond(head) {
+                    self.stage = HttpStage::Writing { response, written: 0 };
+                    self.until = Instant::now() + RESPONSE_TIME;
                 }
             }
-            Stage::Writing { response, written } => {
-                match self.stream.write(response.get(*written..).unwrap_or_default()) {
-                    Ok(count) => {
-                        *written += count;
-                        if *written >= response.len() {
-                            if self.stream.shutdown(Shutdown::Write).is_err() {
-                                return Step::Done;
-                            }
-                            self.stage = Stage::Closing { left: REST_MAX };
-                            self.until = Instant::now() + CLOSE_TIME;
-                        }
-                        Ok(())
-                    }
-                    Err(error) => Err(error),
+            HttpStage::Writing { response, written } => {
+                *written += self.stream.write(response.get(*written..).unwrap_or_default())?;
+                if *written >= response.len() {
+                    self.stream.shutdown(Shutdown::Write)?;
+                    self.stage = HttpStage::Closing { left: REST_MAX };
+                    self.until = Instant::now() + CLOSE_TIME;
                 }
             }
-            Stage::Closing { left } => {
-                let mut buffer = [0; HEAD_MAX];
-                match self.stream.read(&mut buffer) {
-                    Ok(count) if count > 0 && *left > count => {
-                        *left -= count;
-                        Ok(())
-                    }
-                    Ok(_) => return Step::Done,
-                    Err(error) => Err(error),
-                }
-            }
-        };
-        match moved {
-            Ok(()) => Step::Moved,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Step::Waits,
-            Err(error) if error.kind() == ErrorKind::Interrupted => Step::Moved,
-            Err(_) => Step::Done,
+            HttpStage::Closing { left } => match self.stream.read(&mut buffer)? {
+                count if count > 0 && *left > count => *left -= count,
+                _ => return Ok(Turn::Done),
+            },
         }
+        Ok(Turn::Moved)
     }
 }
 
@@ -186,7 +170,7 @@ fn respond(head: &[u8], is_local: bool, answer: &impl Fn(&str) -> Reply) -> Opti
         Head::Partial => None,
         Head::Wrong(reply) => Some(request::response(&reply, false)),
         Head::Get { path, head_only } => {
-            // A bug in what is shown must not end what shows it.
+            // A panic while rendering must not end the server.
             let reply = catch_unwind(AssertUnwindSafe(|| answer(&path)));
             let reply = reply.unwrap_or_else(|_| Reply::plain(500, "a bug: see the log"));
             Some(request::response(&reply, head_only))

@@ -1,58 +1,52 @@
 //! The numbers as text, in the exposition format of Prometheus (version 0.0.4), which its server and the textfile
 //! collector of the node exporter read.
 //!
-//! Written by hand: it is lines, while the official client brings a registry of shared counters, three crates and a
-//! derive macro for what one struct behind one lock is here already. A test has `promtool` read it.
+//! The format is only lines, and the official client would add three crates. A test checks it with `promtool`.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use outboxd::event::Tally;
+use outboxd::problem::Condition;
 
 use super::gather::Figures;
 use super::histogram::Histogram;
-use super::names::{self, Kind, Metric};
+use super::names::{self, Metric};
 use super::numbers::{ByReason, Numbers};
-use super::process::Process;
 
-/// What an HTTP client is told that this is.
+/// The format's media type.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A run of `once`, when it has ended.
 #[derive(Debug, Clone)]
-pub(super) struct LastRun {
-    pub(super) ended: SystemTime,
-    pub(super) took: Duration,
-    pub(super) tally: Tally,
-    pub(super) succeeded: bool,
-    pub(super) exit_code: u8,
-    /// Of any run, in seconds since 1970.
-    pub(super) last_success: Option<f64>,
-    pub(super) figures: Option<Figures>,
+pub(crate) struct LastRun {
+    pub(crate) ended: SystemTime,
+    pub(crate) took: Duration,
+    pub(crate) tally: Tally,
+    pub(crate) succeeded: bool,
+    pub(crate) exit_code: u8,
+    pub(crate) figures: Option<Figures>,
 }
 
-/// Everything that `run` has to say.
-pub(super) fn of_run(numbers: &Numbers, process: Option<&Process>) -> String {
+/// The metrics of `run`.
+pub(super) fn of_run(numbers: &Numbers, process: &[(Metric, Option<f64>)]) -> String {
     let mut out = Text::default();
     out.build_info();
     out.single(&names::INTERVAL, numbers.interval.as_secs_f64());
-    let [fine, in_trouble] = numbers.ticks;
-    out.family(&names::TICKS);
-    out.sample(&names::TICKS, &[("result", "ok")], whole(fine));
-    out.sample(&names::TICKS, &[("result", "trouble")], whole(in_trouble));
+    out.labelled(&names::TICKS, "result", ["ok", "trouble"].into_iter().zip(numbers.ticks));
     out.histogram(&names::TICK_DURATION, &numbers.tick);
     out.optional(&names::LAST_SUCCESS, numbers.last_success.map(unix));
 
-    out.single(&names::CLAIMED, whole(numbers.claimed));
-    out.single(&names::PUBLISHED, whole(numbers.settled.published));
+    out.single(&names::CLAIMED, numbers.claimed as f64);
+    out.single(&names::PUBLISHED, numbers.settled.published as f64);
     out.by_reason(&names::FAILED, &numbers.failed, false);
     out.by_reason(&names::DEAD, &numbers.dead, false);
-    out.single(&names::EXPIRED, whole(numbers.settled.expired));
+    out.single(&names::EXPIRED, numbers.settled.expired as f64);
     out.by_reason(&names::POSSIBLE_DUPLICATES, &numbers.possible_duplicates, true);
-    out.single(&names::RELEASED, whole(numbers.settled.released));
-    out.single(&names::GONE, whole(numbers.settled.gone));
-    out.single(&names::UNWRITTEN, whole(numbers.settled.unwritten));
-    out.single(&names::UNMARKED, whole(numbers.unmarked));
+    out.single(&names::RELEASED, numbers.settled.released as f64);
+    out.single(&names::GONE, numbers.settled.gone as f64);
+    out.single(&names::UNWRITTEN, numbers.settled.unwritten as f64);
+    out.single(&names::UNMARKED, numbers.unmarked as f64);
 
     out.histogram(&names::BATCH, &numbers.batch);
     out.histogram(&names::CLAIM_DURATION, &numbers.claim);
@@ -61,36 +55,34 @@ pub(super) fn of_run(numbers: &Numbers, process: Option<&Process>) -> String {
     out.histogram(&names::CONFIRM_DURATION, &numbers.confirm);
 
     let servers = [("database", &numbers.database), ("broker", &numbers.broker)];
-    out.family(&names::UP);
-    for (server, standing) in servers {
-        out.sample(&names::UP, &[("server", server)], truth(standing.up == Some(true)));
-    }
-    out.single(&names::BROKER_BLOCKED, truth(numbers.broker.blocked));
-    out.family(&names::RECONNECTS);
-    for (server, standing) in servers {
-        out.sample(&names::RECONNECTS, &[("server", server)], whole(standing.reconnects));
-    }
-    out.single(&names::WAKEUPS, whole(numbers.wakeups));
+    let is_up = |it: &Condition| u64::from(matches!(it, Condition::Usable | Condition::Blocked(_)));
+    out.labelled(&names::UP, "server", servers.map(|(name, it)| (name, is_up(&it.condition))));
+    out.single(&names::BROKER_BLOCKED, matches!(numbers.broker.condition, Condition::Blocked(_)).into());
+    out.labelled(&names::RECONNECTS, "server", servers.map(|(name, it)| (name, it.reconnects)));
+    out.single(&names::WAKEUPS, numbers.wakeups as f64);
     out.figures(numbers.figures.as_ref());
-    if let Some(process) = process {
-        out.process(process, numbers.started);
-    }
+    process.iter().for_each(|(metric, value)| out.optional(metric, *value));
     out.0
 }
 
-/// Everything that `once` leaves behind. No counters: they would start over at each run.
-pub(super) fn of_once(run: &LastRun) -> String {
+/// The metrics of `once`. No counters: they would restart at each run. `last_success` is in seconds since 1970.
+pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     let mut out = Text::default();
     out.build_info();
-    out.optional(&names::LAST_SUCCESS, run.last_success);
+    out.optional(&names::LAST_SUCCESS, last_success);
     out.single(&names::RUN_TIMESTAMP, unix(run.ended));
     out.single(&names::RUN_DURATION, run.took.as_secs_f64());
-    out.single(&names::RUN_SUCCESS, truth(run.succeeded));
+    out.single(&names::RUN_SUCCESS, run.succeeded.into());
     out.single(&names::RUN_EXIT_CODE, f64::from(run.exit_code));
-    let Tally { claimed, published, failed, dead, expired, unconfirmed, released, gone, unwritten } =
-        run.tally;
-    out.family(&names::RUN_EVENTS);
-    for (outcome, count) in [
+    out.labelled(&names::RUN_EVENTS, "outcome", outcomes(run.tally));
+    out.figures(run.figures.as_ref());
+    out.0
+}
+
+/// A tally's counts, named as in the metrics and in JSON.
+pub(crate) fn outcomes(tally: Tally) -> [(&'static str, u64); 9] {
+    let Tally { claimed, published, failed, dead, expired, unconfirmed, released, gone, unwritten } = tally;
+    [
         ("claimed", claimed),
         ("published", published),
         ("failed", failed),
@@ -100,11 +92,7 @@ pub(super) fn of_once(run: &LastRun) -> String {
         ("released", released),
         ("gone", gone),
         ("unwritten", unwritten),
-    ] {
-        out.sample(&names::RUN_EVENTS, &[("outcome", outcome)], whole(count));
-    }
-    out.figures(run.figures.as_ref());
-    out.0
+    ]
 }
 
 #[derive(Default)]
@@ -113,12 +101,21 @@ struct Text(String);
 impl Text {
     fn family(&mut self, metric: &Metric) {
         let Metric { name, kind, help } = metric;
-        // Our own texts: neither a backslash nor a line's end is in them.
-        let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} {}\n", kind.as_str());
+        // Our help texts need no escaping.
+        let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
     }
 
-    fn sample(&mut self, metric: &Metric, labels: &[(&str, &str)], value: f64) {
-        self.line(metric.name, "", labels, value);
+    /// A family with one sample for each value of a label.
+    fn labelled<'a>(
+        &mut self,
+        metric: &Metric,
+        label: &str,
+        samples: impl IntoIterator<Item = (&'a str, u64)>,
+    ) {
+        self.family(metric);
+        for (value, count) in samples {
+            self.line(metric.name, "", &[(label, value)], count as f64);
+        }
     }
 
     fn line(&mut self, name: &str, suffix: &str, labels: &[(&str, &str)], value: f64) {
@@ -137,85 +134,58 @@ impl Text {
         self.optional(metric, Some(value));
     }
 
-    /// The family is there in any case.
+    /// Writes HELP and TYPE even without a value.
     fn optional(&mut self, metric: &Metric, value: Option<f64>) {
         self.family(metric);
-        value.into_iter().for_each(|value| self.sample(metric, &[], value));
+        value.into_iter().for_each(|value| self.line(metric.name, "", &[], value));
     }
 
-    /// Those that there are, of both kinds of reasons.
+    /// The counts of the reasons that leave a delivery in doubt, or of those that do not.
     fn by_reason(&mut self, metric: &Metric, counts: &ByReason, in_doubt: bool) {
-        self.family(metric);
-        for (reason, count) in counts.iter().filter(|(it, _)| it.leaves_doubt() == in_doubt) {
-            self.sample(metric, &[("reason", reason.as_str())], whole(count));
-        }
+        let counts = counts.iter().filter(|(it, _)| it.leaves_doubt() == in_doubt);
+        self.labelled(metric, "reason", counts.map(|(reason, count)| (reason.as_str(), count)));
     }
 
     fn histogram(&mut self, metric: &Metric, histogram: &Histogram) {
-        debug_assert_eq!(metric.kind, Kind::Histogram);
         self.family(metric);
         for (bound, count) in histogram.buckets() {
             let bound = if bound.is_finite() { bound.to_string() } else { "+Inf".into() };
-            self.line(metric.name, "_bucket", &[("le", &bound)], whole(count));
+            self.line(metric.name, "_bucket", &[("le", &bound)], count as f64);
         }
         self.line(metric.name, "_sum", &[], histogram.sum());
-        self.line(metric.name, "_count", &[], whole(histogram.count()));
+        self.line(metric.name, "_count", &[], histogram.count() as f64);
     }
 
     fn build_info(&mut self) {
         self.family(&names::BUILD_INFO);
         let tls = if cfg!(feature = "tls") { "yes" } else { "no" };
-        self.sample(&names::BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION")), ("tls", tls)], 1.0);
+        self.line(names::BUILD_INFO.name, "", &[("version", env!("CARGO_PKG_VERSION")), ("tls", tls)], 1.0);
     }
 
-    /// Figures that say nothing about now are left out.
+    /// Stale figures are left out.
     fn figures(&mut self, figures: Option<&Figures>) {
         let figures = figures.filter(|it| !it.is_stale());
-        self.family(&names::EVENTS);
-        if let Some(it) = figures.and_then(|it| it.unfinished) {
-            for (status, count) in [("waiting", it.waiting), ("failed", it.failed), ("dead", it.dead)] {
-                self.sample(&names::EVENTS, &[("status", status)], whole(count));
-            }
-        }
+        let counts = figures.map(|it| it.unfinished);
+        let counts = counts.map(|it| [("waiting", it.waiting), ("failed", it.failed), ("dead", it.dead)]);
+        self.labelled(&names::EVENTS, "status", counts.into_iter().flatten());
         let backlog = figures.and_then(|it| it.backlog.as_ref());
-        self.family(&names::BACKLOG);
-        if let Some(it) = backlog {
-            for (state, count) in [
+        let states = backlog.map(|it| {
+            [
                 ("due", it.due),
                 ("young", it.young),
                 ("backing_off", it.backing_off),
                 ("scheduled", it.scheduled),
                 ("held_back", it.held_back),
-            ] {
-                self.sample(&names::BACKLOG, &[("state", state)], whole(count));
-            }
-        }
+            ]
+        });
+        self.labelled(&names::BACKLOG, "state", states.into_iter().flatten());
         let seconds = |age: Option<Duration>| age.unwrap_or_default().as_secs_f64();
         self.optional(&names::OLDEST_DUE, backlog.map(|it| seconds(it.oldest_due)));
         self.optional(&names::OLDEST_REFUSED, backlog.map(|it| seconds(it.oldest_refused)));
         let blocked = figures.and_then(|it| it.blocked.as_ref());
-        self.optional(&names::BLOCKED_KEYS, blocked.map(|it| whole(it.count)));
+        self.optional(&names::BLOCKED_KEYS, blocked.map(|it| it.count as f64));
         self.optional(&names::BACKLOG_TIMESTAMP, figures.map(|it| unix(it.at)));
     }
-
-    fn process(&mut self, process: &Process, started: SystemTime) {
-        self.optional(&names::CPU, process.cpu_seconds);
-        self.optional(&names::RESIDENT, process.resident_bytes);
-        self.optional(&names::VIRTUAL, process.virtual_bytes);
-        self.optional(&names::OPEN_FDS, process.open_fds);
-        self.optional(&names::MAX_FDS, process.max_fds);
-        self.optional(&names::THREADS, process.threads);
-        self.single(&names::START_TIME, unix(started));
-    }
-}
-
-#[allow(clippy::cast_precision_loss, reason = "the format knows only floating-point numbers")]
-fn whole(count: u64) -> f64 {
-    count as f64
-}
-
-fn truth(it: bool) -> f64 {
-    f64::from(u8::from(it))
 }
 
 /// Seconds since 1970.

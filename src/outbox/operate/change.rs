@@ -9,9 +9,9 @@ use super::list::Listed;
 use super::query::{Parameters, Query, bigint, seconds};
 use super::walk::{Cursor, OWN_FROM, Search};
 use crate::error::{Error, Kind, Result};
+use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
-use crate::policy::{RESENT, RETRIED, UNCONFIRMED};
 
 /// Most examples that a report holds.
 const EXAMPLES: usize = 10;
@@ -33,9 +33,8 @@ pub enum Deadline {
 /// Which events to make due again, and how.
 #[derive(Debug, Clone)]
 pub struct Retry {
-    /// Which. Without a status those that are DEAD, and those that are FAILED and backing off; a FAILED one that is due
-    /// already when it is named by its id or its status. Others of [`RETRYABLE`] must be named; further statuses are
-    /// passed over.
+    /// Without a status it takes DEAD events, and FAILED ones that back off. A FAILED event that is already due must be
+    /// named by id or status, the rest of [`RETRYABLE`] by status. Other statuses are ignored.
     pub filter: Filter,
     /// What becomes of their deadlines.
     pub deadline: Deadline,
@@ -59,7 +58,7 @@ pub struct Skip {
     /// Only the first unfinished event of the filter's key, if the filter means it and it blocks the key: it is DEAD,
     /// backs off, or is scheduled. One that is merely due, or younger than `min_age`, is left.
     pub head_only: bool,
-    /// For `last_error`; without one it says so, and keeps the last one behind that.
+    /// The new `last_error`. Without it, that becomes `skipped by hand` and the old text.
     pub reason: Option<String>,
     /// At most so many.
     pub limit: Option<u64>,
@@ -95,7 +94,7 @@ pub struct Changes {
     pub changed: u64,
     /// Left, because their deadline has passed and no new one was given.
     pub overdue: u64,
-    /// Left, because the table kept them as they were: a trigger or a rule of its own.
+    /// Left unchanged because of a trigger, a rule or a damaged value.
     pub kept: u64,
     /// The first ten that were changed or would be, as they were.
     pub examples: Vec<Listed>,
@@ -104,8 +103,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Matched and not changed, because a relay is sending them right now or has finished them meanwhile. Only of a
-    /// run that was not a dry one.
+    /// Matched but not changed, because a relay is sending them or has finished them. Meaningless after a dry run.
     pub fn being_sent(&self) -> u64 {
         self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
     }
@@ -121,13 +119,13 @@ struct Job {
 }
 
 impl Outbox {
-    /// Makes events due again, at once or spread over time: FAILED with no failures counted, whatever they were, so that
-    /// neither `min_age` nor `max_age` concerns them. Their `last_error` says what they were; the next message of one
-    /// that may have been delivered says that it may be a duplicate.
+    /// Makes events due again, at once or spread over time. They become FAILED with no failures counted, so `min_age`
+    /// and `max_age` do not apply. `last_error` says what they were. An event that may have been delivered is sent as a
+    /// possible duplicate.
     ///
-    /// A second call changes nothing, but for PUBLISHED ones that were sent again meanwhile: let their filter have a
-    /// [`published_until`](Filter::published_until) that lies before the first. After each batch, `go_on` is told what was
-    /// done so far, and may end it.
+    /// A second call changes nothing, except for events that were published again meanwhile. To exclude them, set
+    /// [`published_until`](Filter::published_until) to a moment before the first call. `go_on` gets the changes after
+    /// each batch, and may stop the work.
     ///
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
@@ -147,7 +145,7 @@ impl Outbox {
                 .with(also_due, Type::BOOL)
                 .with(RETRIED, Type::TEXT)
                 .with(RESENT, Type::TEXT)
-                .with(vec![RESENT, UNCONFIRMED], Type::TEXT_ARRAY)
+                .with(DOUBTS.to_vec(), Type::TEXT_ARRAY)
                 .with(retry.rate, Type::FLOAT8)
                 .with(life, Type::FLOAT8)
                 .with(retry.deadline == Deadline::Drop, Type::BOOL),
@@ -173,7 +171,7 @@ impl Outbox {
             filter.statuses.retain(|status| status.name() == head.status);
         }
         let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
-        let own = Parameters::default().with(reason, Type::TEXT).with("skipped by hand", Type::TEXT);
+        let own = Parameters::default().with(reason, Type::TEXT).with(SKIPPED, Type::TEXT);
         let search = Search { what: "giving events up", filter, limit: skip.limit, own, ..Search::default() };
         Job { search, statement: sql!("query/skip"), dry_run: skip.dry_run, grant: None }.run(self, go_on)
     }
@@ -188,9 +186,8 @@ impl Outbox {
 
     /// Deletes events that were finished long enough ago, the lowest ids first.
     ///
-    /// PUBLISHED events count from `published_at`; EXPIRED, SKIPPED and DEAD ones from the latest of their times that
-    /// is not in the future. The walk ends at 5,000 rows in a row that were all created later than that: what comes
-    /// after them was not finished before it either.
+    /// PUBLISHED events count from `published_at`, the others from the latest of their past times. The walk ends after
+    /// 5,000 consecutive rows that were created within `finished_before`.
     ///
     /// After each batch, `go_on` is told what was done so far, and may end it. Any number of purges may work at once.
     ///

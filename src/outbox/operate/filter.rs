@@ -90,7 +90,7 @@ pub enum When {
 }
 
 impl When {
-    /// In seconds since 1970, when it is `now` there, as [`Outbox::now`](crate::outbox::Outbox::now) says it.
+    /// In seconds since 1970. `now` is the database's time, from [`Outbox::now`](crate::outbox::Outbox::now).
     pub fn epoch(self, now: f64) -> f64 {
         match self {
             Self::Ago(ago) => now - seconds(ago),
@@ -99,7 +99,7 @@ impl When {
     }
 }
 
-/// Conditions that an event meets all of. The default has none, and means every event.
+/// An event matches if it meets all conditions. The default matches every event.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
     /// One of these events; none means any.
@@ -166,7 +166,7 @@ impl Filter {
     }
 }
 
-/// A pattern of event types as one of LIKE: `*` is its `%`, and nothing else has a meaning.
+/// A pattern of event types as a LIKE pattern. Only `*` is special.
 fn like(pattern: &Pattern) -> String {
     let mut text = String::new();
     for c in pattern.to_string().chars() {

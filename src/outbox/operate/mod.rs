@@ -1,7 +1,7 @@
 //! What an operator does with events by hand: list, show, retry, skip, purge. Each change is made in short
 //! transactions of bounded batches, along the table in id order, and passes over what a relay is sending.
 //!
-//! Dying between two batches leaves the first done and the rest as it was; doing the same again goes on from there.
+//! If the process dies, finished batches stay done. Running the command again does the rest.
 
 pub(super) mod backlog;
 mod change;

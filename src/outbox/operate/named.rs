@@ -1,4 +1,4 @@
-//! Which rows an event has, and which events a person means who knows them by a row's number or by an event id.
+//! Finds the rows that a row id or an event id names.
 
 use postgres::types::Type;
 
@@ -9,14 +9,13 @@ use super::query::{Parameters, Query};
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
 
-/// What says that a row's number follows, or an event id.
+/// Prefixes that say which kind of id follows.
 const ROW: &str = "row:";
 const EVENT: &str = "event:";
 
 impl Outbox {
-    /// The rows of the events that these names mean, as the command line takes them: a row's number, an event id, or
-    /// either behind `row:` or `event:`. A name that leads nowhere has no rows. An event id has several where each
-    /// destination has a row of its own.
+    /// The rows of each name: a row id, an event id, `row:ID` or `event:ID`. An event id has several rows if each
+    /// destination has its own.
     ///
     /// # Errors
     /// [`Kind::Invalid`] when a name is the number of one event and the id of another: it says how to name each. The
@@ -54,7 +53,7 @@ impl Outbox {
     }
 }
 
-/// What a name may mean: always an event id as it stands, for an event id may be any text.
+/// The possible meanings of a name. Any text may be an event id, even one with a prefix.
 fn readings(name: &str) -> Vec<Reference> {
     let number = |text: &str| text.parse().ok().map(Reference::Row);
     let event = |text: &str| Some(Reference::Event(text.into()));
@@ -66,7 +65,7 @@ fn readings(name: &str) -> Vec<Reference> {
     event(name).into_iter().chain(other).collect()
 }
 
-/// The rows that a name means, from those that each reading of it has.
+/// The rows of a name, unless its meanings lead to different rows.
 fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> {
     found.retain(|(_, rows)| !rows.is_empty());
     let first = found.first().map(|(_, rows)| rows.clone()).unwrap_or_default();
@@ -83,8 +82,7 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
         .with_remedy(format!("say {ways}")))
 }
 
-/// How to name an event without doubt. Where the name itself begins with what says which, a sign before the row's number
-/// does it: no event id is likely to look like that, too.
+/// An unambiguous name for one meaning. If an event id is itself `row:1`, row 1 is named `row:+1`.
 fn way(name: &str, reading: &Reference, row: i64) -> String {
     let way = match reading {
         Reference::Row(id) => format!("{ROW}{id}"),

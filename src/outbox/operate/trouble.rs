@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
 
-/// Most keys that are looked at for a scheduled event, and most refused events whose keys are.
+/// The search for blocked keys looks at this many keys, and at this many refused events.
 pub const KEYS_MAX: u64 = 5_000;
 
 /// Most blocked keys that are described.
@@ -23,7 +23,7 @@ pub const DEPTH_MAX: u64 = 1_000;
 /// Keys whose first unfinished event cannot be sent now.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKeys {
-    /// How many, among those of the first [`KEYS_MAX`] refused events and the first [`KEYS_MAX`] keys that may be.
+    /// How many were found within the limit of [`KEYS_MAX`].
     pub count: u64,
     /// Whether there may be more than were looked at.
     pub more: bool,
@@ -50,7 +50,7 @@ pub struct BlockedKey {
     pub due_at: Option<String>,
     /// How long ago its last attempt was, or its creation when there was none.
     pub age: Option<Duration>,
-    /// Unfinished events behind it, counted up to [`DEPTH_MAX`] and one.
+    /// Unfinished events behind it, counted up to [`DEPTH_MAX`] + 1.
     pub depth: u64,
 }
 
@@ -106,8 +106,8 @@ impl Outbox {
         Ok(keys)
     }
 
-    /// What has kept vacuum from removing dead rows for at least `age`. Of what shows no time (sessions of others,
-    /// without the rights of `pg_read_all_stats`; replication slots) that which is at least `transactions` old.
+    /// What has kept vacuum from removing dead rows for at least `age`. Where no time is visible (replication slots, or
+    /// other roles' sessions without `pg_read_all_stats`), the limit is `transactions`.
     ///
     /// # Errors
     /// The database cannot be reached or refuses.
@@ -132,7 +132,7 @@ pub(in crate::outbox) fn read_old_snapshots(
 /// A snapshot is old when vacuum had to wait for it for this long.
 pub const SNAPSHOT_AGE: Duration = Duration::from_secs(5 * 60);
 
-/// The same in transactions, for those whose time is not visible.
+/// A snapshot whose time is not visible is old after this many transactions.
 pub const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
 
 /// The kind of snapshot that a session has.

@@ -84,6 +84,7 @@ fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u6
         assert!(listed(world, filter).contains(&good), "{filter:?}");
     }
     assert_eq!(changed(world, "retry --all"), retried);
+    assert_eq!(json(world, &["status"])["due"], retried);
     assert_eq!(changed(world, "skip --all"), ids.len() as u64);
     assert_eq!(changed(world, "purge --older-than 0s"), ids.len() as u64);
 }

@@ -100,7 +100,7 @@ fn a_head_that_is_not_meant_is_left() {
     {
         let line = [&["skip", "--key", "k", "--head"], arguments].concat();
         let text = says(&world, &line);
-        assert!(text.contains(&format!("is blocked by event {head}, which is not one")), "{line:?}: {text}");
+        assert!(text.contains(&format!("is blocked by event {head}, which the other")), "{line:?}: {text}");
     }
     assert_eq!([world.row(head).status, world.row(dead).status], ["FAILED", "DEAD"]);
     says(&world, &["skip", "--key", "k", "--head", "--id", &head_text]);

@@ -50,10 +50,11 @@ impl Plot<'_> {
             let _ = write!(html, "<line class=\"grid\" x1=\"0\" x2=\"{WIDTH}\" y1=\"{y}\" y2=\"{y}\"/>");
         }
         let place = |ago: f64, value: f64| (WIDTH * (1.0 - ago / reach), HEIGHT * (1.0 - value / top));
-        for run in runs(points) {
+        // A value that is not known leaves a gap in the line.
+        for run in points.split(|(_, value)| value.is_none()) {
             let mut line = String::new();
             for (number, (ago, value)) in run.iter().enumerate() {
-                let (x, y) = place(*ago, *value);
+                let (x, y) = place(*ago, value.unwrap_or_default());
                 let _ = write!(line, "{}{x:.1} {y:.1}", if number == 0 { "M" } else { "L" });
             }
             let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { continue };
@@ -73,20 +74,6 @@ impl Plot<'_> {
         );
         html
     }
-}
-
-/// The stretches of which everything is known.
-fn runs(points: &[Point]) -> Vec<Vec<(f64, f64)>> {
-    let mut runs = vec![Vec::new()];
-    for (ago, value) in points {
-        match (value, runs.last_mut()) {
-            (Some(value), Some(run)) => run.push((*ago, *value)),
-            (None, Some(run)) if !run.is_empty() => runs.push(Vec::new()),
-            _ => {}
-        }
-    }
-    runs.retain(|run| !run.is_empty());
-    runs
 }
 
 /// The next of 1, 2, 5, 10, ... that is not below.

@@ -11,16 +11,16 @@ use super::*;
 
 const EVIL: &str = "<script>alert('x')</script>\"&";
 
-fn facts() -> Facts {
+fn deployment() -> Deployment {
     let config = Config::new("postgres://u:hunter2@db/app", "amqp://u:hunter2@mq/shop").unwrap();
-    Facts::of(&config)
+    Deployment::of(&config)
 }
 
 fn figures() -> Figures {
     Figures {
         at: SystemTime::now(),
         looked: Instant::now(),
-        unfinished: Some(Unfinished { waiting: 12_345, failed: 2, dead: 1 }),
+        unfinished: Unfinished { waiting: 12_345, failed: 2, dead: 1 },
         backlog: Some(Backlog {
             due: 3,
             young: 1,
@@ -52,27 +52,27 @@ fn numbers() -> Numbers {
     let mut numbers = Numbers::new();
     let tally = outboxd::event::Tally::default();
     let took = Duration::ZERO;
-    numbers.note(Happening::Ticked { tally: &tally, took, trouble: None });
+    numbers.record(Happening::Ticked { tally: &tally, took, trouble: None });
     numbers
 }
 
 #[test]
 fn a_relay_that_is_well_says_so() {
-    let page = html(&facts(), &numbers());
+    let page = html(&deployment(), &numbers());
     for text in
         ["All is well", "<title>outboxd: well</title>", "db:5432/app", "mq:5672/shop", "None since the start"]
     {
         assert!(page.contains(text), "{text:?} in {page}");
     }
     assert!(!page.contains("hunter2"));
-    assert!(html(&facts(), &Numbers::new()).contains("The first tick has not ended yet"));
+    assert!(html(&deployment(), &Numbers::new()).contains("The first tick has not ended yet"));
 }
 
 /// What it shows is old then, however well it looks.
 #[test]
 fn a_relay_that_is_stuck_is_not_called_well() {
-    let facts = Facts { silence_max: Duration::ZERO, ..facts() };
-    let page = html(&facts, &numbers());
+    let deployment = Deployment { silence_max: Duration::ZERO, ..deployment() };
+    let page = html(&deployment, &numbers());
     for text in ["<title>outboxd: trouble</title>", "The relay is stuck", "no sign of life for 0 s"] {
         assert!(page.contains(text), "{text:?} in {page}");
     }
@@ -85,11 +85,10 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
     numbers.figures = Some(figures());
     let since = Some(SystemTime::now());
     numbers.database =
-        Standing { up: Some(false), since, reason: Some("refused".into()), ..Standing::default() };
-    numbers.broker =
-        Standing { up: Some(true), blocked: true, since, reason: Some("memory".into()), reconnects: 2 };
+        ServerRecord { condition: Condition::Unusable("refused".into()), since, reconnects: 0 };
+    numbers.broker = ServerRecord { condition: Condition::Blocked("memory".into()), since, reconnects: 2 };
     (numbers.unmarked, numbers.not_marked) = (2, Some("a trigger refuses".into()));
-    let page = html(&facts(), &numbers);
+    let page = html(&deployment(), &numbers);
     for text in [
         "<title>outboxd: trouble</title>",
         "The broker has blocked publishers",
@@ -118,17 +117,16 @@ fn texts_of_rows_and_servers_are_only_text() {
     numbers.figures = Some(figures());
     numbers.not_gathered = Some(EVIL.into());
     numbers.trouble = Some(EVIL.into());
-    numbers.broker.reason = Some(EVIL.into());
-    numbers.broker.blocked = true;
+    numbers.broker.condition = Condition::Blocked(EVIL.into());
     numbers.failures.push_front(Failure {
         at: SystemTime::now(),
         id: 1,
         count: 1,
         event_type: EVIL.into(),
-        became: "DEAD",
+        became: Became::Dead,
         reason: EVIL.into(),
     });
-    let page = html(&Facts { table: EVIL.into(), ..facts() }, &numbers);
+    let page = html(&Deployment { table: EVIL.into(), ..deployment() }, &numbers);
     assert!(!page.contains("<script") && !page.contains("alert('"), "{page}");
     assert!(page.matches("&lt;script&gt;").count() >= 8);
     assert!(page.contains("--key &#39;it&#39;\\&#39;&#39;s &lt;script"), "{page}");
@@ -140,12 +138,17 @@ fn a_queue_that_is_full_is_not_called_well() {
     let mut numbers = numbers();
     let settlement =
         Settlement::Failed { fail_count: 1, backoff: Duration::ZERO, reason: "the queue is full".into() };
-    numbers.note(Happening::Decided { event: &Event::new(1, "01", "t"), settlement: &settlement });
+    numbers.record(Happening::Decided { event: &Event::new(1, "01", "t"), settlement: &settlement });
     for (age, title) in [(20, "needs a look"), (400, "trouble")] {
         let oldest_refused = Some(Duration::from_secs(age));
         let backlog = Some(Backlog { backing_off: 20, oldest_refused, ..Backlog::default() });
-        numbers.figures = Some(Figures { unfinished: None, backlog, blocked: None, ..figures() });
-        let page = html(&facts(), &numbers);
+        numbers.figures = Some(Figures {
+            unfinished: Unfinished { waiting: 0, failed: 20, dead: 0 },
+            backlog,
+            blocked: None,
+            ..figures()
+        });
+        let page = html(&deployment(), &numbers);
         assert!(page.contains(&format!("<title>outboxd: {title}</title>")), "{page}");
         assert!(page.contains("</b><p>the queue is full</p>") && !page.contains("All is well"), "{page}");
     }
@@ -160,7 +163,7 @@ fn each_command_names_the_table_unless_it_is_the_usual_one() {
     let head = &mut figures.blocked.as_mut().unwrap().heads[0];
     head.key = "a\tb".into();
     numbers.figures = Some(figures);
-    let page = html(&Facts::of(&config), &numbers);
+    let page = html(&Deployment::of(&config), &numbers);
     let commands: Vec<&str> = page.split("class=\"command\">outboxd ").skip(1).collect();
     assert!(commands.len() > 4, "{page}");
     for command in &commands {
@@ -169,15 +172,15 @@ fn each_command_names_the_table_unless_it_is_the_usual_one() {
     }
     // A tab does not show, and what is copied would be another key.
     assert!(commands.iter().any(|it| it.starts_with("skip --id row:7 ")), "{commands:?}");
-    assert!(!html(&facts(), &numbers).contains("--table"));
+    assert!(!html(&deployment(), &numbers).contains("--table"));
 }
 
 #[test]
 fn a_table_that_could_not_be_looked_at_is_not_said_to_be_waited_for() {
     let mut numbers = numbers();
-    assert!(html(&facts(), &numbers).contains("has not been looked at yet"));
+    assert!(html(&deployment(), &numbers).contains("has not been looked at yet"));
     numbers.not_gathered = Some("refused".into());
-    assert!(html(&facts(), &numbers).contains("could not be looked at yet"));
+    assert!(html(&deployment(), &numbers).contains("could not be looked at yet"));
 }
 
 /// It loads nothing, and runs nothing.
@@ -185,7 +188,7 @@ fn a_table_that_could_not_be_looked_at_is_not_said_to_be_waited_for() {
 fn the_page_needs_nothing_from_elsewhere() {
     let mut numbers = numbers();
     numbers.figures = Some(figures());
-    let page = html(&facts(), &numbers);
+    let page = html(&deployment(), &numbers);
     for part in ["src=", "@import", "url(", "http://", "https://", "<script", "onclick", "<form", "<button"] {
         assert!(!page.contains(part), "{part}");
     }

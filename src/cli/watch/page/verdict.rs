@@ -1,16 +1,16 @@
-//! What is wrong, in the order in which to look at it, with the commands to run. Pure.
+//! The problems in the page's words, each with the commands to run. Pure.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use super::super::numbers::Numbers;
+use outboxd::error::Server;
+use outboxd::problem::Problem;
+
 use super::words::{ago, count, time};
+use crate::cli::watch::numbers::{Became, Numbers, ServerRecord};
 
-/// The age of the oldest due event, and of the oldest refused one, from which on something is wrong. The alerts that come
-/// along have the same.
-const AGE_MAX: Duration = Duration::from_secs(300);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Level {
+/// From the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
     Good,
     /// A person is needed, but not now.
     Attention,
@@ -18,7 +18,7 @@ pub(super) enum Level {
     Bad,
 }
 
-impl Level {
+impl Severity {
     pub(super) fn class(self) -> &'static str {
         match self {
             Self::Good => "good",
@@ -29,118 +29,80 @@ impl Level {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Verdict {
-    pub(super) level: Level,
+pub(super) struct Banner {
+    pub(super) level: Severity,
     pub(super) text: String,
     pub(super) why: Option<String>,
-    pub(super) commands: Vec<&'static str>,
+    pub(super) commands: Vec<String>,
 }
 
-impl Verdict {
-    fn new(level: Level, text: impl Into<String>) -> Self {
-        Self { level, text: text.into(), why: None, commands: Vec::new() }
-    }
-
-    fn because(mut self, why: Option<&String>) -> Self {
-        self.why = why.cloned();
-        self
-    }
-
-    fn run(mut self, commands: &[&'static str]) -> Self {
-        self.commands = commands.into();
-        self
-    }
-}
-
-/// Everything that is to be said; at least one thing. `illness` is why the relay is not alive, if it is not: whatever else
-/// is shown is then as old as that.
-pub(super) fn of(numbers: &Numbers, illness: Option<&String>, now: SystemTime) -> Vec<Verdict> {
+/// At least one verdict. `illness` says why the relay is not alive.
+pub(super) fn of(numbers: &Numbers, illness: Option<String>, at_table: &str, now: SystemTime) -> Vec<Banner> {
+    let plain = |level, text: &str, why| Banner { level, text: text.into(), why, commands: Vec::new() };
     let mut verdicts = Vec::new();
     if illness.is_some() {
-        let text = "The relay is stuck: end it and start it again, nothing is lost by that";
-        verdicts.push(Verdict::new(Level::Bad, text).because(illness));
+        verdicts.push(plain(Severity::Bad, "The relay is stuck: restart it, which loses nothing", illness));
     }
-    let figures = numbers.figures.as_ref().filter(|it| !it.is_stale());
-    let lasts =
-        |since: Option<SystemTime>| since.map_or(String::new(), |at| format!(" for {}", ago(at, now)));
-    let Numbers { broker, database, .. } = numbers;
-    if broker.blocked {
-        let text = format!("The broker has blocked publishers{}", lasts(broker.since));
-        let it = Verdict::new(Level::Bad, text).because(broker.reason.as_ref());
-        verdicts.push(it.run(&["rabbitmq-diagnostics alarms"]));
-    }
-    for (name, standing) in [("broker", broker), ("database", database)] {
-        if standing.up == Some(false) {
-            let text = format!("The {name} has not been usable{}", lasts(standing.since));
-            let it = Verdict::new(Level::Bad, text).because(standing.reason.as_ref());
-            verdicts.push(it.run(&["outboxd status"]));
-        }
-    }
-    if verdicts.is_empty() && numbers.trouble.is_some() {
-        verdicts
-            .push(Verdict::new(Level::Bad, "The last tick met trouble").because(numbers.trouble.as_ref()));
-    }
-    let oldest = figures.and_then(|it| it.backlog.as_ref()?.oldest_due).filter(|age| *age > AGE_MAX);
-    if let Some(age) = oldest {
-        let text = format!("The oldest due event has been due for {}", time(age));
-        verdicts.push(Verdict::new(Level::Bad, text).run(&["outboxd status"]));
-    }
-    // A queue that is full refuses each time: what backs off is not due, however long that goes on.
-    if let Some(age) = figures.and_then(|it| it.backlog.as_ref()?.oldest_refused) {
-        let level = if age > AGE_MAX { Level::Bad } else { Level::Attention };
-        let text = format!("Events were refused and are tried again, the oldest is {} old", time(age));
-        let last = numbers.failures.iter().find(|it| it.became == "FAILED").map(|it| &it.reason);
-        verdicts.push(Verdict::new(level, text).because(last).run(&["outboxd list --status failed"]));
-    }
-    if numbers.unmarked > 0 {
-        let text = match numbers.unmarked {
-            1 => "1 event is confirmed, and the table refuses to have it marked".into(),
-            events => {
-                format!("{} events are confirmed, and the table refuses to have them marked", count(events))
-            }
-        };
-        let it = Verdict::new(Level::Attention, text).because(numbers.not_marked.as_ref());
-        verdicts.push(it.run(&["outboxd check"]));
-    }
-    match figures.and_then(|it| it.unfinished).map_or(0, |it| it.dead) {
-        0 => {}
-        dead => {
-            let text = if dead == 1 {
-                "1 dead event waits for a person".into()
-            } else {
-                format!("{} dead events wait for a person", count(dead))
-            };
-            let commands = ["outboxd list --status dead", "outboxd retry --status dead"];
-            verdicts.push(Verdict::new(Level::Attention, text).run(&commands));
-        }
-    }
-    match figures.and_then(|it| it.blocked.as_ref()).map_or(0, |it| it.count) {
-        0 => {}
-        1 => verdicts.push(Verdict::new(Level::Attention, "1 key is blocked by its first event, see below")),
-        keys => {
-            let text = format!("{} keys are blocked by their first event, see below", count(keys));
-            verdicts.push(Verdict::new(Level::Attention, text));
-        }
-    }
-    if numbers.not_gathered.is_some() && database.up != Some(false) {
-        let it = Verdict::new(Level::Attention, "A part of the backlog is not known");
-        verdicts.push(it.because(numbers.not_gathered.as_ref()));
+    verdicts.extend(numbers.problems().iter().filter_map(|it| in_words(it, numbers, at_table, now)));
+    if numbers.not_gathered.is_some() && !numbers.database.is_down() {
+        let why = numbers.not_gathered.clone();
+        verdicts.push(plain(Severity::Attention, "A part of the backlog is not known", why));
     }
     if verdicts.is_empty() {
-        let text =
-            if numbers.last_tick.is_none() { "The first tick has not ended yet" } else { "All is well" };
-        verdicts.push(Verdict::new(Level::Good, text));
+        let text = numbers.last_tick.map_or("The first tick has not ended yet", |_| "All is well");
+        verdicts.push(plain(Severity::Good, text, None));
     }
     verdicts
 }
 
-/// The page's title, which is what a browser's tab shows.
-pub(super) fn title(verdicts: &[Verdict]) -> String {
-    let is = |level: Level| verdicts.iter().any(|it| it.level == level);
-    let state = match () {
-        () if is(Level::Bad) => "trouble",
-        () if is(Level::Attention) => "needs a look",
-        () => "well",
+fn in_words(problem: &Problem, numbers: &Numbers, at_table: &str, now: SystemTime) -> Option<Banner> {
+    let lasts = |it: &ServerRecord| it.since.map_or(String::new(), |at| format!(" for {}", ago(at, now)));
+    let counted = |number, one, many| format!("{} {}", count(number), if number == 1 { one } else { many });
+    let mut commands = vec![format!("outboxd {}{at_table}", problem.command())];
+    let (text, why) = match problem {
+        Problem::Blocked(reason) => {
+            commands = vec!["rabbitmq-diagnostics alarms".into()];
+            (format!("The broker has blocked publishers{}", lasts(&numbers.broker)), Some(reason))
+        }
+        Problem::Unusable(server, reason) => {
+            let record = if *server == Server::Broker { &numbers.broker } else { &numbers.database };
+            (format!("The {server} has not been usable{}", lasts(record)), Some(reason))
+        }
+        Problem::TickFailed(reason) => ("The last tick met trouble".into(), Some(reason)),
+        Problem::Overdue(age) => (format!("The oldest due event has been due for {}", time(*age)), None),
+        Problem::Refused(age) => {
+            let latest = numbers.failures.iter().find(|it| it.became == Became::Failed).map(|it| &it.reason);
+            (format!("Events were refused and are tried again, the oldest is {} old", time(*age)), latest)
+        }
+        Problem::Unmarked(events) => {
+            let one = "event is confirmed, and the table refuses to have it marked";
+            let many = "events are confirmed, and the table refuses to have them marked";
+            (counted(*events, one, many), numbers.not_marked.as_ref())
+        }
+        Problem::Dead(events) => {
+            commands.push(format!("outboxd retry --status dead{at_table}"));
+            (counted(*events, "dead event waits", "dead events wait") + " for a person", None)
+        }
+        Problem::BlockedKeys(keys) => {
+            commands.clear();
+            (
+                counted(*keys, "key is blocked by its", "keys are blocked by their")
+                    + " first event, see below",
+                None,
+            )
+        }
+        // `Refused` covers the first, and the page is served by a relay that runs.
+        Problem::BackingOff(_) | Problem::Unattended { .. } => return None,
     };
-    format!("outboxd: {state}")
+    let level = if problem.is_urgent() { Severity::Bad } else { Severity::Attention };
+    Some(Banner { level, text, why: why.cloned(), commands })
+}
+
+/// What a browser's tab shows.
+pub(super) fn title(verdicts: &[Banner]) -> &'static str {
+    match verdicts.iter().map(|it| it.level).max() {
+        Some(Severity::Bad) => "outboxd: trouble",
+        Some(Severity::Attention) => "outboxd: needs a look",
+        _ => "outboxd: well",
+    }
 }

@@ -74,11 +74,6 @@ pub(super) fn rate(per_second: f64) -> String {
             let text = format!("{it:.1}");
             text.strip_suffix(".0").map(str::to_owned).unwrap_or(text)
         }
-        #[allow(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "it is positive, and shown"
-        )]
         it => count(it.round() as u64),
     }
 }

@@ -16,7 +16,7 @@ fn figures() -> Figures {
     Figures {
         at: at(1_700_000_100),
         looked: Instant::now(),
-        unfinished: Some(Unfinished { waiting: 5, failed: 2, dead: 1 }),
+        unfinished: Unfinished { waiting: 5, failed: 2, dead: 1 },
         backlog: Some(Backlog {
             due: 3,
             young: 1,
@@ -49,31 +49,32 @@ fn run() -> String {
         Happening::Woken,
         Happening::Alive,
     ] {
-        numbers.note(happening);
+        numbers.record(happening);
     }
     (numbers.started, numbers.last_success) = (at(1_700_000_000), Some(at(1_700_000_090)));
     numbers.figures = Some(figures());
-    let process = Process {
-        cpu_seconds: Some(1.25),
-        resident_bytes: Some(1_048_576.0),
-        virtual_bytes: Some(2_097_152.0),
-        threads: Some(9.0),
-        open_fds: Some(12.0),
-        max_fds: Some(1024.0),
-    };
-    of_run(&numbers, Some(&process))
+    let process = [
+        (names::CPU, Some(1.25)),
+        (names::RESIDENT, Some(1_048_576.0)),
+        (names::VIRTUAL, Some(2_097_152.0)),
+        (names::OPEN_FDS, Some(12.0)),
+        (names::MAX_FDS, Some(1024.0)),
+        (names::THREADS, Some(9.0)),
+        (names::START_TIME, Some(1_700_000_000.0)),
+    ];
+    of_run(&numbers, &process)
 }
 
 fn once() -> String {
-    of_once(&LastRun {
+    let run = LastRun {
         ended: at(1_700_000_200),
         took: Duration::from_millis(1500),
         tally: Tally { claimed: 2, published: 1, dead: 1, ..Tally::default() },
         succeeded: true,
         exit_code: 75,
-        last_success: Some(1_700_000_200.0),
         figures: Some(figures()),
-    })
+    };
+    of_once(&run, Some(1_700_000_200.0))
 }
 
 /// Who changes it on purpose writes what it says.
@@ -91,7 +92,7 @@ fn the_text_is_what_it_was() {
 #[test]
 fn what_is_not_known_has_no_sample() {
     let mut numbers = Numbers::new();
-    let text = |numbers: &Numbers| of_run(numbers, Some(&Process::default()));
+    let text = |numbers: &Numbers| of_run(numbers, &super::super::process::read(numbers.started));
     let families = |text: &str| text.lines().filter(|line| line.starts_with("# TYPE")).count();
     assert_eq!(families(&text(&numbers)), families(&run()));
     assert!(!text(&numbers).contains("\noutboxd_oldest_due_age_seconds "));
@@ -108,7 +109,7 @@ fn what_is_not_known_has_no_sample() {
 #[test]
 fn labels_are_escaped() {
     let mut out = Text::default();
-    out.sample(&names::EVENTS, &[("status", "a\"b\\c\nd")], 1.5);
+    out.line(names::EVENTS.name, "", &[("status", "a\"b\\c\nd")], 1.5);
     assert_eq!(out.0, "outboxd_events{status=\"a\\\"b\\\\c\\nd\"} 1.5\n");
 }
 
