@@ -33,29 +33,38 @@ use std::time::{Duration, Instant};
 use crate::config::{Claim as ClaimConfig, Database, Fallback, TableName};
 use crate::error::Result;
 
-pub use append::{Writer, append, append_all, enqueue};
-pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
-pub use claim::order::Chain;
-pub(crate) use claim::take::BARRED_MAX;
-pub use claim::{
-    batch::{Left, Scope},
-    lease::Claim,
-    released::{Claimed, Look},
-};
-pub use inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts, Suggestion};
-pub use listen::Listener;
-pub use operate::backlog::{Backlog, ServerInfo, StatusCount, Unfinished};
+pub use append::{Writer, append, append_all};
+pub use operate::backlog::{Backlog, StatusCount, Unfinished};
 pub use operate::{
-    BlockedKey, BlockedKeys, Changes, DEPTH_MAX, Deadline, Filter, KEYS_MAX, List, Listed, Listing, Moment,
-    OldSnapshot, PURGEABLE, Purge, RETRYABLE, Reference, Retry, SKIPPABLE, SNAPSHOT_AGE,
-    SNAPSHOT_TRANSACTIONS, Show, Shown, Skip, Standing, Status, Way, When,
+    BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, Purge, Reference,
+    Retry, Show, Shown, Skip, Standing, Status, Way, When,
 };
-pub(crate) use settle::apart::confirms;
-pub use settle::apart::{LostClaim, Settled, Unsettled};
-pub use settle::late::{Confirmed, Late};
-pub use table::advice::advice;
 pub use table::notify::notify_sql;
 pub use table::schema::{Initialised, init, init_notify, schema_sql};
+
+// Public for the binary and the benchmark. They are released, and stay.
+#[doc(hidden)]
+pub use {
+    append::enqueue,
+    claim::batch::{Left, Scope},
+    claim::lease::Claim,
+    claim::order::Chain,
+    claim::released::{Claimed, Look},
+    inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts, Suggestion},
+    listen::Listener,
+    operate::backlog::ServerInfo,
+    operate::{
+        DEPTH_MAX, KEYS_MAX, OldSnapshot, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE,
+        SNAPSHOT_TRANSACTIONS,
+    },
+    settle::apart::{LostClaim, Settled, Unsettled},
+    settle::late::{Confirmed, Late},
+    table::advice::advice,
+};
+
+pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
+pub(crate) use claim::take::BARRED_MAX;
+pub(crate) use settle::apart::confirms;
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;
@@ -145,11 +154,13 @@ impl Ready {
 ///
 /// # Errors
 /// What is wrong with it, without repeating any of it.
+#[doc(hidden)]
 pub fn check_url(url: &str, fallbacks: &[Fallback]) -> std::result::Result<(), String> {
     Address::parse(url, fallbacks).map(|_| ())
 }
 
 /// The servers that the configuration names, as `host:port/database`.
+#[doc(hidden)]
 pub fn describe(database: &Database) -> String {
     Address::of(database).map(|address| address.to_string()).unwrap_or_default()
 }
