@@ -1,5 +1,5 @@
 -- Why some events were not claimed, by their event ids.
--- Parameters: $1 the event ids.
+-- Parameters: those of `due` and `size`; $7 the event ids.
 -- Index: the unique one on event_id, and the one on key and id of unfinished rows. Locks: none.
 select
     wanted.event_id,
@@ -7,12 +7,12 @@ select
     outbox.is_later,
     outbox.is_held,
     outbox.ordering_key
-from unnest($1) as wanted (event_id)
+from unnest($7) as wanted (event_id)
 left join lateral (
     select
         status::text,
         ordering_key::text,
-        coalesce(available_at > statement_timestamp(), false) as is_later,
+        {state} in ('backing_off', 'scheduled') as is_later,
         ordering_key is not null and exists (
             select
             from {table} as earlier

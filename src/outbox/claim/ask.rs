@@ -48,8 +48,10 @@ impl Ask for Asker<'_> {
             return Ok(Vec::new());
         }
         let parameters: &Parameters = &[
+            (&self.min_age(), Type::FLOAT8),
             (&self.max_age(), Type::FLOAT8),
             (&count(self.config.max_failures), Type::INT4),
+            (&0.0_f64, Type::FLOAT8),
             (&integer(BARRED_MAX), Type::INT4),
         ];
         let keys: Vec<Vec<u8>> = self.query(sql!("query/claim_held"), parameters, |row| row.try_get(0))?;
@@ -79,7 +81,7 @@ impl Ask for Asker<'_> {
     }
 
     fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
-        self.query(sql!("query/claim_left"), &[(&event_ids, Type::TEXT_ARRAY)], |row| {
+        self.query_due(sql!("query/claim_left"), &[(&event_ids, Type::TEXT_ARRAY)], |row| {
             let status: Option<String> = row.try_get(1)?;
             let left = match status {
                 None => Left::NotFound,
@@ -155,7 +157,7 @@ impl<'a> Asker<'a> {
     /// Runs a statement whose first six parameters are those of `part/due.sql` and `part/size.sql`.
     pub(super) fn query_due<T>(&mut self, sql: &str, own: &Parameters, read: Read<T>) -> Result<Vec<T>> {
         let first: &Parameters = &[
-            (&self.config.min_age.as_secs_f64(), Type::FLOAT8),
+            (&self.min_age(), Type::FLOAT8),
             (&self.max_age(), Type::FLOAT8),
             (&count(self.config.max_failures), Type::INT4),
             (&clock::since(self.wanted.drain_began).as_secs_f64(), Type::FLOAT8),
@@ -173,6 +175,14 @@ impl<'a> Asker<'a> {
 
     pub(super) fn execute(&mut self, sql: &str) -> Result<()> {
         self.client.batch_execute(&self.statements.of(sql)).map_err(|error| failure(WHAT, &error))
+    }
+
+    fn min_age(&self) -> f64 {
+        match self.wanted.scope {
+            // Stage 1 also takes an event that its application's clock has dated ahead.
+            Scope::Events(_) if self.config.min_age.is_zero() => -60.0,
+            _ => self.config.min_age.as_secs_f64(),
+        }
     }
 
     fn max_age(&self) -> Option<f64> {

@@ -75,7 +75,7 @@ impl Row {
                 || (self.available_at.is_none_or(|at| at <= now) && is_old && !is_tried))
     }
 
-    /// The last condition of `held_keys.sql`: a head that is not to be had for a while.
+    /// The last condition of `held.sql`: a head that is not to be had for a while.
     pub(super) fn is_held(&self, config: &ClaimConfig, now: u64) -> bool {
         let waits = self.available_at.is_some_and(|at| at > now) && !self.is_over(config, now);
         self.status == Status::Dead || waits
