@@ -10,7 +10,10 @@ select
     {text exchange} as exchange,
     {text routing_key} as routing_key,
     case when 'headers' <> all($6) then octet_length(headers::text) end as headers_length,
-    case when 'headers' = any($6) then null when octet_length(headers::text) <= $8 then headers::text end as headers,
+    case
+        when 'headers' = any($6) then null
+        when octet_length(headers::text) <= $8 then convert_to(headers::text, 'UTF8')
+    end as headers,
     case when 'payload' <> all($6) then octet_length({payload_text})::bigint end as payload_length,
     case when 'payload' <> all($6) and $7 then payload end as payload,
     judged.state,

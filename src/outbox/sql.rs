@@ -22,7 +22,6 @@ const PARTS: &[(&str, &str)] = &[
     ("size", sql!("part/size")),
     ("identity", sql!("part/identity")),
     ("confirmed", sql!("part/confirmed")),
-    ("held_keys", sql!("part/held_keys")),
     ("held", sql!("part/held")),
     ("candidates", sql!("part/candidates")),
     ("time", sql!("part/time")),

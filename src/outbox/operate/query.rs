@@ -106,6 +106,8 @@ impl Query {
 impl BadValue {
     fn of(what: &str, error: &postgres::Error) -> Option<Self> {
         let why = match *error.code()? {
+            // With a context, it comes from a trigger's function.
+            SqlState::INTERNAL_ERROR if error.as_db_error()?.where_().is_some() => return None,
             SqlState::DATA_CORRUPTED | SqlState::INTERNAL_ERROR => "the stored value is damaged",
             SqlState::CHARACTER_NOT_IN_REPERTOIRE => "it holds bytes that are not UTF-8",
             SqlState::UNTRANSLATABLE_CHARACTER => "it holds bytes that cannot be converted to UTF-8",

@@ -181,7 +181,7 @@ impl Outbox {
 fn read(row: &Fields, unreadable: &[&str], on_dead: OnDead) -> Result<Shown> {
     let listed = Listed::read(row, unreadable)?;
     let headers = match (row.get("headers")?, row.get::<Option<i32>>("headers_length")?) {
-        (Some(json), _) => Headers::Json(json),
+        (Some(json), _) => Headers::Json(String::from_utf8_lossy(json).into()),
         (None, Some(length)) => Headers::TooLarge(usize::try_from(length).unwrap_or(0)),
         (None, None) => Headers::None,
     };
