@@ -21,6 +21,7 @@ const PARTS: &[(&str, &str)] = &[
     ("due", sql!("part/due")),
     ("size", sql!("part/size")),
     ("identity", sql!("part/identity")),
+    ("fetched", sql!("part/fetched")),
     ("confirmed", sql!("part/confirmed")),
     ("held", sql!("part/held")),
     ("candidates", sql!("part/candidates")),
