@@ -20,11 +20,25 @@ struct Held {
 
 /// With the `interval`, events that wait for a relay are told of, too.
 pub(super) fn look(database: &Database, claim: &Claim, interval: Option<Duration>) -> Vec<Finding> {
-    match held(&mut Outbox::new(database.clone(), claim.clone())) {
-        Ok(held) => told(&database.table, &held, interval),
-        // The events may be well all the same.
-        Err(error) => vec![Finding { state: State::Warning, ..Finding::of(ITEM, &error) }],
-    }
+    let mut outbox = Outbox::new(database.clone(), claim.clone());
+    let table = &database.table;
+    // A failed question does not mean that events are stuck.
+    let failed = |error| vec![Finding { state: State::Warning, ..Finding::of(ITEM, &error) }];
+    let counted = held(&mut outbox).map(|held| told(table, &held, interval));
+    [counted, strays(table, &mut outbox)].into_iter().flat_map(|it| it.unwrap_or_else(failed)).collect()
+}
+
+fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
+    let strays = outbox.strays()?;
+    let warning = |((count, first), what, remedy): ((i64, Option<i64>), &str, &str)| {
+        let show = remedy::outboxd(&format!("show row:{}", first?), table);
+        Some(Finding::warning(ITEM, format!("{what}: {count}"), format!("{remedy}; see: {show}")))
+    };
+    let kinds = [
+        (strays.without_status, "never sent, because their status is null", "set it to WAITING"),
+        (strays.future, "dated in the future", "check the writer's clock, the database's, and time_zone"),
+    ];
+    Ok(kinds.into_iter().filter_map(warning).collect())
 }
 
 fn held(outbox: &mut Outbox) -> Result<Held> {

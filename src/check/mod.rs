@@ -94,6 +94,11 @@ pub fn check(parts: &Parts) -> Report {
             Some(role) => {
                 let (seen, found) = table::look(&database.table, parts.retention, &mut inspector, &role);
                 findings.extend(seen);
+                if let (Some(routing), Some(_)) = (&parts.routing, &found) {
+                    // Only a hint. What makes this fail is among the findings already.
+                    let delayed = inspector.delayed_kinds(table::KINDS_MAX).unwrap_or_default();
+                    findings.extend(routing::delayed(routing, &delayed));
+                }
                 kinds = found;
                 findings.extend(listen::look(database, parts.listen.as_ref()));
             }

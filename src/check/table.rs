@@ -4,17 +4,20 @@
 use std::time::Duration;
 
 use crate::config::TableName;
-use crate::error::{Kind, Server};
-use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
+use crate::error::{Kind, Result, Server};
+use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees, Suggestion};
 use crate::remedy;
 
-use super::Finding;
+use super::{Finding, State};
 
 /// A table up to this size is read through in no time, whatever the plan; in bytes.
 const SMALL: u64 = 8 << 20;
 
 /// Most kinds of events that are listed.
-const KINDS_MAX: usize = 50;
+pub(super) const KINDS_MAX: usize = 50;
+
+/// The most unreadable rows that are named.
+const NAMED_MAX: usize = 20;
 
 /// The findings, and the kinds of unfinished events where those could be looked at.
 pub(super) fn look(
@@ -53,28 +56,39 @@ pub(super) fn look(
             return (findings, None);
         }
     }
-    findings.extend(suggestions(inspector));
-    findings.extend(settle(inspector));
-    if may_look {
-        findings.push(match inspector.plan() {
-            Ok(plan) => planned(table, &plan, bytes),
-            Err(error) => Finding::of("plan", &error),
-        });
-        match inspector.kinds(KINDS_MAX + 1) {
-            Ok(mut kinds) => {
-                if kinds.len() > KINDS_MAX {
-                    kinds.truncate(KINDS_MAX);
-                    let text = format!(
-                        "there are more types of unfinished events than the {KINDS_MAX} that were looked at"
-                    );
-                    findings.push(Finding::ok("routes", text));
-                }
-                return (findings, Some(kinds));
-            }
-            Err(error) => findings.push(Finding::of("routes", &error)),
-        }
+    findings.extend(or_failure("indexes", flaws(inspector)));
+    findings.extend(or_failure("settle", settle(inspector)));
+    if !may_look {
+        return (findings, None);
     }
-    (findings, None)
+    findings.extend(or_failure("sequence", sequence(table, role, inspector)));
+    findings.extend(or_failure("plan", inspector.plan().map(|plan| vec![planned(table, &plan, bytes)])));
+    let unreadable = or_failure("rows", unreadable(table, inspector));
+    let are_readable = unreadable.iter().all(|it| it.state == State::Ok);
+    findings.extend(unreadable);
+    let mut kinds = match inspector.kinds(KINDS_MAX + 1) {
+        Ok(kinds) => kinds,
+        Err(error) if are_readable => {
+            findings.push(Finding::of("routes", &error));
+            return (findings, None);
+        }
+        // There are more unreadable rows than the search has found.
+        Err(error) => {
+            findings.push(Finding { state: State::Warning, ..Finding::of("routes", &error) });
+            Vec::new()
+        }
+    };
+    if kinds.len() > KINDS_MAX {
+        kinds.truncate(KINDS_MAX);
+        let text =
+            format!("there are more types of unfinished events than the {KINDS_MAX} that were looked at");
+        findings.push(Finding::ok("routes", text));
+    }
+    (findings, Some(kinds))
+}
+
+fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
+    findings.unwrap_or_else(|error| vec![Finding::of(item, &error)])
 }
 
 /// Nobody has said which table is meant.
@@ -148,30 +162,74 @@ fn columns(table: &TableName, payload: &str) -> Finding {
     }
 }
 
-fn suggestions(inspector: &mut Inspector) -> Vec<Finding> {
-    let found = match inspector.suggestions() {
-        Ok(found) => found,
-        Err(error) => return vec![Finding::of("indexes", &error)],
-    };
-    let mut findings: Vec<_> =
-        found.iter().map(|it| Finding::warning(it.about, &it.what, &it.remedy)).collect();
-    if !found.iter().any(|it| it.about == "status") {
-        findings.push(Finding::ok("status", "takes every status"));
+fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
+    let mut findings = Vec::new();
+    for flaw in inspector.flaws()? {
+        let Suggestion { about, what, remedy } = flaw.suggestion;
+        let state = if flaw.is_fatal { State::Error(Kind::Configuration) } else { State::Warning };
+        findings.push(Finding { item: about, state, text: what, remedy: Some(remedy) });
     }
-    if !found.iter().any(|it| it.about == "indexes") {
-        findings.push(Finding::ok("indexes", "all four are there and usable"));
+    for (item, text) in [
+        ("status", "takes every status"),
+        ("append", "the function is there, and the table takes what it writes"),
+        ("indexes", "all four are there and usable"),
+    ] {
+        if !findings.iter().any(|it| it.item == item) {
+            findings.push(Finding::ok(item, text));
+        }
     }
-    findings
+    Ok(findings)
 }
 
-fn settle(inspector: &mut Inspector) -> Vec<Finding> {
-    let found = match inspector.onlookers() {
-        Ok(found) => found,
-        Err(error) => return vec![Finding::of("settle", &error)],
+fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<Vec<Finding>> {
+    let Some(sequence) = inspector.sequence()? else { return Ok(Vec::new()) };
+    let name = &sequence.name;
+    Ok(vec![match sequence.behind {
+        Some(id) => Finding::warning(
+            "sequence",
+            format!(
+                "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
+            ),
+            format!("run {}", remedy::outboxd("init", table)),
+        ),
+        None if sequence.is_readable => Finding::ok("sequence", format!("{name} is ahead of all ids")),
+        None => Finding::ok(
+            "sequence",
+            format!(
+                "not looked at: role {role} lacks select on {name}; after moving the table, run outboxd init"
+            ),
+        ),
+    }])
+}
+
+fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Finding>> {
+    let found = inspector.unreadable()?;
+    let named = |(row, event_id): &(i64, Option<String>)| {
+        let event = event_id.as_ref().map(|it| format!(" (event {it:?})")).unwrap_or_default();
+        let show = remedy::outboxd(&format!("show row:{row}"), table);
+        Finding::warning(
+            "rows",
+            format!("row {row}{event} cannot be read, so it is not sent"),
+            format!("write the value anew and retry the event, or skip it; see: {show}"),
+        )
     };
+    let mut findings: Vec<_> = found.rows.iter().take(NAMED_MAX).map(named).collect();
+    if found.rows.len() > NAMED_MAX {
+        let text = format!("at least {} more rows cannot be read", found.rows.len() - NAMED_MAX);
+        findings.push(Finding::warning("rows", text, "mend those above, then check again"));
+    } else if found.is_partial {
+        findings
+            .push(Finding::ok("rows", "there was only time to read the oldest unfinished and dead events"));
+    } else if findings.is_empty() {
+        findings.push(Finding::ok("rows", "all unfinished and dead events can be read"));
+    }
+    Ok(findings)
+}
+
+fn settle(inspector: &mut Inspector) -> Result<Vec<Finding>> {
+    let found = inspector.onlookers()?;
     if found.is_empty() {
-        let text = "no trigger, rule or policy sees what the relay writes; constraints were not looked at";
-        return vec![Finding::ok("settle", text)];
+        return Ok(vec![Finding::ok("settle", "no trigger, rule or policy sees what the relay writes")]);
     }
     let sent_again = "if it refuses one, that event is sent again";
     let warnings = found.iter().map(|it| match it {
@@ -191,7 +249,7 @@ fn settle(inspector: &mut Inspector) -> Vec<Finding> {
             "nothing, where it lets the relay's role update all rows; else change it, or give the role bypassrls",
         ),
     });
-    warnings.collect()
+    Ok(warnings.collect())
 }
 
 fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
@@ -213,7 +271,6 @@ fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::check::State;
 
     #[test]
     fn a_plan_without_the_index_matters_on_a_large_table_only() {

@@ -15,8 +15,7 @@ use super::connect::failure::failure;
 use super::connect::session::Opening;
 use super::ids;
 use super::sql::fill_append;
-use super::table::function;
-use super::table::shape;
+use super::table::{function, init_command};
 
 /// The most events that go to the server at once.
 const ROWS_MAX: usize = 10_000;
@@ -145,7 +144,7 @@ fn refused(table: &TableName, error: &postgres::Error) -> Error {
         }
         // The function is older than the table, or what the table does by itself fails.
         Some("42") if error_of.remedy().is_none() => {
-            let init = shape::init(table);
+            let init = init_command(table);
             error_of.with_remedy(format!(
                 "bring table and function up to date with: {init}; or fix the table's own triggers"
             ))

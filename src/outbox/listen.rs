@@ -12,8 +12,7 @@ use crate::error::{Error, Kind, Result, Server};
 use super::connect::failure::failure;
 use super::connect::session::{Opening, Session};
 use super::sql::{listen, quoted, quoted_table, sql};
-use super::table::notify;
-use super::table::shape;
+use super::table::{Queried, missing, notify};
 
 /// What a session that listens may take beyond the time for which it is to wait.
 const SLACK: Duration = Duration::from_secs(5);
@@ -71,11 +70,7 @@ impl Listener {
         let table = self.database.table.clone();
         let (channel, is_told) =
             session.within_limits("beginning to listen", move |client| begin(client, &table))?;
-        self.channel = channel.ok_or_else(|| {
-            let what = format!("table {} does not exist", self.database.table);
-            let remedy = format!("create it with: {}", shape::init(&self.database.table));
-            Error::new(Kind::Configuration, what).with_remedy(remedy)
-        })?;
+        self.channel = channel.ok_or_else(|| missing(&self.database.table))?;
         self.session = Some(session);
         Ok(is_told)
     }
@@ -141,10 +136,7 @@ impl Listener {
 }
 
 /// Listens; the channel, if there is such a table, and whether a trigger tells of events there.
-fn begin(
-    client: &mut Client,
-    table: &TableName,
-) -> std::result::Result<(Option<String>, bool), postgres::Error> {
+fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, bool)> {
     let parameters = [quoted_table(table), notify::signature(table)];
     let [name, function] = &parameters;
     let row = client.query_typed_one(sql!("query/channel"), &[(name, Type::TEXT), (function, Type::TEXT)])?;

@@ -1,1 +1,241 @@
-//! Tables that people have, and what `init`, `check` and the relay make of them.
+//! Tables and rows as applications make them. `init` knows before it alters, and `check` says the same.
+
+use serde_json::Value;
+
+use crate::harness::Servers;
+use crate::world::World;
+
+const NINE: &str = "id bigserial primary key, event_id varchar(26) unique, event_type text, payload text,
+    status text, created_at timestamptz, last_retried_at timestamptz, expired_at timestamptz, fail_count integer";
+
+const TYPES: &str = "create type three as enum ('WAITING', 'FAILED', 'PUBLISHED');
+    create domain of_enum as three;
+    create domain word as text check (value <> 'DEAD');
+    create domain nested as word;
+    create domain required as text not null;
+    create domain tiny as char(20);
+    create table states (status text primary key);
+    insert into states values ('WAITING'), ('FAILED'), ('PUBLISHED');
+    create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+    create function stamp() returns trigger language plpgsql as $$ begin new.sent = now(); return new; end $$";
+
+/// Makes the nine columns anew, and applies this `alter table` to them.
+fn table(world: &mut World, change: &str) {
+    let sql = format!(
+        "drop publication if exists p; drop schema public cascade; create schema public; {TYPES};
+        create table event_outbox ({NINE}); alter table event_outbox {change}"
+    );
+    world.client.batch_execute(&sql).unwrap();
+}
+
+/// How many columns, index columns and functions the schema has.
+fn objects(world: &mut World) -> i64 {
+    let sql =
+        "select sum(relnatts) + (select count(*) from pg_proc where pronamespace = 'public'::regnamespace)
+        from pg_class where relnamespace = 'public'::regnamespace";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+/// The errors and warnings of `check`, a line each.
+pub fn complaints(world: &World) -> String {
+    let output = world.outboxd(&["check", "--json", "--exchange", "amq.topic"]);
+    let document: Value = serde_json::from_str(&output.stdout).unwrap();
+    let line = |it: &Value| {
+        ["state", "item", "text", "remedy"].map(|key| it[key].as_str().unwrap_or("")).join(" ") + "\n"
+    };
+    // Old snapshots are other tests'.
+    let findings = document["findings"].as_array().unwrap().iter();
+    findings.filter(|it| it["state"] != "ok" && it["item"] != "snapshots").map(line).collect()
+}
+
+/// Runs `init`, and returns what it said.
+pub fn init(world: &World, code: i32) -> String {
+    let output = world.outboxd(&["init"]);
+    assert_eq!(output.code, Some(code), "{output:?}");
+    output.stdout + &output.stderr
+}
+
+fn apply_fixes(world: &mut World, said: &str) {
+    for fix in said.lines().flat_map(|line| line.split("fix it with: ").skip(1)) {
+        world.client.batch_execute(fix).expect(fix);
+    }
+}
+
+#[test]
+fn what_forbids_the_relays_writes_is_refused_untouched_with_a_statement_that_mends_it() {
+    let mut world = World::new();
+    for (change, words) in [
+        ("add check (status ~ '^(WAIT|FAIL|PUB)')", "does not take DEAD, EXPIRED"),
+        ("add check (status = lower(status)) not valid", "does not take WAITING, FAILED"),
+        ("alter status type nested", "does not take DEAD (domain nested"),
+        ("alter status type three using null", "does not take DEAD, EXPIRED"),
+        ("alter status type char(7)", "does not take PUBLISHED"),
+        ("add foreign key (status) references states", "does not take DEAD, EXPIRED"),
+        ("drop status, add status text generated always as ('WAITING') stored", "generated"),
+        ("add last_error text not null default ''", "last_error: it takes no null"),
+        ("add last_error required default ''", "last_error: domain required"),
+        ("add sent date, add check (status <> 'PUBLISHED' or sent is not null)", "as PUBLISHED"),
+        ("add sent bool not null default false, add check (sent = (status = 'PUBLISHED'))", "as PUBLISHED"),
+        ("add check (status <> 'DEAD' and payload is not null)", "as DEAD"),
+    ] {
+        table(&mut world, change);
+        let before = objects(&mut world);
+        let (refused, checked) = (init(&world, 78), complaints(&world));
+        assert!(refused.contains(words) && checked.contains(words), "{change}: {refused}{checked}");
+        assert_eq!(objects(&mut world), before, "{change}");
+        apply_fixes(&mut world, &refused);
+        assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
+    }
+}
+
+#[test]
+fn what_init_cannot_complete_is_left_untouched() {
+    let mut world = World::new();
+    for (change, words) in [
+        ("alter status type smallint using 0", "status is smallint"),
+        ("alter status type of_enum using null", "status is of_enum"),
+        ("rename to t; create table event_outbox (like t) partition by list (status)", "partitioned"),
+        ("rename to t; create view event_outbox as table t", "a view"),
+        ("drop constraint event_outbox_pkey; create publication p for all tables", "replica identity"),
+        ("add x int; create table event_outbox_held ()", "is not an index"),
+    ] {
+        table(&mut world, change);
+        let before = objects(&mut world);
+        let refused = init(&world, 78);
+        assert!(refused.contains(words), "{change}: {refused}");
+        assert_eq!(objects(&mut world), before, "{change}");
+    }
+}
+
+#[test]
+fn what_hinders_only_appends_or_rare_writes_is_a_warning() {
+    let mut world = World::new();
+    for (change, words) in [
+        ("alter id drop default", "column id: it has no default"),
+        ("add version int not null", "column version: it is required"),
+        ("add tenant required", "column tenant: domain required"),
+        ("alter event_id type varchar(20)", "too short, so the append function"),
+        ("alter expired_at set not null", "column expired_at: it takes no null"),
+        ("alter last_retried_at set not null, alter last_retried_at set default now()", "retry fails"),
+        ("add last_error tiny", "fewer than 64"),
+        ("add check (fail_count < 3)", "some events as DEAD"),
+        (
+            "add sent date, add check (status <> 'PUBLISHED' or sent is not null);
+            create trigger t before update on event_outbox for each row execute function stamp()",
+            "unless a trigger",
+        ),
+    ] {
+        table(&mut world, change);
+        let (warned, checked) = (init(&world, 0), complaints(&world));
+        assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
+        apply_fixes(&mut world, &checked);
+        assert_eq!(init(&world, 0), "table event_outbox is complete already\n", "{change}");
+        assert_eq!(world.outboxd(&["enqueue", "t"]).code, Some(0), "{change}");
+    }
+}
+
+#[test]
+fn harmless_constraints_and_types_draw_no_complaint() {
+    let mut world = World::new();
+    let queue = world.queue();
+    for change in [
+        "add check (status not in ('WAITING', 'PUBLISHED') or payload is not null),
+            add check (last_retried_at > created_at), add check (event_type like 'type%')",
+        "alter status type text collate ci, alter event_type type text collate ci,
+            add check (status in ('waiting', 'failed', 'published', 'dead', 'expired', 'skipped'))",
+        "alter status type tiny, alter payload type required, add last_error varchar(255)",
+        "rename to t; create schema app; create table app.event_outbox (like t including all);
+            do $$ begin execute format('alter database %I set search_path = public, app', current_database()); end $$",
+    ] {
+        table(&mut world, change);
+        assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
+        world.outboxd(&["enqueue", &queue]);
+        assert_eq!(complaints(&world), "", "{change}");
+        assert_eq!(world.once(&["--min-age", "0s"], 0).stdout, "claimed 1: published 1\n", "{change}");
+    }
+}
+
+#[test]
+fn a_complete_table_with_a_flaw_is_named_by_check_and_still_relayed() {
+    let mut world = World::new();
+    world.client.batch_execute("alter table event_outbox add check (status !~ 'EXP')").unwrap();
+    world.insert(&world.queue(), "{}");
+    assert!(complaints(&world).contains("error status"));
+    assert_eq!(world.once(&[], 0).stdout, "claimed 1: published 1\n");
+    let sql = "alter table event_outbox replica identity nothing; create publication p for all tables";
+    world.client.batch_execute(sql).unwrap();
+    assert!(complaints(&world).contains("error replica_identity"));
+}
+
+#[test]
+fn lookups_by_event_id_get_an_index_for_every_text_type() {
+    let mut world = World::new();
+    for (change, index) in [
+        ("alter event_id type char(26)", "event_outbox_event_text"),
+        ("drop constraint event_outbox_event_id_key", "event_outbox_event_id"),
+    ] {
+        table(&mut world, change);
+        init(&world, 0);
+        assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
+        world.client.batch_execute("set enable_seqscan = off").unwrap();
+        let plan = world.client.query("explain select * from event_outbox where event_id = 'a'::text", &[]);
+        assert!(plan.unwrap().iter().any(|it| it.get::<_, &str>(0).contains(index)), "{change}");
+        world.client.batch_execute(&format!("drop index {index}")).unwrap();
+        assert!(complaints(&world).contains(index), "{change}");
+    }
+}
+
+#[test]
+fn the_limits_of_the_role_do_not_end_init() {
+    let mut world = World::new();
+    table(&mut world, "add x int");
+    let sql = "create function slow() returns event_trigger language plpgsql as $$ begin perform pg_sleep(1.5); end $$;
+        create event trigger slow on ddl_command_end when tag in ('CREATE FUNCTION') execute function slow();
+        do $$ declare it text; begin
+            for it in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop
+                execute format('alter database %I set %s = 1000', current_database(), it);
+            end loop;
+            execute format('alter database %I set default_transaction_read_only = on', current_database());
+        end $$";
+    world.client.batch_execute(sql).unwrap();
+    init(&world, 0);
+}
+
+#[test]
+fn check_names_rows_without_a_status_and_from_the_future() {
+    let mut world = World::new();
+    table(&mut world, "add x int");
+    init(&world, 0);
+    world.insert_with("t", "{}", "id", "0");
+    world.insert_with("t", "{}", "id, status, created_at", "-4, 'WAITING', now() + interval '1 day'");
+    let said = complaints(&world);
+    for words in ["status is null: 1", "show row:0", "in the future: 1", "show row:-4"] {
+        assert!(said.contains(words), "{words}: {said}");
+    }
+}
+
+#[test]
+fn check_names_unreadable_rows_and_does_not_fail_over_them() {
+    for encoding in ["SQL_ASCII", "WIN1252"] {
+        let (database, other) = (Servers::shared().database(), Servers::shared().database());
+        let (name, mut admin) = (&database.name, other.connect());
+        admin.batch_execute(&format!("drop database {name}")).unwrap();
+        admin
+            .batch_execute(&format!(
+                "create database {name} encoding '{encoding}' locale 'C' template template0"
+            ))
+            .unwrap();
+        let mut world = World::on(database, Servers::shared().amqp_url());
+        init(&world, 0);
+        world.insert_many("t", 1500);
+        let sql = r"insert into event_outbox (id, event_id, event_type, payload, status) overriding system value values
+            (-1, 'type', E'\x81', '', 'WAITING'), (2000, 'body', 't', E'\x81', 'FAILED'),
+            (2001, E'\x81', 't', '', 'DEAD'), (2002, 'sent', 't', E'\x81', 'PUBLISHED')";
+        world.client.batch_execute(sql).unwrap();
+        let said = complaints(&world);
+        for words in ["row -1 (event \"type\")", "row 2000 (event \"body\")", "row 2001"] {
+            assert!(said.contains(words), "{encoding}, {words}: {said}");
+        }
+        assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
+    }
+}

@@ -2,6 +2,7 @@
 //!
 //! Unlike the outbox itself it does not need the table to be there, or complete.
 
+mod rows;
 mod server;
 mod table;
 
@@ -11,7 +12,8 @@ use crate::config::{Claim, Database};
 use crate::error::Result;
 
 use super::connect::session::{Opening, Session, within_limits};
-use super::table::shape::PayloadType;
+use super::sql::Fit;
+use super::table::Queried;
 
 pub use super::table::advice::Suggestion;
 pub use server::ServerFacts;
@@ -24,8 +26,10 @@ pub struct Inspector {
     claim: Claim,
     opening: Opening,
     session: Option<Session>,
-    /// As it was found, once it was.
-    payload: PayloadType,
+    /// Set by `payload_type`.
+    fit: Fit,
+    /// The rows that `unreadable` found.
+    unreadable: Vec<i64>,
 }
 
 impl Inspector {
@@ -36,7 +40,8 @@ impl Inspector {
             claim: claim.clone(),
             opening: Opening::default(),
             session: None,
-            payload: PayloadType::Text,
+            fit: Fit::default(),
+            unreadable: Vec::new(),
         }
     }
 
@@ -53,7 +58,7 @@ impl Inspector {
     fn ask<T: Send + 'static>(
         &mut self,
         what: &'static str,
-        work: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
+        work: impl FnOnce(&mut Client) -> Queried<T> + Send + 'static,
     ) -> Result<T> {
         self.on_session(what, move |client, begin| within_limits(client, begin, what, work))
     }

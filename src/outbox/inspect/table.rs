@@ -1,7 +1,5 @@
 //! The table: what we may do there, what it is, and what waits in it.
 
-use std::sync::Arc;
-
 use postgres::Row;
 use postgres::types::Type;
 
@@ -12,15 +10,14 @@ use crate::message::HEADERS_TEXT_MAX;
 use super::{Inspector, Suggestion};
 use crate::outbox::claim::take::count;
 use crate::outbox::sql::{Statements, explain, quoted, quoted_table, sql, suffixed};
-use crate::outbox::table::advice;
-use crate::outbox::table::shape;
+use crate::outbox::table::Queried;
+use crate::outbox::table::advice::{self, Depth, Flaw};
+use crate::outbox::table::sequence::{self, Sequence};
+use crate::outbox::table::shape::{self, Shape};
 
 /// The columns that a relay writes.
 const WRITTEN: &[&str] =
     &["status", "fail_count", "available_at", "last_retried_at", "published_at", "last_error"];
-
-/// How many unfinished events are looked at from either end of the table.
-const LOOKED_AT: i64 = 5_000;
 
 /// What a role may do on a table of the name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,11 +110,11 @@ impl Inspector {
     /// What the table lacks, and what to do.
     pub fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
-        let payload = self.on_session("looking at the table", move |client, begin| {
-            shape::complete(client, begin, &table)
+        let shape = self.on_session("looking at the table", move |client, begin| {
+            Shape::complete(client, begin, &table)
         })?;
-        self.payload = payload;
-        Ok(payload.name())
+        self.fit = shape.fit();
+        Ok(shape.payload().name())
     }
 
     /// As [`advice`](crate::outbox::advice), in parts.
@@ -125,12 +122,19 @@ impl Inspector {
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
-        let (table, zone_is_set) = (self.database.table.clone(), self.database.time_zone.is_some());
-        let found = advice::suggestions(self.session()?, &table, zone_is_set);
-        if found.is_err() {
-            self.session = None;
-        }
-        found
+        Ok(self.flaws()?.into_iter().map(|it| it.suggestion).collect())
+    }
+
+    pub(crate) fn flaws(&mut self) -> Result<Vec<Flaw>> {
+        let (database, max_failures) = (self.database.clone(), self.claim.max_failures);
+        self.on_session("looking at the table", move |client, begin| {
+            advice::flaws(client, begin, &database, max_failures, Depth::Full)
+        })
+    }
+
+    pub(crate) fn sequence(&mut self) -> Result<Option<Sequence>> {
+        let table = self.database.table.clone();
+        self.ask("looking at the sequence", move |client| sequence::read(client, &table))
     }
 
     /// The triggers, rules and policies of the table and its children that see a settle or decide about it.
@@ -179,48 +183,25 @@ impl Inspector {
                         (&payload_max, Type::INT4),
                         (&headers_max, Type::INT4),
                         (&rows_max, Type::INT8),
-                        (&0_i64, Type::INT8),
+                        (&i64::MIN, Type::INT8),
                         (&Vec::<String>::new(), Type::TEXT_ARRAY),
                         (&Vec::<i64>::new(), Type::INT8_ARRAY),
+                        (&0_i32, Type::INT4),
                     ],
                 )?;
-                let lines =
-                    rows.iter().map(|row| row.try_get(0)).collect::<std::result::Result<Vec<_>, _>>()?;
+                let lines = rows.iter().map(|row| row.try_get(0)).collect::<Queried<Vec<_>>>()?;
                 Ok(Plan { uses_index: goes_along(&lines, &index), index })
             })
         })
     }
 
-    /// The kinds of unfinished events, the most frequent first, at most `kinds_max`: those of the first and last five
-    /// thousand.
-    ///
-    /// # Errors
-    /// The database cannot be reached, or refuses.
-    pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
-        let (statements, kinds_max) = (self.statements(), i64::try_from(kinds_max).unwrap_or(i64::MAX));
-        self.ask("looking for the types of events", move |client| {
-            client.batch_execute(sql!("query/walk_begin"))?;
-            let parameters: &[(&(dyn postgres::types::ToSql + Sync), Type)] =
-                &[(&LOOKED_AT, Type::INT8), (&kinds_max, Type::INT8)];
-            client
-                .query_typed(&statements.of(sql!("query/check_kinds")), parameters)?
-                .iter()
-                .map(kind)
-                .collect()
-        })
-    }
-
-    fn statements(&self) -> Arc<Statements> {
+    pub(super) fn statements(&self) -> Statements {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Arc::new(Statements::new(
-            &database,
-            self.claim.on_dead,
-            crate::outbox::sql::Fit { payload_text: self.payload.as_text(), ..Default::default() },
-        ))
+        Statements::new(&database, self.claim.on_dead, self.fit)
     }
 }
 
-fn grants(row: &Row, name: &str, role: &str) -> std::result::Result<Grants, postgres::Error> {
+fn grants(row: &Row, name: &str, role: &str) -> Queried<Grants> {
     let schema: String = row.try_get(0)?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quoted(role));
@@ -248,17 +229,6 @@ fn grants(row: &Row, name: &str, role: &str) -> std::result::Result<Grants, post
             }
         },
         bytes: u64::try_from(row.try_get::<_, i64>(8)?).unwrap_or(0),
-    })
-}
-
-fn kind(row: &Row) -> std::result::Result<Kind, postgres::Error> {
-    let count = |at: usize| Ok(u64::try_from(row.try_get::<_, i64>(at)?).unwrap_or(0));
-    Ok(Kind {
-        event_type: row.try_get(0)?,
-        exchange: row.try_get(1)?,
-        routing_key: row.try_get(2)?,
-        count: count(3)?,
-        keyless: count(4)?,
     })
 }
 

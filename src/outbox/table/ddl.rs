@@ -2,36 +2,78 @@
 
 use crate::config::TableName;
 
-use crate::outbox::sql::{filled, quoted, quoted_table, sql, suffixed};
+use crate::outbox::sql::{filled, part, quoted, quoted_table, sql, suffixed};
 
-const COLUMNS: &str = sql!("schema/0001_event_outbox");
 const INDEXES: &str = sql!("schema/0002_indexes");
-const AUTOVACUUM: &str = sql!("schema/0003_autovacuum");
-const VALIDATION: &str = sql!("schema/0007_validation");
 
-/// What the names of the schema's indexes end with, in the order in which it makes them.
-const INDEX_SUFFIXES: [&str; 4] = ["unfinished", "keys", "held", "refused"];
+/// How the names of our indexes end, in the order of the schema's files.
+pub(super) const INDEX_SUFFIXES: [&str; 6] =
+    ["unfinished", "keys", "held", "refused", "event_id", "event_text"];
+
+/// Creates the table with its indexes.
+pub(super) fn create(table: &TableName) -> String {
+    let indexes = named(&INDEXES.replace(" {concurrently}", ""), table);
+    [columns(table), validation(table), indexes, autovacuum(table)].join("\n")
+}
 
 /// Creates the table, or adds the columns that it lacks.
-pub(crate) fn columns(table: &TableName) -> String {
-    named(COLUMNS, table)
+pub(super) fn columns(table: &TableName) -> String {
+    named(sql!("schema/0001_event_outbox"), table)
 }
 
 /// Validates the constraint that was added with the columns.
-pub(crate) fn validation(table: &TableName) -> String {
-    named(VALIDATION, table)
+pub(super) fn validation(table: &TableName) -> String {
+    named(sql!("schema/0007_validation"), table)
 }
 
-/// Fills in the table, and its name as a text: whatever is in it, and whatever the session takes for an escape.
-fn named(text: &str, table: &TableName) -> String {
-    let name = quoted_table(table);
-    let literal = format!("E'{}'", name.replace('\\', "\\\\").replace('\'', "''"));
-    let text = text.replace("$do$", &dollar_quote("do", table));
-    filled(&text, &[("table", &name), ("table_name", &literal)])
+/// Sets autovacuum for a queue.
+pub(super) fn autovacuum(table: &TableName) -> String {
+    named(sql!("schema/0003_autovacuum"), table)
 }
 
-/// What stands around a text that names the table: `$word$`, or, where the table's name holds that, another one.
-pub(crate) fn dollar_quote(word: &str, table: &TableName) -> String {
+/// Builds one index without blocking writers. Cannot run in a transaction.
+pub(super) fn index_create(table: &TableName, suffix: &str) -> String {
+    let all = part(&[INDEXES, sql!("schema/0008_event_id")].concat());
+    let statement = all.split(';').zip(INDEX_SUFFIXES).find(|(_, it)| *it == suffix);
+    named(statement.unwrap_or_default().0, table)
+}
+
+pub(super) fn index_drop(table: &TableName, suffix: &str) -> String {
+    filled(sql!("query/index_drop"), &[("index", &quoted_index(table, suffix))])
+}
+
+/// An index's quoted name, in the table's schema.
+pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
+    quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, suffix) })
+}
+
+/// Creates the table's schema, if its name has one.
+pub(super) fn schema_create(table: &TableName) -> String {
+    let create = |schema: &String| filled(sql!("query/schema_create"), &[("schema", &quoted(schema))]);
+    table.schema.as_ref().map(create).unwrap_or_default()
+}
+
+/// The statement for the table's full name. If the schema is not known, the server fills it in when the SQL is applied.
+pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> String) -> String {
+    // No identifier holds a NUL.
+    const UNKNOWN: &str = "\0";
+    if table.schema.is_some() {
+        return statement(table);
+    }
+    let statement = statement(&TableName { schema: Some(UNKNOWN.into()), name: table.name.clone() });
+    filled(
+        sql!("query/in_schema"),
+        &[
+            ("statement", &statement.replace('%', "%%").replace(&quoted(UNKNOWN), "%1$s")),
+            ("outer", &dollar_quote("do", table)),
+            ("inner", &dollar_quote("sql", table)),
+            ("table_name", &literal(table)),
+        ],
+    )
+}
+
+/// A dollar quote that does not occur in the table's name: `$word$`, else `$word1$`, and so on.
+pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
     let name = quoted_table(table);
     let quotes = (1..).map(|n| format!("${word}{n}$"));
     let mut quotes = std::iter::once(format!("${word}$")).chain(quotes);
@@ -39,65 +81,32 @@ pub(crate) fn dollar_quote(word: &str, table: &TableName) -> String {
     quotes.find(|quote| !name.contains(quote.as_str())).unwrap_or_default()
 }
 
-/// Creates the indexes.
-pub(crate) fn indexes(table: &TableName) -> String {
-    index(&INDEXES.replace(" {concurrently}", ""), table)
-}
-
-/// The same, a statement for each, which builds it without keeping writers out. No transaction can do that.
-pub(crate) fn indexes_apart(table: &TableName) -> impl Iterator<Item = String> {
-    const CREATE: &str = "create index";
-    // Before a name is in it, which may hold anything.
-    let statements = INDEXES.split(CREATE).skip(1);
-    statements
-        .map(move |rest| index(&format!("{CREATE}{rest}").replace(" {concurrently}", " concurrently"), table))
-}
-
-fn index(text: &str, table: &TableName) -> String {
-    let name = quoted_table(table);
+/// Fills in the names of the table and its indexes.
+fn named(text: &str, table: &TableName) -> String {
+    let (name, literal) = (quoted_table(table), literal(table));
     let indexes = INDEX_SUFFIXES.map(|it| (format!("index_{it}"), quoted(&suffixed(table, it))));
-    let mut values = vec![("table", name.as_str())];
+    let mut values =
+        vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
     values.extend(indexes.iter().map(|(place, index)| (place.as_str(), index.as_str())));
-    filled(text, &values)
+    filled(&text.replace("$do$", &dollar_quote("do", table)), &values)
 }
 
-/// Sets autovacuum for a queue.
-pub(crate) fn autovacuum(table: &TableName) -> String {
-    AUTOVACUUM.replace("{table}", &quoted_table(table))
-}
-
-/// Creates the schema that the table is to live in, unless the search path finds it.
-pub(crate) fn schema_create(table: &TableName) -> String {
-    let create = |schema: &String| sql!("query/schema_create").replace("{schema}", &quoted(schema));
-    table.schema.as_ref().map(create).unwrap_or_default()
-}
-
-/// Drops an index of the table, by its quoted name.
-pub(crate) fn index_drop(index: &str) -> String {
-    sql!("query/index_drop").replace("{index}", index)
-}
-
-/// The quoted names of the table's indexes, in the table's schema, in the order in which the schema makes them.
-pub(crate) fn quoted_indexes(table: &TableName) -> impl Iterator<Item = String> + '_ {
-    INDEX_SUFFIXES.iter().map(|suffix| {
-        quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, suffix) })
-    })
+/// The table's quoted name as a string constant, whatever `standard_conforming_strings` is.
+fn literal(table: &TableName) -> String {
+    format!("E'{}'", quoted_table(table).replace('\\', "\\\\").replace('\'', "''"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::outbox::table::shape::PayloadType;
 
     fn table(text: &str) -> TableName {
         TableName::parse(text).unwrap()
     }
 
     fn all_of(table: &TableName) -> String {
-        let append = crate::outbox::table::function::create(table, PayloadType::Text);
-        let apart: String = indexes_apart(table).collect();
-        let notify = crate::outbox::notify_sql(table);
-        [columns(table), validation(table), indexes(table), apart, autovacuum(table), append, notify].concat()
+        let apart = INDEX_SUFFIXES.map(|it| index_create(table, it)).concat();
+        [crate::outbox::schema_sql(table), apart, crate::outbox::notify_sql(table)].concat()
     }
 
     #[test]

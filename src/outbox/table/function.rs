@@ -1,22 +1,22 @@
-//! The function through which applications append: its name, its text, and whether the one in the database is it.
+//! The append function: its name, its text, and whether the database has the current one.
 
 use postgres::Client;
 use postgres::types::Type;
 
 use crate::config::TableName;
-use crate::error::{Error, Kind, Result};
 
+use super::advice::Flaw;
 use super::ddl::dollar_quote;
-use super::shape::{self, PayloadType};
-use crate::outbox::connect::failure::failure;
+use super::shape::{Home, PayloadType, Shape};
+use super::{Queried, init_command};
 use crate::outbox::sql::{filled, quoted_table, sql, suffixed};
 
 const CREATE: &str = sql!("schema/0004_append");
 
-/// What stands around the function's body.
+/// The quotes around the function's body.
 const BODY: &str = "$body$";
 
-/// Its parameters' types, as the catalogue finds a function by them.
+/// The types of its parameters.
 const ARGUMENTS: &str = "(text, text, text, jsonb, interval, interval, text, text, text)";
 
 /// The function's quoted name, in the table's schema.
@@ -33,7 +33,7 @@ pub(crate) fn create(table: &TableName, payload: PayloadType) -> String {
     fill(&CREATE.replace(BODY, &dollar_quote("body", table)), table, payload)
 }
 
-/// What the catalogue keeps of it.
+/// The body, as the catalogue stores it.
 fn body(table: &TableName, payload: PayloadType) -> String {
     fill(CREATE.split(BODY).nth(1).unwrap_or_default(), table, payload)
 }
@@ -43,46 +43,44 @@ fn fill(text: &str, table: &TableName, payload: PayloadType) -> String {
     filled(text, &[("append", &name), ("table", &table), ("payload_value", payload.of_text())])
 }
 
-/// What is to be done about the function.
-pub(crate) enum Needed {
-    Nothing,
-    /// This is to be run.
-    Create(String),
+/// What bears the name of one of our functions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FunctionState {
+    Current,
+    Missing,
+    Outdated,
+    /// Somebody else's function.
+    Foreign,
 }
 
-/// Looks at the function of a table that exists.
-///
-/// # Errors
-/// The catalogue cannot be read; a function of that name is somebody else's.
-pub(crate) fn needed(client: &mut Client, table: &TableName, payload: PayloadType) -> Result<Needed> {
-    let failed = |error: postgres::Error| failure("looking at the function that appends", &error);
-    let homes = client
-        .query_typed(sql!("query/table_home"), &[(&quoted_table(table), Type::TEXT)])
-        .map_err(failed)?;
-    let Some(home) = homes.first() else {
-        return Err(Error::new(Kind::Configuration, format!("table {table} is gone")));
+/// `table` must have its schema.
+pub(super) fn state(client: &mut Client, table: &TableName, payload: PayloadType) -> Queried<FunctionState> {
+    let signature = format!("{}{ARGUMENTS}", name(table));
+    let rows = client.query_typed(sql!("query/append_state"), &[(&signature, Type::TEXT)])?;
+    let Some(row) = rows.first() else { return Ok(FunctionState::Missing) };
+    let (found, has_path, is_orphan): (&str, bool, bool) =
+        (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
+    // The first release printed SQL that names the table without its schema.
+    let bare = TableName { schema: None, ..table.clone() };
+    let writes_into = |it| found.contains(&format!(" into {} (", quoted_table(it)));
+    Ok(if found == body(table, payload) || has_path && found == body(&bare, payload) {
+        FunctionState::Current
+    } else if is_orphan || writes_into(table) || writes_into(&bare) {
+        FunctionState::Outdated
+    } else {
+        FunctionState::Foreign
+    })
+}
+
+pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Flaw>> {
+    let (what, first) = match state(client, &home.table, shape.payload())? {
+        FunctionState::Current => return Ok(None),
+        FunctionState::Missing => ("is missing, so every append through it fails", ""),
+        FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
+        FunctionState::Foreign => ("does not append to this table", "rename it, then "),
     };
-    // In the table's own schema, and with its name in full, so that it does not matter who finds it by which path.
-    let full = TableName { schema: Some(home.try_get(0).map_err(failed)?), name: table.name.clone() };
-    let signature = format!("{}{ARGUMENTS}", name(&full));
-    let rows = client.query_typed(sql!("query/append_state"), &[(&signature, Type::TEXT)]).map_err(failed)?;
-    let wanted = create(&full, payload);
-    let Some(row) = rows.first() else {
-        return Ok(Needed::Create(wanted));
-    };
-    let found: String = row.try_get(0).map_err(failed)?;
-    let bare = TableName { schema: None, ..full.clone() };
-    // Printed SQL names the table as it was told to.
-    if [&full, &bare].into_iter().any(|it| body(it, payload) == found) {
-        return Ok(Needed::Nothing);
-    }
-    let ours = [&full, &bare].into_iter().any(|it| found.contains(&format!(" into {} (", quoted_table(it))));
-    if ours {
-        return Ok(Needed::Create(wanted));
-    }
-    let what = format!("function {} exists and does not append to table {table}", name(&full));
-    Err(Error::new(Kind::Configuration, what)
-        .with_remedy(format!("rename it, then run: {}", shape::init(table))))
+    let remedy = format!("{first}run {}", init_command(&shape.table));
+    Ok(Some(Flaw::new("append", format!("function {} {what}", name(&home.table)), remedy)))
 }
 
 #[cfg(test)]

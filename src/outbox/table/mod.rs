@@ -1,8 +1,29 @@
-//! The table as it should be, and what it is: `init`, and the look that each session takes.
+//! Compares the table with what the relay needs, and creates or completes it (`init`).
 
 pub(super) mod advice;
-pub(super) mod ddl;
+mod ddl;
 pub(super) mod function;
+mod index;
 pub(super) mod notify;
 pub(super) mod schema;
+pub(super) mod sequence;
 pub(super) mod shape;
+pub(super) mod trial;
+
+use crate::config::TableName;
+use crate::error::{Error, Kind};
+use crate::remedy;
+
+/// The client's own result. The caller that opened the transaction turns its error into ours.
+pub(super) type Queried<T> = Result<T, postgres::Error>;
+
+/// The command that creates or completes the table.
+pub(super) fn init_command(table: &TableName) -> String {
+    remedy::outboxd("init", table)
+}
+
+/// The error for a table that is not there.
+pub(super) fn missing(table: &TableName) -> Error {
+    Error::new(Kind::Configuration, format!("table {table} does not exist"))
+        .with_remedy(format!("create it with: {}", init_command(table)))
+}

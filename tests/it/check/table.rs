@@ -173,7 +173,7 @@ fn looking_changes_nothing() {
 }
 
 /// What is said where nothing sees it.
-const UNSEEN: &str = "no trigger, rule or policy sees what the relay writes; constraints were not looked at";
+const UNSEEN: &str = "no trigger, rule or policy sees what the relay writes";
 
 #[test]
 fn triggers_and_rules_that_see_what_the_relay_writes_are_warnings() {

@@ -1,0 +1,13 @@
+-- The rising sequence that gives the table its ids: an identity's, or the one that is the column's default.
+-- Parameters: $1 the table's quoted name.
+-- No rows if there is none. Reads the catalogue only.
+select
+    seqrelid::regclass::text as name,
+    has_sequence_privilege(seqrelid, 'select') and has_column_privilege(attrelid, attnum, 'select') as is_readable
+from pg_attribute
+left join pg_attrdef on adrelid = attrelid and adnum = attnum
+join pg_sequence on case
+    when adbin is null then seqrelid = pg_get_serial_sequence($1, 'id')::regclass
+    else pg_get_expr(adbin, adrelid) = 'nextval(''' || replace(seqrelid::regclass::text, '''', '''''') || '''::regclass)'
+end
+where attrelid = to_regclass($1) and attname = 'id' and seqincrement > 0

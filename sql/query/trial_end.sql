@@ -1,0 +1,3 @@
+-- Ends what `trial_begin` began, whether it failed or not.
+rollback to savepoint trial;
+release savepoint trial

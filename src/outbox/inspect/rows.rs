@@ -1,0 +1,156 @@
+//! The rows: which kinds of events wait, and which rows are odd. Every search is bounded by rows or by time.
+
+use std::time::{Duration, Instant};
+
+use postgres::types::Type;
+use postgres::{Client, Row};
+
+use super::{Inspector, Kind};
+use crate::error::Result;
+use crate::outbox::Outbox;
+use crate::outbox::sql::{Statements, sql};
+use crate::outbox::table::Queried;
+use crate::outbox::table::trial::attempt;
+
+const UNFINISHED: &str = "'WAITING', 'FAILED'";
+const DEAD: &str = "'DEAD'";
+
+/// How many events from either end of the table are sorted into kinds.
+const SAMPLE_ROWS: i64 = 5_000;
+
+/// How long to search for unreadable rows: once among unfinished events, once among dead ones.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+
+/// The search ends after this many unreadable rows.
+const UNREADABLE_MAX: usize = 100;
+
+/// Unfinished and dead rows that cannot be read.
+#[derive(Default)]
+pub(crate) struct UnreadableRows {
+    /// Each row's id, and its event id if that can be read.
+    pub(crate) rows: Vec<(i64, Option<String>)>,
+    /// Whether the search ended at one of its bounds.
+    pub(crate) is_partial: bool,
+}
+
+/// Odd rows among the newest: how many there are, and the lowest id.
+pub(crate) struct Strays {
+    pub(crate) without_status: (i64, Option<i64>),
+    pub(crate) future: (i64, Option<i64>),
+}
+
+impl Inspector {
+    /// The kinds of the first and last 5,000 unfinished events: the `kinds_max` most frequent, in that order.
+    ///
+    /// # Errors
+    /// The database cannot be reached, or refuses.
+    pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
+        self.kinds_of(UNFINISHED, false, kinds_max)
+    }
+
+    /// The kinds of unfinished events with an `x-delay` header. If there are none, those of dead ones.
+    pub(crate) fn delayed_kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
+        let kinds = self.kinds_of(UNFINISHED, true, kinds_max)?;
+        if kinds.is_empty() { self.kinds_of(DEAD, true, kinds_max) } else { Ok(kinds) }
+    }
+
+    fn kinds_of(&mut self, statuses: &str, only_delayed: bool, kinds_max: usize) -> Result<Vec<Kind>> {
+        let statement = self.statements().with(sql!("query/check_kinds"), &[("statuses", statuses)]);
+        let (kinds_max, left_out) = (i64::try_from(kinds_max).unwrap_or(i64::MAX), self.unreadable.clone());
+        self.ask("looking for the types of events", move |client| {
+            client.batch_execute(sql!("query/walk_begin"))?;
+            let rows = client.query_typed(
+                &statement,
+                &[
+                    (&SAMPLE_ROWS, Type::INT8),
+                    (&kinds_max, Type::INT8),
+                    (&left_out, Type::INT8_ARRAY),
+                    (&only_delayed, Type::BOOL),
+                ],
+            )?;
+            rows.iter().map(kind).collect()
+        })
+    }
+
+    /// Searches for rows that cannot be read. Later questions leave them out.
+    pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
+        let statements = self.statements();
+        let found = self.ask("reading the events", move |client| {
+            client.batch_execute(sql!("query/walk_begin"))?;
+            let mut found = UnreadableRows::default();
+            found.search(client, &statements, UNFINISHED)?;
+            found.search(client, &statements, DEAD)?;
+            Ok(found)
+        })?;
+        self.unreadable = found.rows.iter().map(|(id, _)| *id).collect();
+        Ok(found)
+    }
+}
+
+impl UnreadableRows {
+    /// Reads page by page. A page that fails is halved until single rows are left.
+    fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> Queried<()> {
+        let next_page = statements.with(sql!("query/check_page"), &[("statuses", statuses)]);
+        let (read, name) =
+            (statements.of(sql!("query/check_readable")), statements.of(sql!("query/check_event_id")));
+        let (started, mut from) = (Instant::now(), Some(i64::MIN));
+        while let Some(lowest) = from {
+            let page = client.query_typed(&next_page, &[(&lowest, Type::INT8)])?;
+            let page = page.iter().map(|row| row.try_get(0)).collect::<Queried<Vec<i64>>>()?;
+            from = page.last().and_then(|id| id.checked_add(1));
+            let mut pieces = vec![page.as_slice()];
+            while let Some(ids) = pieces.pop() {
+                let left = SEARCH_TIME.saturating_sub(started.elapsed());
+                if left.is_zero() || self.rows.len() >= UNREADABLE_MAX {
+                    self.is_partial = true;
+                    return Ok(());
+                }
+                match (
+                    attempt(client, &read, &[(&ids, Type::INT8_ARRAY), (&left.as_secs_f64(), Type::FLOAT8)])?,
+                    ids,
+                ) {
+                    (Ok(_), _) => {}
+                    (Err(error), []) => return Err(error),
+                    (Err(_), [id]) => {
+                        let row = attempt(client, &name, &[(id, Type::INT8)])?.unwrap_or_default().pop();
+                        self.rows.push((*id, row.map_or(Ok(None), |row| text(&row, 0))?));
+                    }
+                    (Err(_), _) => pieces.extend(ids.rchunks(ids.len().div_ceil(2))),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Outbox {
+    /// Asked of the outbox, because only its sessions have the configured time zone.
+    pub(crate) fn strays(&mut self) -> Result<Strays> {
+        self.with_session(|ready| {
+            let statement = ready.statements.of(sql!("query/check_strays"));
+            ready.session.within_limits("looking at the newest events", move |client| {
+                client.batch_execute(sql!("query/walk_begin"))?;
+                let row = client.query_typed_one(&statement, &[])?;
+                Ok(Strays {
+                    without_status: (row.try_get(0)?, row.try_get(1)?),
+                    future: (row.try_get(2)?, row.try_get(3)?),
+                })
+            })
+        })
+    }
+}
+
+fn kind(row: &Row) -> Queried<Kind> {
+    let count = |at: usize| Ok(u64::try_from(row.try_get::<_, i64>(at)?).unwrap_or(0));
+    Ok(Kind {
+        event_type: text(row, 0)?.unwrap_or_default(),
+        exchange: text(row, 1)?,
+        routing_key: text(row, 2)?,
+        count: count(3)?,
+        keyless: count(4)?,
+    })
+}
+
+fn text(row: &Row, at: usize) -> Queried<Option<String>> {
+    Ok(row.try_get::<_, Option<&[u8]>>(at)?.map(|it| String::from_utf8_lossy(it).into_owned()))
+}

@@ -1,0 +1,148 @@
+//! Which of our indexes the table lacks.
+
+use postgres::Client;
+use postgres::types::Type;
+
+use super::advice::Flaw;
+use super::ddl::{INDEX_SUFFIXES, quoted_index};
+use super::shape::Shape;
+use super::{Queried, init_command};
+use crate::config::TableName;
+use crate::outbox::sql::{quoted_table, sql};
+
+/// How to recognise one of our partial indexes.
+struct PartialIndex {
+    /// Pieces of its definition, as the server prints it.
+    parts: &'static [&'static str],
+    /// The statuses that its rows have.
+    statuses: &'static [&'static str],
+}
+
+const KEY: &str = "ordering_key";
+const UNFINISHED: &[&str] = &["DEAD", "FAILED", "WAITING"];
+
+/// In the order of the schema.
+const PARTIAL: [PartialIndex; 4] = [
+    PartialIndex { parts: &["(id)"], statuses: &["FAILED", "WAITING"] },
+    PartialIndex { parts: &[KEY, "COLLATE \"C\"", ", id)"], statuses: UNFINISHED },
+    PartialIndex { parts: &[KEY, "COLLATE \"C\"", ", id)", "available_at"], statuses: UNFINISHED },
+    PartialIndex { parts: &["(id)"], statuses: &["DEAD", "FAILED"] },
+];
+
+/// What bears the name of one of our indexes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IndexState {
+    Missing,
+    /// An interrupted build left it behind.
+    Invalid,
+    Usable,
+    /// An index of the table with another definition.
+    Different,
+    /// Not an index of the table.
+    Foreign,
+}
+
+/// The suffixes of the partial indexes, which every outbox needs.
+pub(super) fn partial() -> Vec<&'static str> {
+    INDEX_SUFFIXES.into_iter().take(PARTIAL.len()).collect()
+}
+
+/// The suffixes of the indexes that lookups by event id need, and that the table has under no name.
+pub(super) fn for_event_id(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
+    let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
+    let row =
+        client.query_typed_one(sql!("query/index_event_id"), &[(&quoted_table(&shape.table), Type::TEXT)])?;
+    let served =
+        [("event_id", row.try_get(0)?), ("event_text", column.kind != "character" || row.try_get(1)?)];
+    Ok(served.into_iter().filter(|(_, is_served)| !is_served).map(|(suffix, _)| suffix).collect())
+}
+
+pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Queried<IndexState> {
+    let (index, table) = (quoted_index(table, suffix), quoted_table(table));
+    let rows =
+        client.query_typed(sql!("query/index_state"), &[(&index, Type::TEXT), (&table, Type::TEXT)])?;
+    let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
+    let definition = row.try_get(2)?;
+    let fits = INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, it)| *name == suffix && it.fits(definition));
+    Ok(match (row.try_get(0)?, row.try_get(1)?) {
+        (false, _) => IndexState::Foreign,
+        (true, false) => IndexState::Invalid,
+        (true, true) if fits => IndexState::Usable,
+        (true, true) => IndexState::Different,
+    })
+}
+
+pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -> Queried<Vec<Flaw>> {
+    let mut flaws = Vec::new();
+    for suffix in suffixes {
+        let (index, run) = (quoted_index(table, suffix), format!("run {}", init_command(table)));
+        let effect = if partial().contains(suffix) {
+            ""
+        } else {
+            ", so a lookup by event_id may read the whole table"
+        };
+        let (what, remedy) = match state(client, table, suffix)? {
+            IndexState::Usable => continue,
+            IndexState::Missing => (format!("table {table} lacks the index {index}{effect}"), run),
+            IndexState::Invalid => {
+                (format!("the index {index} is not valid, its build was interrupted"), run)
+            }
+            IndexState::Different | IndexState::Foreign => (
+                format!("{index} is not the index that outboxd makes"),
+                format!("drop or rename it, then {run}"),
+            ),
+        };
+        flaws.push(Flaw::new("indexes", what, remedy));
+    }
+    Ok(flaws)
+}
+
+impl PartialIndex {
+    /// Whether this is its definition. The server writes casts that depend on the columns' types, so only what matters is
+    /// compared: the columns in their order, and the statuses.
+    fn fits(&self, definition: &str) -> bool {
+        let (_, condition) = definition.split_once(" WHERE ").unwrap_or_default();
+        let mut statuses: Vec<&str> = condition
+            .split('\'')
+            .skip(1)
+            .step_by(2)
+            .filter(|word| word.chars().all(char::is_uppercase))
+            .collect();
+        statuses.sort_unstable();
+        statuses.dedup();
+        let keyed = self.parts.contains(&KEY);
+        statuses == self.statuses
+            && definition.starts_with("btree (")
+            && definition.contains(KEY) == keyed
+            && definition.contains("available_at") == self.parts.contains(&"available_at")
+            && self.parts.iter().all(|part| definition.contains(part))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_is_known_by_its_columns_and_statuses() {
+        let unfinished = "btree (id) WHERE (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text]))";
+        let cast = "btree (id) WHERE ((status)::text = ANY ((ARRAY['WAITING'::character varying, 'FAILED'::character varying])::text[]))";
+        let keys = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])))";
+        let held = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])) AND ((status = 'DEAD'::text) OR (available_at IS NOT NULL)))";
+        let refused = "btree (id) WHERE (status = ANY (ARRAY['FAILED'::text, 'DEAD'::text]))";
+        let all = [unfinished, keys, held, refused];
+        for (n, kind) in PARTIAL.iter().enumerate() {
+            for (m, definition) in all.iter().enumerate() {
+                assert_eq!(kind.fits(definition), n == m, "{n} {definition}");
+            }
+            for other in [
+                "",
+                "btree (id)",
+                "btree (event_id) WHERE (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text]))",
+            ] {
+                assert!(!kind.fits(other), "{other}");
+            }
+        }
+        assert!(PARTIAL[0].fits(cast));
+    }
+}

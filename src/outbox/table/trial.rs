@@ -1,0 +1,317 @@
+//! Asks the server whether the table takes what the relay, the operator's commands and the append function will write.
+//!
+//! The server evaluates types and constraints on made-up values. Nothing is written, and no trigger runs.
+
+use postgres::error::SqlState;
+use postgres::types::{ToSql, Type};
+use postgres::{Client, Row};
+
+use super::Queried;
+use super::advice::Flaw;
+use super::shape::{Column, Home, Shape, column_names};
+use crate::outbox::connect::failure::{failure, lacks_replica_identity};
+use crate::outbox::sql::{filled, quoted, quoted_table, sql};
+
+/// The shortest `last_error` that holds the relay's marks, in characters.
+const LAST_ERROR_MIN: usize = 64;
+
+/// Columns that may hold anything when the relay gets to a row.
+const VARYING: &str = "id event_id event_type payload created_at expired_at fail_count ordering_key headers \
+    exchange routing_key";
+
+/// Who needs a write. The most important comes first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Need {
+    Relay,
+    /// The relay, in rare cases: a lost confirm, a nack, a long reason, an unsendable event.
+    Rare,
+    Append,
+    Retry,
+    Skip,
+}
+
+/// The values that one statement writes; `None` is null.
+struct Write {
+    need: Need,
+    status: &'static str,
+    values: Vec<(&'static str, Option<String>)>,
+}
+
+/// Mirrors the settle statements, `retry.sql`, `skip.sql` and the append function.
+fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
+    let reason = |length: usize| "x".repeat(length.min(shape.last_error_max()));
+    let (short, long, limit) = (reason(16), reason(1000), max_failures.to_string());
+    let write = |need, status, set: &[(&'static str, &str)], cleared: &[&'static str]| {
+        let set = set.iter().copied().chain([("status", status)]).map(|(name, it)| (name, Some(it.into())));
+        Write { need, status, values: set.chain(cleared.iter().map(|name| (*name, None))).collect() }
+    };
+    let (why, tried) = (("last_error", short.as_str()), ("last_retried_at", "now"));
+    let (now, later) = (("available_at", "now"), ("available_at", "tomorrow"));
+    let (uncounted, counted) = (("fail_count", "0"), ("fail_count", "1"));
+    let new = [("event_id", "01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W"), ("created_at", "now"), uncounted];
+    let optional = ["ordering_key", "headers", "exchange", "routing_key", "expired_at", "available_at"];
+    vec![
+        write(Need::Append, "WAITING", &new, &optional),
+        write(Need::Rare, "WAITING", &[why, tried], &[]),
+        write(Need::Relay, "FAILED", &[why, tried, later, counted], &[]),
+        write(Need::Rare, "FAILED", &[("last_error", &long), tried, later, uncounted], &[]),
+        write(Need::Retry, "FAILED", &[why, now, uncounted], &["published_at", "last_retried_at"]),
+        write(Need::Relay, "PUBLISHED", &[("published_at", "now"), tried], &["last_error"]),
+        write(Need::Relay, "DEAD", &[why, tried], &[]),
+        write(Need::Rare, "DEAD", &[why, tried, ("fail_count", &limit)], &[]),
+        write(Need::Rare, "DEAD", &[why, uncounted], &[]),
+        write(Need::Relay, "EXPIRED", &[why, now], &[]),
+        write(Need::Skip, "SKIPPED", &[why, now], &[]),
+    ]
+}
+
+impl Write {
+    /// `None` if it leaves the column alone.
+    fn value(&self, column: &Column) -> Option<Option<&str>> {
+        self.values.iter().find(|(name, _)| *name == column.name).map(|(_, value)| value.as_deref())
+    }
+
+    /// The columns after this write, as a select list. `unknown` supplies those that could hold anything.
+    fn row(&self, columns: &[&Column], unknown: fn(&Column) -> &'static str) -> String {
+        let field = |column: &&Column| {
+            let varies = column.is_generated || VARYING.split(' ').any(|it| it == column.name);
+            let value = match (self.value(column), &column.default) {
+                (Some(value), _) => literal(value),
+                (None, Some(default)) if !varies => default.clone(),
+                _ if varies || column.is_not_null => unknown(column).into(),
+                _ => literal(None),
+            };
+            format!("({value})::{} as {}", column.base, quoted(&column.name))
+        };
+        columns.iter().map(field).collect::<Vec<_>>().join(", ")
+    }
+}
+
+/// Only for our own values, which need no escapes.
+fn literal(value: Option<&str>) -> String {
+    value.map_or("null".into(), |it| format!("'{it}'"))
+}
+
+/// What refuses a write.
+#[derive(PartialEq)]
+enum Obstacle {
+    Generated,
+    NotNull,
+    NoDefault,
+    Length,
+    Enum,
+    Domain,
+    Constraint { name: String, widening: Option<Widening> },
+}
+
+/// How a constraint on the status alone comes to take more statuses.
+#[derive(PartialEq)]
+enum Widening {
+    /// By an alternative to this condition.
+    Check(String),
+    /// By rows in this `table (column)`.
+    Rows(String),
+}
+
+/// An obstacle, the columns that it is about, and the writes that it refuses.
+struct Objection<'a> {
+    obstacle: Obstacle,
+    columns: Vec<&'a Column>,
+    writes: Vec<&'a Write>,
+}
+
+/// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is about the statement;
+/// the outer one is trouble with the server or the session.
+pub(crate) fn attempt(
+    client: &mut Client,
+    statement: &str,
+    parameters: &[(&(dyn ToSql + Sync), Type)],
+) -> Queried<Queried<Vec<Row>>> {
+    client.batch_execute(sql!("query/trial_begin"))?;
+    let is_trouble =
+        |code: &SqlState| ["08", "40", "53", "55P03", "57"].iter().any(|it| code.code().starts_with(it));
+    match client.query_typed(statement, parameters) {
+        Err(error) if error.code().is_none_or(is_trouble) => Err(error),
+        answer => client.batch_execute(sql!("query/trial_end")).map(|()| answer),
+    }
+}
+
+/// Everything that the table would refuse. Runs in the caller's transaction.
+pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Queried<Vec<Flaw>> {
+    let home = Home::read(client, &shape.table)?;
+    let table = quoted_table(&home.table);
+    let mut flaws: Vec<_> = home.flaw().into_iter().map(|it| it.fatal_if(!shape.is_complete())).collect();
+    let writes = writes(shape, max_failures);
+    let mut objections = of_columns(client, shape, &writes)?;
+    objections.extend(of_constraints(client, shape, &writes)?);
+    flaws.extend(objections.iter().filter_map(|it| it.flaw(shape, &home)));
+    if shape.last_error_max() < LAST_ERROR_MIN {
+        flaws.push(Flaw::new(
+            "columns",
+            format!("column last_error takes fewer than {LAST_ERROR_MIN} characters, so a second copy of an event may not be marked as one"),
+            format!("fix it with: alter table {table} alter last_error type text"),
+        ));
+    }
+    let update = attempt(client, &filled(sql!("query/trial_update"), &[("table", &table)]), &[])?;
+    if let Some(error) = update.err().filter(|it| it.as_db_error().is_some_and(lacks_replica_identity)) {
+        let what = "the table is published without a usable replica identity, so it refuses every update";
+        let error = failure(what, &error);
+        flaws.push(Flaw::new("replica_identity", what, error.remedy().unwrap_or_default()).fatal_if(true));
+    }
+    Ok(flaws)
+}
+
+fn of_columns<'a>(client: &mut Client, shape: &'a Shape, writes: &'a [Write]) -> Queried<Vec<Objection<'a>>> {
+    let mut objections = Vec::new();
+    for column in &shape.columns {
+        let mut found: Vec<Objection<'a>> = Vec::new();
+        for write in writes {
+            let Some(obstacle) = obstacle(client, column, write)? else { continue };
+            match found.iter_mut().find(|it| it.obstacle == obstacle) {
+                Some(known) => known.writes.push(write),
+                None => found.push(Objection { obstacle, columns: vec![column], writes: vec![write] }),
+            }
+        }
+        objections.extend(found);
+    }
+    Ok(objections)
+}
+
+fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Option<Obstacle>> {
+    let is_given = matches!(column.name.as_str(), "event_type" | "payload");
+    let value = match write.value(column) {
+        None if write.need != Need::Append => return Ok(None),
+        None if is_given => return Ok(column.is_generated.then_some(Obstacle::Generated)),
+        None if column.is_generated || column.default.is_some() => return Ok(None),
+        None if column.is_not_null || column.name == "id" => return Ok(Some(Obstacle::NoDefault)),
+        None => None,
+        Some(_) if column.is_generated => return Ok(Some(Obstacle::Generated)),
+        Some(None) if column.is_not_null => return Ok(Some(Obstacle::NotNull)),
+        // A cast would cut it without an error.
+        Some(Some(text)) if column.length.is_some_and(|it| it < text.len()) => {
+            return Ok(Some(Obstacle::Length));
+        }
+        Some(value) => value,
+    };
+    if !column.is_restricted {
+        return Ok(None);
+    }
+    let cast = filled(sql!("query/trial_value"), &[("value", &literal(value)), ("type", &column.declared)]);
+    let refused = attempt(client, &cast, &[])?.err();
+    Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
+        SqlState::INVALID_TEXT_REPRESENTATION => Some(Obstacle::Enum),
+        SqlState::CHECK_VIOLATION | SqlState::NOT_NULL_VIOLATION => Some(Obstacle::Domain),
+        _ => None,
+    }))
+}
+
+/// A constraint objects if it fails both with nulls and with samples in the columns that could hold anything.
+fn of_constraints<'a>(
+    client: &mut Client,
+    shape: &'a Shape,
+    writes: &'a [Write],
+) -> Queried<Vec<Objection<'a>>> {
+    let mut objections = Vec::new();
+    let table = quoted_table(&shape.table);
+    for row in client.query_typed(sql!("query/table_constraints"), &[(&table, Type::TEXT)])? {
+        let (names, condition): (Vec<&str>, String) = (row.try_get("columns")?, row.try_get("condition")?);
+        let columns: Vec<_> = names.iter().filter_map(|name| shape.column(name)).collect();
+        let applies =
+            |write: &&Write| write.need == Need::Append || columns.iter().any(|it| write.value(it).is_some());
+        let mut refused = Vec::new();
+        for write in writes.iter().filter(applies) {
+            let nulls = write.row(&columns, |_| "null");
+            let samples = write.row(&columns, |it| if it.is_time() { "'now'" } else { "'1'" });
+            let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
+            // An error proves nothing: the sample may not fit, or the role may lack a right.
+            let answer = attempt(client, &filled(sql!("query/trial_row"), &values), &[])?.unwrap_or_default();
+            if answer.first().map_or(Ok(false), |it| it.try_get(0))? {
+                refused.push(write);
+            }
+        }
+        let widening = match row.try_get("referenced")? {
+            _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => None,
+            Some(referenced) => Some(Widening::Rows(referenced)),
+            None => Some(Widening::Check(condition)),
+        };
+        let obstacle = Obstacle::Constraint { name: row.try_get("name")?, widening };
+        objections.push(Objection { obstacle, columns, writes: refused });
+    }
+    Ok(objections)
+}
+
+impl Objection<'_> {
+    /// `None` if no write is refused.
+    fn flaw(&self, shape: &Shape, home: &Home) -> Option<Flaw> {
+        let (need, column) = (self.writes.iter().map(|it| it.need).min()?, self.columns.first()?);
+        let mut statuses: Vec<_> = self.writes.iter().map(|it| it.status).collect();
+        statuses.dedup();
+        let list = statuses.join(", ");
+        let names: Vec<_> = self.columns.iter().map(|it| it.name.as_str()).collect();
+        let (cause, remedy) = self.explained(column, &statuses, &quoted_table(&home.table));
+        if names == ["status"] {
+            let only_skip = if need == Need::Skip { "; outboxd skip needs it" } else { "" };
+            let what = format!("its column status does not take {list} ({cause}){only_skip}");
+            return Some(Flaw::new("status", what, remedy).fatal_if(need != Need::Skip));
+        }
+        let (about, effect) = match need {
+            Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
+            Need::Rare => ("columns", format!("the relay cannot mark some events as {list}")),
+            Need::Append => ("append", "the append function and outboxd enqueue fail".into()),
+            Need::Retry => ("columns", "outboxd retry fails".into()),
+            Need::Skip => ("columns", "outboxd skip fails".into()),
+        };
+        // A trigger may supply what is missing. So may the application, on a table that a relay already works on.
+        let reads_others = names.iter().any(|it| !column_names().contains(it));
+        let may_pass = matches!(self.obstacle, Obstacle::NotNull | Obstacle::Constraint { .. })
+            && (home.rewrites_updates || reads_others && shape.is_complete());
+        let unless = if may_pass { ", unless a trigger or the application makes the row fit" } else { "" };
+        let what = format!("column {}: {cause}, so {effect}{unless}", names.join(", "));
+        Some(Flaw::new(about, what, remedy).fatal_if(need == Need::Relay && !may_pass))
+    }
+
+    /// The cause in words, and the remedy.
+    fn explained(&self, column: &Column, statuses: &[&str], table: &str) -> (String, String) {
+        let Column { name, declared, .. } = column;
+        let alter =
+            |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
+        let each = |between: &str| statuses.join(between);
+        match &self.obstacle {
+            Obstacle::Generated => ("it is generated".into(), alter("drop expression")),
+            Obstacle::NotNull => ("it takes no null".into(), alter("drop not null")),
+            Obstacle::NoDefault if name == "id" => (
+                "it has no default".into(),
+                alter("set not null, alter id add generated by default as identity"),
+            ),
+            Obstacle::NoDefault => ("it is required and has no default".into(), alter("drop not null")),
+            Obstacle::Length => (format!("{declared} is too short"), alter("type text")),
+            Obstacle::Enum => (
+                format!("enum {declared} has no such label"),
+                format!(
+                    "fix it with: alter type {declared} add value '{}'",
+                    each(&format!("'; alter type {declared} add value '"))
+                ),
+            ),
+            // Other columns may rely on the domain, so it stays as it is.
+            Obstacle::Domain => {
+                (format!("domain {declared} forbids the value"), alter(&format!("type {}", column.base)))
+            }
+            Obstacle::Constraint { name, widening } => {
+                let drop = format!("fix it with: alter table {table} drop constraint {name}");
+                let remedy = match widening {
+                    Some(Widening::Rows(of)) => {
+                        format!("fix it with: insert into {of} values ('{}')", each("'), ('"))
+                    }
+                    Some(Widening::Check(condition)) => {
+                        format!(
+                            "{drop}, add constraint {name} check ({condition} or status in ('{}')) not valid",
+                            each("', '")
+                        )
+                    }
+                    None => drop,
+                };
+                (format!("constraint {name} forbids the row"), remedy)
+            }
+        }
+    }
+}
