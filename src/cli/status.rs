@@ -71,22 +71,26 @@ fn look(config: Config) -> Overview {
         seen
     });
     let looked = look(&mut outbox).map(|mut it| {
-let observed = Observed {
-    broker: match &seen {
-        Ok(broker) => Condition::of_broker(&broker.alarms),
-        Err(error) => Condition::Unusable(error.to_string()),
-    },
-    database: if it.server.read_only { Condition::Unusable("it takes no writes".into()) } else { Condition::Usable },
-    backlog: Some(&it.backlog),
-    interval: Some(interval),
-    ..Observed::default()
-};
-// Every other problem has a line of its own in the output.
-if let Some(problem) = observed.problems().iter().find(|it| matches!(it, Problem::Unattended { .. })) {
-let send = remedy::outboxd(problem.command(), &table);
+        let observed = Observed {
+            broker: match &seen {
+                Ok(broker) => Condition::of_broker(&broker.alarms),
+                Err(error) => Condition::Unusable(error.to_string()),
+            },
+            database: match it.server.read_only {
+                true => Condition::Unusable("it takes no writes".into()),
+                false => Condition::Usable,
+            },
+            backlog: Some(&it.backlog),
+            interval: Some(interval),
+            ..Observed::default()
+        };
+        // Every other problem has a line of its own in the output.
+        if let Some(problem) = observed.problems().iter().find(|it| matches!(it, Problem::Unattended { .. }))
+        {
+            let send = remedy::outboxd(problem.command(), &table);
             it.trouble.warn(&format!(
-                "events have been due for several beats, and both servers are well: is a relay running? See systemctl \
-                 status outboxd, or send them now with {send}"
+                "events have been due for several beats, and both servers are well: \
+                 is a relay running? See systemctl status outboxd, or send them now with {send}"
             ));
         }
         it

@@ -64,7 +64,7 @@ impl Backlog {
 pub struct ServerInfo {
     /// Such as `15.18`.
     pub version: String,
-    /// Whether it takes no writes: a standby, or read-only by setting.
+    /// Whether it takes no writes: a standby. A read-only default does not stop the relay.
     pub read_only: bool,
 }
 

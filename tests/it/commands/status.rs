@@ -91,6 +91,14 @@ fn programs_read_the_same_as_json() {
 }
 
 #[test]
+fn a_read_only_default_is_no_trouble() {
+    let mut world = World::new();
+    let sql = format!("alter database {} set default_transaction_read_only = on", world.database.name);
+    world.client.batch_execute(&sql).unwrap();
+    assert_eq!(parsed(&ends(0, &["status", "--json"], &environment(&world)))["database"]["state"], "ok");
+}
+
+#[test]
 fn nothing_due_has_no_age() {
     let world = World::new();
     let status = parsed(&ends(0, &["status", "--json"], &environment(&world)));
