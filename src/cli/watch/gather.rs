@@ -9,7 +9,7 @@ use outboxd::error::Result;
 use outboxd::outbox::{Backlog, BlockedKeys, Outbox, Unfinished};
 
 use super::history::SAMPLE_EVERY;
-use super::{Shared, file, text};
+use super::{SharedNumbers, file, text};
 
 /// The least time between two looks at the table.
 const GATHER_EVERY: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ impl Figures {
 ///
 /// # Errors
 /// The operating system gives no thread.
-pub(super) fn start(shared: &Shared, config: &Config) -> std::io::Result<()> {
+pub(super) fn start(shared: &SharedNumbers, config: &Config) -> std::io::Result<()> {
     let shared = shared.clone();
     let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
     let path = config.metrics.file.clone();

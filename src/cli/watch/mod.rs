@@ -37,9 +37,9 @@ pub(crate) use text::{LastRun, outcomes};
 
 /// The numbers, as their writer and their readers share them.
 #[derive(Debug, Clone)]
-struct Shared(Arc<Mutex<Numbers>>);
+struct SharedNumbers(Arc<Mutex<Numbers>>);
 
-impl Shared {
+impl SharedNumbers {
     fn lock(&self) -> MutexGuard<'_, Numbers> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -58,7 +58,7 @@ pub(crate) fn start(config: &Config, relay: Relay) -> Result<Relay, Exit> {
     if config.metrics.addr.is_none() && config.metrics.file.is_none() {
         return Ok(relay);
     }
-    let shared = Shared(Arc::new(Mutex::new(Numbers { interval: config.interval, ..Numbers::new() })));
+    let shared = SharedNumbers(Arc::new(Mutex::new(Numbers { interval: config.interval, ..Numbers::new() })));
     let no_thread = |error: std::io::Error| {
         print::error(format_args!("starting a thread failed: {error}"));
         Exit::Internal

@@ -62,7 +62,7 @@ pub(super) enum Became {
 
 /// Events of one type that were not published for one reason.
 #[derive(Debug, Clone)]
-pub(super) struct Failure {
+pub(super) struct FailureGroup {
     /// When the latest failed.
     pub(super) at: SystemTime,
     /// The row of the latest.
@@ -103,7 +103,7 @@ pub(super) struct Numbers {
     /// When it last gave a sign of life.
     pub(super) alive: Instant,
     /// The latest first.
-    pub(super) failures: VecDeque<Failure>,
+    pub(super) failures: VecDeque<FailureGroup>,
     pub(super) figures: Option<Figures>,
     /// Why the table could not be looked at the last time.
     pub(super) not_gathered: Option<String>,
@@ -231,7 +231,7 @@ impl Numbers {
             Settlement::Unconfirmed { reason, .. } => (Became::Unconfirmed, reason),
             Settlement::Published(_) | Settlement::Released => return,
         };
-        let failure = Failure {
+        let failure = FailureGroup {
             at: SystemTime::now(),
             id: event.id,
             count: 1,
@@ -243,8 +243,8 @@ impl Numbers {
     }
 
     /// Merges equal failures, so that a thousand of one kind do not push out another kind.
-    fn record_failure(&mut self, mut failure: Failure) {
-        let same = |it: &Failure| {
+    fn record_failure(&mut self, mut failure: FailureGroup) {
+        let same = |it: &FailureGroup| {
             it.became == failure.became && it.reason == failure.reason && it.event_type == failure.event_type
         };
         let before = self.failures.iter().position(same).and_then(|place| self.failures.remove(place));

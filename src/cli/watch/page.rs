@@ -16,7 +16,7 @@ use outboxd::publisher;
 use outboxd::remedy;
 
 use super::health;
-use super::numbers::{Became, Failure, Numbers, ServerRecord};
+use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
 use plot::Plot;
 use verdict::Banner;
@@ -271,8 +271,8 @@ impl Page<'_> {
         )
     }
 
-    fn failure(&self, failure: &Failure) -> String {
-        let Failure { at, id, count: number, event_type, became, reason } = failure;
+    fn failure(&self, failure: &FailureGroup) -> String {
+        let FailureGroup { at, id, count: number, event_type, became, reason } = failure;
         let which = match number {
             1 => format!("event {id}"),
             number => format!("{} events, last {id}", count(*number)),

@@ -25,7 +25,7 @@ impl Reply {
 
 /// What the bytes of a head say so far.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Head {
+pub(super) enum HttpHead {
     /// There is more to come.
     Partial,
     /// A request for what is at this path.
@@ -40,29 +40,32 @@ pub(super) enum Head {
 
 /// Parses a head, which may be incomplete. A listener on loopback (`is_local`) refuses other host names, against DNS
 /// rebinding.
-pub(super) fn read(bytes: &[u8], is_local: bool) -> Head {
+pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     let too_large =
-        || Head::Wrong(Reply::plain(431, "the request's head is over 16 KiB, or has too many headers"));
+        || HttpHead::Wrong(Reply::plain(431, "the request's head is over 16 KiB, or has too many headers"));
     match request.parse(bytes) {
         Ok(Status::Partial) if bytes.len() >= HEAD_MAX => too_large(),
-        Ok(Status::Partial) => Head::Partial,
+        Ok(Status::Partial) => HttpHead::Partial,
         Ok(Status::Complete(_)) => {
             let mut hosts = request.headers.iter().filter(|it| it.name.eq_ignore_ascii_case("host"));
             if is_local && !hosts.all(|it| is_loopback(it.value)) {
-                return Head::Wrong(Reply::plain(421, "the Host must be localhost, or the address itself"));
+                return HttpHead::Wrong(Reply::plain(
+                    421,
+                    "the Host must be localhost, or the address itself",
+                ));
             }
             let path = path(request.path.unwrap_or_default()).to_owned();
             match request.method {
-                Some("GET") => Head::Get { path, head_only: false },
-                Some("HEAD") => Head::Get { path, head_only: true },
-                _ => Head::Wrong(Reply::plain(405, "only GET and HEAD: nothing can be changed here")),
+                Some("GET") => HttpHead::Get { path, head_only: false },
+                Some("HEAD") => HttpHead::Get { path, head_only: true },
+                _ => HttpHead::Wrong(Reply::plain(405, "only GET and HEAD: nothing can be changed here")),
             }
         }
         Err(Error::TooManyHeaders) => too_large(),
-        Err(Error::Version) => Head::Wrong(Reply::plain(505, "only HTTP/1.1 and HTTP/1.0")),
-        Err(_) => Head::Wrong(Reply::plain(400, "this is no HTTP request")),
+        Err(Error::Version) => HttpHead::Wrong(Reply::plain(505, "only HTTP/1.1 and HTTP/1.0")),
+        Err(_) => HttpHead::Wrong(Reply::plain(400, "this is no HTTP request")),
     }
 }
 
@@ -129,15 +132,15 @@ mod tests {
 
     fn status(head: &[u8]) -> Option<u16> {
         match read(head, false) {
-            Head::Partial => None,
-            Head::Get { .. } => Some(200),
-            Head::Wrong(reply) => Some(reply.status),
+            HttpHead::Partial => None,
+            HttpHead::Get { .. } => Some(200),
+            HttpHead::Wrong(reply) => Some(reply.status),
         }
     }
 
     #[test]
     fn requests_are_told_from_everything_else() {
-        let get = |path: &str| Head::Get { path: path.into(), head_only: false };
+        let get = |path: &str| HttpHead::Get { path: path.into(), head_only: false };
         let read = |head: &[u8]| read(head, false);
         assert_eq!(read(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"), get("/metrics"));
         assert_eq!(read(b"GET /?a=b?c HTTP/1.0\n\n"), get("/"));
@@ -153,7 +156,7 @@ mod tests {
         ] {
             assert_eq!(read(format!("GET {target} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()), get(expected));
         }
-        assert_eq!(read(b"HEAD / HTTP/1.1\r\n\r\nbody"), Head::Get { path: "/".into(), head_only: true });
+        assert_eq!(read(b"HEAD / HTTP/1.1\r\n\r\nbody"), HttpHead::Get { path: "/".into(), head_only: true });
         let many = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(HEADERS_MAX + 1));
         let long = format!("GET /{} ", "x".repeat(HEAD_MAX));
         let cases: [(&[u8], Option<u16>); 12] = [
@@ -192,10 +195,10 @@ mod tests {
             ("localhost\r\nHost: evil.example", false),
         ] {
             let head = format!("GET / HTTP/1.1\r\nhost: {host}\r\n\r\n");
-            let answered = |is_local| matches!(read(head.as_bytes(), is_local), Head::Get { .. });
+            let answered = |is_local| matches!(read(head.as_bytes(), is_local), HttpHead::Get { .. });
             assert_eq!((answered(true), answered(false)), (expected, true), "{host}");
         }
-        assert!(matches!(read(b"GET / HTTP/1.0\r\n\r\n", true), Head::Get { .. }));
+        assert!(matches!(read(b"GET / HTTP/1.0\r\n\r\n", true), HttpHead::Get { .. }));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::request::{self, HEAD_MAX, Head, Reply};
+use super::request::{self, HEAD_MAX, HttpHead, Reply};
 
 /// Most connections at once, and most that are taken before the others have their turn.
 const CONNECTIONS_MAX: usize = 64;
@@ -47,8 +47,8 @@ pub(super) fn start(
             let mut moved = accept(&listener, &mut connections);
             connections.retain_mut(|it: &mut Visitor| {
                 let step = it.step(&respond);
-                moved |= step != Turn::Waits;
-                step != Turn::Done
+                moved |= step != Polled::Waits;
+                step != Polled::Done
             });
             pause = if moved { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
             // Without connections, `accept` blocks instead.
@@ -108,7 +108,7 @@ enum HttpStage {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum Polled {
     /// It is the client's turn.
     Waits,
     Moved,
@@ -121,25 +121,25 @@ impl Visitor {
     }
 
     /// Does one read or write, without blocking.
-    fn step(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> Turn {
+    fn step(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> Polled {
         if Instant::now() >= self.until {
-            return Turn::Done;
+            return Polled::Done;
         }
         match self.transfer(respond).map_err(|error| error.kind()) {
             Ok(step) => step,
-            Err(ErrorKind::WouldBlock) => Turn::Waits,
-            Err(ErrorKind::Interrupted) => Turn::Moved,
-            Err(_) => Turn::Done,
+            Err(ErrorKind::WouldBlock) => Polled::Waits,
+            Err(ErrorKind::Interrupted) => Polled::Moved,
+            Err(_) => Polled::Done,
         }
     }
 
-    fn transfer(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> io::Result<Turn> {
+    fn transfer(&mut self, respond: &impl Fn(&[u8]) -> Option<Vec<u8>>) -> io::Result<Polled> {
         let mut buffer = [0; HEAD_MAX];
         match &mut self.stage {
             HttpStage::Reading(head) => {
                 let room = HEAD_MAX.saturating_sub(head.len());
                 match self.stream.read(buffer.get_mut(..room).unwrap_or_default())? {
-                    0 => return Ok(Turn::Done),
+                    0 => return Ok(Polled::Done),
                     count => head.extend(buffer.iter().take(count)),
                 }
                 if let Some(response) = respond(head) {
@@ -157,19 +157,19 @@ impl Visitor {
             }
             HttpStage::Closing { left } => match self.stream.read(&mut buffer)? {
                 count if count > 0 && *left > count => *left -= count,
-                _ => return Ok(Turn::Done),
+                _ => return Ok(Polled::Done),
             },
         }
-        Ok(Turn::Moved)
+        Ok(Polled::Moved)
     }
 }
 
 /// The response to a head, once it is whole or wrong.
 fn respond(head: &[u8], is_local: bool, answer: &impl Fn(&str) -> Reply) -> Option<Vec<u8>> {
     match request::read(head, is_local) {
-        Head::Partial => None,
-        Head::Wrong(reply) => Some(request::response(&reply, false)),
-        Head::Get { path, head_only } => {
+        HttpHead::Partial => None,
+        HttpHead::Wrong(reply) => Some(request::response(&reply, false)),
+        HttpHead::Get { path, head_only } => {
             // A panic while rendering must not end the server.
             let reply = catch_unwind(AssertUnwindSafe(|| answer(&path)));
             let reply = reply.unwrap_or_else(|_| Reply::plain(500, "a bug: see the log"));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use postgres::types::Type;
 
-use super::query::{Parameters, Query};
+use super::query::{Bindings, Query};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
@@ -75,7 +75,7 @@ impl Outbox {
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn counts(&mut self) -> Result<Vec<StatusCount>> {
         let mut counts: Vec<StatusCount> = Vec::new();
-        for row in Query::new("counting events", sql!("query/counts"), Parameters::default()).rows(self)? {
+        for row in Query::new("counting events", sql!("query/counts"), Bindings::default()).rows(self)? {
             let status = match row.get("status")? {
                 Some(ours) => Some(ours),
                 None => self.listed(&[row.get("example")?])?.pop().map(|it| it.status),
@@ -97,7 +97,7 @@ impl Outbox {
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn unfinished(&mut self) -> Result<Unfinished> {
         let what = "counting unfinished events";
-        let row = Query::new(what, sql!("query/unfinished_counts"), Parameters::default()).row(self)?;
+        let row = Query::new(what, sql!("query/unfinished_counts"), Bindings::default()).row(self)?;
         Ok(Unfinished {
             waiting: row.count("waiting")?,
             failed: row.count("failed")?,
@@ -154,7 +154,7 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn now(&mut self) -> Result<f64> {
-        Query::new("asking for the time", sql!("query/now"), Parameters::default()).row(self)?.get("now")
+        Query::new("asking for the time", sql!("query/now"), Bindings::default()).row(self)?.get("now")
     }
 
     /// What the server says of itself.

@@ -6,8 +6,8 @@ use postgres::types::Type;
 
 use super::filter::{Filter, Reference, Status};
 use super::list::Listed;
-use super::query::{Parameters, Query, bigint, seconds};
-use super::walk::{Cursor, OWN_FROM, Search};
+use super::query::{Bindings, Query, bigint, seconds};
+use super::walk::{Cursor, OWN_FROM, Selection};
 use crate::error::{Error, Kind, Result};
 use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
@@ -110,8 +110,8 @@ impl Changes {
 }
 
 /// A statement, and the search for its rows.
-struct Job {
-    search: Search,
+struct Edit {
+    selection: Selection,
     statement: &'static str,
     dry_run: bool,
     /// What to grant if the database refuses it, where the relay's own rights may not do.
@@ -135,13 +135,13 @@ impl Outbox {
             Deadline::Within(life) => Some(seconds(life)),
             Deadline::Keep | Deadline::Drop => None,
         };
-        let search = Search {
+        let selection = Selection {
             what: "making events due again",
             filter: retry.filter.within(&RETRYABLE, &[Status::Dead, Status::Failed]),
             limit: retry.limit,
             applies: Some("{retryable}"),
             leaves_overdue: retry.deadline == Deadline::Keep,
-            own: Parameters::default()
+            own: Bindings::default()
                 .with(also_due, Type::BOOL)
                 .with(RETRIED, Type::TEXT)
                 .with(RESENT, Type::TEXT)
@@ -149,10 +149,10 @@ impl Outbox {
                 .with(retry.rate, Type::FLOAT8)
                 .with(life, Type::FLOAT8)
                 .with(retry.deadline == Deadline::Drop, Type::BOOL),
-            ..Search::default()
+            ..Selection::default()
         };
         let grant = Some("the role needs this, too: grant update (expired_at) on the table");
-        Job { search, statement: sql!("query/retry"), dry_run: retry.dry_run, grant }.run(self, go_on)
+        Edit { selection, statement: sql!("query/retry"), dry_run: retry.dry_run, grant }.run(self, go_on)
     }
 
     /// Makes unfinished events SKIPPED: they are never sent, and hold no others back. The time of it goes into
@@ -171,9 +171,10 @@ impl Outbox {
             filter.statuses.retain(|status| status.name() == head.status);
         }
         let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
-        let own = Parameters::default().with(reason, Type::TEXT).with(SKIPPED, Type::TEXT);
-        let search = Search { what: "giving events up", filter, limit: skip.limit, own, ..Search::default() };
-        Job { search, statement: sql!("query/skip"), dry_run: skip.dry_run, grant: None }.run(self, go_on)
+        let own = Bindings::default().with(reason, Type::TEXT).with(SKIPPED, Type::TEXT);
+        let selection =
+            Selection { what: "giving events up", filter, limit: skip.limit, own, ..Selection::default() };
+        Edit { selection, statement: sql!("query/skip"), dry_run: skip.dry_run, grant: None }.run(self, go_on)
     }
 
     /// The event that blocks the filter's key, unless the filter names only other events.
@@ -194,33 +195,33 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
     pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let search = Search {
+        let selection = Selection {
             what: "purging events",
             filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
             after: purge.after,
             limit: purge.limit,
             applies: Some("{finished_before}"),
             ends: Some("{recent}"),
-            own: Parameters::default().with(seconds(purge.finished_before), Type::FLOAT8),
-            ..Search::default()
+            own: Bindings::default().with(seconds(purge.finished_before), Type::FLOAT8),
+            ..Selection::default()
         };
         let grant =
             Some("to purge, the role needs these: grant select, delete, update (last_error) on the table");
-        Job { search, statement: sql!("query/purge"), dry_run: purge.dry_run, grant }.run(self, go_on)
+        Edit { selection, statement: sql!("query/purge"), dry_run: purge.dry_run, grant }.run(self, go_on)
     }
 }
 
-impl Job {
+impl Edit {
     /// Works until the table ends, the limit is reached, or `go_on` says no.
     fn run(&self, outbox: &mut Outbox, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
         let mut changes = Changes::default();
-        if self.search.filter.statuses.is_empty() {
+        if self.selection.filter.statuses.is_empty() {
             return Ok(changes);
         }
         let began = outbox.now()?;
         // On no rows first: what fails here is not the fault of a row, and a dry run shows it too.
         self.query(&[], true, began, 0).rows(outbox).map_err(|error| self.with_grant(error))?;
-        let mut cursor = Cursor::open(outbox, &self.search, began)?;
+        let mut cursor = Cursor::open(outbox, &self.selection, began)?;
         while !cursor.is_done {
             let mut page = cursor.next(outbox)?;
             changes.matched += page.rows.len() as u64;
@@ -260,14 +261,14 @@ impl Job {
     }
 
     fn query(&self, rows: &[i64], reads_last_error: bool, began: f64, changed: u64) -> Query {
-        let parameters = Parameters::default()
+        let parameters = Bindings::default()
             .with(rows.to_vec(), Type::INT8_ARRAY)
-            .with(self.search.filter.status_names(), Type::TEXT_ARRAY)
+            .with(self.selection.filter.status_names(), Type::TEXT_ARRAY)
             .with(reads_last_error, Type::BOOL)
             .with(began, Type::FLOAT8)
             .with(bigint(changed), Type::INT8)
-            .with_from(OWN_FROM, &self.search.own);
-        Query::new(self.search.what, self.statement, parameters).writing().by_index()
+            .with_from(OWN_FROM, &self.selection.own);
+        Query::new(self.selection.what, self.statement, parameters).writing().by_index()
     }
 
     fn with_grant(&self, error: Error) -> Error {

@@ -7,7 +7,7 @@ use postgres::types::Type;
 
 use crate::route::Pattern;
 
-use super::query::{Parameters, seconds};
+use super::query::{Bindings, seconds};
 
 /// An event's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,9 +151,9 @@ impl Filter {
     }
 
     /// The first nine parameters of `page.sql`. `rows` are the rows of its events; `now` is in seconds since 1970.
-    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Parameters {
+    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Bindings {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
-        Parameters::default()
+        Bindings::default()
             .with((!self.events.is_empty()).then_some(rows), Type::INT8_ARRAY)
             .with((!patterns.is_empty()).then_some(patterns), Type::TEXT_ARRAY)
             .with(self.ordering_key.clone(), Type::VARCHAR)

@@ -5,8 +5,8 @@ use std::time::Duration;
 use postgres::types::Type;
 
 use super::filter::Filter;
-use super::query::{Fields, Parameters, Query};
-use super::walk::{Cursor, Search};
+use super::query::{Bindings, Fields, Query};
+use super::walk::{Cursor, Selection};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{filled, sql};
@@ -73,10 +73,16 @@ impl Outbox {
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
         let List { filter, limit, newest, after } = list.clone();
-        let search =
-            Search { what: "listing events", filter, after, limit: Some(limit), newest, ..Search::default() };
+        let selection = Selection {
+            what: "listing events",
+            filter,
+            after,
+            limit: Some(limit),
+            newest,
+            ..Selection::default()
+        };
         let now = self.now()?;
-        let mut cursor = Cursor::open(self, &search, now)?;
+        let mut cursor = Cursor::open(self, &selection, now)?;
         let mut events = Vec::new();
         while !cursor.is_done {
             let page = cursor.next(self)?;
@@ -125,7 +131,7 @@ impl Outbox {
         let mut unreadable = Vec::new();
         for column in columns {
             let text = filled(sql!("query/read_column"), &[("column", column)]);
-            let query = Query::new("reading an event", text, Parameters::default().with(row, Type::INT8));
+            let query = Query::new("reading an event", text, Bindings::default().with(row, Type::INT8));
             unreadable.extend(query.attempt(self)?.err().map(|bad| (*column, bad.why)));
         }
         Ok(unreadable)

@@ -5,7 +5,7 @@ use postgres::types::Type;
 use crate::error::{Error, Kind, Result};
 
 use super::filter::Reference;
-use super::query::{Parameters, Query};
+use super::query::{Bindings, Query};
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
 
@@ -39,8 +39,7 @@ impl Outbox {
             Reference::Row(id) => (None, Some(*id)),
         };
         let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
-        let parameters =
-            Parameters::default().with(event_ids, Type::VARCHAR_ARRAY).with(ids, Type::INT8_ARRAY);
+        let parameters = Bindings::default().with(event_ids, Type::VARCHAR_ARRAY).with(ids, Type::INT8_ARRAY);
         let mut rows = vec![Vec::new(); events.len()];
         for found in
             Query::new("looking for events", sql!("query/event_ids"), parameters).by_index().rows(self)?

@@ -17,13 +17,13 @@ const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
 
 /// A statement's parameters, from $1 on.
 #[derive(Clone, Default)]
-pub(super) struct Parameters(Vec<(Arc<dyn ToSql + Sync + Send>, Type)>);
+pub(super) struct Bindings(Vec<(Arc<dyn ToSql + Sync + Send>, Type)>);
 
 /// A statement with its parameters.
 pub(super) struct Query {
     what: &'static str,
     text: String,
-    parameters: Parameters,
+    parameters: Bindings,
     /// Statements that go before it in its transaction.
     setup: Vec<&'static str>,
 }
@@ -38,7 +38,7 @@ pub(super) struct BadValue {
     pub(super) error: Error,
 }
 
-impl Parameters {
+impl Bindings {
     pub(super) fn with(mut self, value: impl ToSql + Sync + Send + 'static, kind: Type) -> Self {
         self.0.push((Arc::new(value), kind));
         self
@@ -54,7 +54,7 @@ impl Parameters {
 
 impl Query {
     /// `what` says in an error what was being done.
-    pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Parameters) -> Self {
+    pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Bindings) -> Self {
         Self { what, text: text.into(), parameters, setup: Vec::new() }
     }
 
@@ -134,8 +134,8 @@ impl Fields {
 
 impl Outbox {
     /// The four parameters of `sql/part/due.sql`, outside a drain.
-    pub(super) fn due_parameters(&self) -> Parameters {
-        Parameters::default()
+    pub(super) fn due_parameters(&self) -> Bindings {
+        Bindings::default()
             .with(seconds(self.claim.min_age), Type::FLOAT8)
             .with(self.claim.max_age.map(seconds), Type::FLOAT8)
             .with(i64::from(self.claim.max_failures), Type::INT8)

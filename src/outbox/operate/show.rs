@@ -4,7 +4,7 @@ use postgres::types::Type;
 
 use super::filter::{Reference, Status};
 use super::list::{Listed, text};
-use super::query::{Fields, Parameters, Query, bigint};
+use super::query::{Bindings, Fields, Query, bigint};
 use super::standing::{Moment, Standing};
 use crate::config::{OnDead, Routing};
 use crate::error::Result;
@@ -120,7 +120,7 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
-        let key = Parameters::default().with(key, Type::VARCHAR);
+        let key = Bindings::default().with(key, Type::VARCHAR);
         let found =
             Query::new("looking for the head of a key", sql!("query/key_head"), key).by_index().rows(self)?;
         found.first().map_or(Ok(None), |head| self.shown(head.get("id")?, false))
@@ -154,7 +154,7 @@ impl Outbox {
         let Some(row) = found.first() else { return Ok(None) };
         let mut shown = read(row, &unreadable, self.claim.on_dead)?;
         if shown.standing.awaits_claim() && row.get("may_lock")? {
-            let id = Parameters::default().with(id, Type::INT8);
+            let id = Bindings::default().with(id, Type::INT8);
             if Query::new("asking for a row's lock", sql!("query/row_lock"), id)
                 .writing()
                 .rows(self)?

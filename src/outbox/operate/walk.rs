@@ -3,7 +3,7 @@
 use postgres::types::Type;
 
 use super::filter::Filter;
-use super::query::{Parameters, Query, bigint};
+use super::query::{Bindings, Query, bigint};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{filled, sql};
@@ -19,7 +19,7 @@ pub(super) const OWN_FROM: usize = 15;
 
 /// What a command looks for.
 #[derive(Default)]
-pub(super) struct Search {
+pub(super) struct Selection {
     /// What the command does, for errors.
     pub(super) what: &'static str,
     pub(super) filter: Filter,
@@ -33,7 +33,7 @@ pub(super) struct Search {
     pub(super) ends: Option<&'static str>,
     /// Whether rows past their deadline are reported as such.
     pub(super) leaves_overdue: bool,
-    pub(super) own: Parameters,
+    pub(super) own: Bindings,
 }
 
 /// What one page held.
@@ -49,8 +49,8 @@ pub(super) struct Matches {
 
 /// How far a search has come.
 pub(super) struct Cursor<'a> {
-    search: &'a Search,
-    filter: Parameters,
+    selection: &'a Selection,
+    filter: Bindings,
     page_rows: u64,
     /// The last row that was looked at.
     pub(super) after: Option<i64>,
@@ -61,14 +61,14 @@ pub(super) struct Cursor<'a> {
 
 impl<'a> Cursor<'a> {
     /// `now` is the database's time, in seconds since 1970.
-    pub(super) fn open(outbox: &mut Outbox, search: &'a Search, now: f64) -> Result<Self> {
-        let rows = outbox.rows_of(&search.filter.events)?.concat();
-        Ok(Self::new(search, search.filter.parameters(rows, now)))
+    pub(super) fn open(outbox: &mut Outbox, selection: &'a Selection, now: f64) -> Result<Self> {
+        let rows = outbox.rows_of(&selection.filter.events)?.concat();
+        Ok(Self::new(selection, selection.filter.parameters(rows, now)))
     }
 
-    fn new(search: &'a Search, filter: Parameters) -> Self {
-        let left = search.limit.unwrap_or(u64::MAX);
-        Self { search, filter, page_rows: PAGE_ROWS, after: search.after, left, is_done: false }
+    fn new(selection: &'a Selection, filter: Bindings) -> Self {
+        let left = selection.limit.unwrap_or(u64::MAX);
+        Self { selection, filter, page_rows: PAGE_ROWS, after: selection.after, left, is_done: false }
     }
 
     /// Reads the next page. If a condition meets a value that cannot be read, the page shrinks until it holds only that
@@ -97,7 +97,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn query(&self, batch: u64) -> Query {
-        let Search { what, filter, newest, applies, ends, leaves_overdue, own, .. } = self.search;
+        let Selection { what, filter, newest, applies, ends, leaves_overdue, own, .. } = self.selection;
         let (beyond, direction, last) = if *newest { ("<", "desc", "min") } else { (">", "asc", "max") };
         let words = [
             ("beyond", beyond),
@@ -146,8 +146,8 @@ mod tests {
             (5, Some(7000), 5000, 4, (false, 7000, 1)),
         ];
         for (limit, page_last, page_length, matches, expected) in cases {
-            let search = Search { after: Some(0), limit: Some(limit), ..Search::default() };
-            let mut cursor = Cursor::new(&search, Parameters::default());
+            let selection = Selection { after: Some(0), limit: Some(limit), ..Selection::default() };
+            let mut cursor = Cursor::new(&selection, Bindings::default());
             cursor.advance(&Matches {
                 rows: (1..=matches).collect(),
                 page_last,

@@ -118,7 +118,7 @@ fn texts_of_rows_and_servers_are_only_text() {
     numbers.not_gathered = Some(EVIL.into());
     numbers.trouble = Some(EVIL.into());
     numbers.broker.condition = Condition::Blocked(EVIL.into());
-    numbers.failures.push_front(Failure {
+    numbers.failures.push_front(FailureGroup {
         at: SystemTime::now(),
         id: 1,
         count: 1,
