@@ -1,4 +1,4 @@
-//! An event to be appended: how it is put together, and what is refused because the relay could never send it.
+//! Builds an event for appending, and refuses one that the relay could never send.
 //!
 //! Pure: it knows no clock and no database. Its id is given to it when it is appended.
 
@@ -43,15 +43,15 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "an event is written by append"]
 pub struct NewEvent {
-    event_type: String,
+    pub(crate) event_type: String,
     payload: NewPayload,
-    ordering_key: Option<String>,
-    headers: Option<Value>,
-    exchange: Option<String>,
-    routing_key: Option<String>,
-    expires_in: Option<Duration>,
-    due: Due,
-    event_id: Option<String>,
+    pub(crate) ordering_key: Option<String>,
+    pub(crate) headers: Option<Value>,
+    pub(crate) exchange: Option<String>,
+    pub(crate) routing_key: Option<String>,
+    pub(crate) expires_in: Option<Duration>,
+    pub(crate) due: Due,
+    pub(crate) event_id: Option<String>,
 }
 
 /// What [`NewEvent::payload`] takes: text, UTF-8 bytes, or JSON.
@@ -105,7 +105,7 @@ impl NewEvent {
     /// A name has at most 255 bytes, all headers together must fit a frame of 128 KiB, and hold 2,000 values at most.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         let headers = self.headers.get_or_insert_with(|| Value::Object(Map::new()));
-        // Anything but an object was given to `headers`, and is refused when the event is appended.
+        // If `headers` was given something else, `check` refuses the event.
         if let Value::Object(headers) = headers {
             headers.insert(name.into(), value.into());
         }
@@ -130,8 +130,8 @@ impl NewEvent {
         self
     }
 
-    /// Not sent any more once this time is over, by the database's clock. More than nothing and more than what it is
-    /// available in, at most 100 years. Default: it never expires.
+    /// The event expires after this time, by the database's clock. It must be above zero and above `available_in`, and
+    /// at most 100 years. Default: it never expires.
     pub fn expires_in(mut self, life: Duration) -> Self {
         self.expires_in = Some(life);
         self
@@ -245,36 +245,10 @@ impl NewEvent {
         let texts = texts.into_iter().flatten().map(String::len).sum::<usize>();
         self.payload.0.len() + headers + self.event_type.len() + texts
     }
-
-    pub(crate) fn parts(&self) -> Parts<'_> {
-        Parts {
-            event_type: &self.event_type,
-            ordering_key: self.ordering_key.as_deref(),
-            headers: self.headers.as_ref().map(Value::to_string),
-            exchange: self.exchange.as_deref(),
-            routing_key: self.routing_key.as_deref(),
-            expires_in: self.expires_in,
-            due: self.due,
-            event_id: self.event_id.as_deref(),
-        }
-    }
 }
 
 /// The end of the year 9999, in seconds since 1970.
 const YEAR_9999: i64 = 253_402_300_799;
-
-/// What an event consists of beside its payload.
-pub(crate) struct Parts<'a> {
-    pub(crate) event_type: &'a str,
-    pub(crate) ordering_key: Option<&'a str>,
-    /// As JSON text.
-    pub(crate) headers: Option<String>,
-    pub(crate) exchange: Option<&'a str>,
-    pub(crate) routing_key: Option<&'a str>,
-    pub(crate) expires_in: Option<Duration>,
-    pub(crate) due: Due,
-    pub(crate) event_id: Option<&'a str>,
-}
 
 /// Whether a name or a text in it holds a NUL, which JSON can write and `jsonb` does not take.
 fn holds_nul(value: &Value) -> bool {

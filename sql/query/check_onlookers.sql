@@ -1,7 +1,6 @@
--- What sees a settle, or decides about it: its kind, and its quoted name, with the table's where it is on a child of ours.
--- Triggers: those that are enabled for ordinary sessions, not the server's own, and that an update of any of these columns
--- sets off. Rules: the table's, for updates. Policies: the table's for updates, and for selects, which hold for
--- what an update makes of a row, too; where they hold for the role, but those that let everything through.
+-- The triggers, rules and policies that see a settle, by kind and quoted name. Triggers count if they are enabled, not
+-- internal, and fire on an update of these columns. Policies count if they apply to the role and filter anything. That
+-- includes select policies, because the updated row must pass them.
 -- Parameters: $1 the table's quoted name, $2 the columns that a relay writes.
 -- Reads the catalogue only. Locks: none.
 with recursive relation as (
@@ -19,7 +18,7 @@ where not tgisinternal
     and tgenabled in ('O', 'A')
     -- The bit of the events that means UPDATE.
     and tgtype & 16 <> 0
-    -- Of a child those for each row, and not those that a partition has from above.
+    -- On a child only row triggers fire. Leave out a partition's copies of its parent's.
     and (not is_child or (tgtype & 1 <> 0 and tgparentid = 0))
     and (
         cardinality(tgattr::int2[]) = 0

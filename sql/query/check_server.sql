@@ -1,4 +1,4 @@
--- Who and what the server is, and who we are there.
+-- The server's version, the session's role, and whether the server is a standby.
 -- No parameters; no locks.
 select
     current_setting('server_version'),

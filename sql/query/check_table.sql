@@ -1,4 +1,4 @@
--- The tables of a name, and what the role may do there. One that the name means comes first.
+-- All tables with a name, and the role's rights on each. The one that the name resolves to comes first.
 -- Parameters: $1 the schema, or null; $2 the table's name; $3 the columns that a relay reads, $4 those that it writes.
 -- Reads the catalogue only, and needs no right on the table or its schema. Locks: none.
 select
@@ -22,7 +22,7 @@ cross join lateral (
         and not attisdropped
 ) as known
 cross join lateral (
-    -- Where row security is active, a row is there only for whom one of these lets it be.
+    -- With row security, the role needs at least one permissive policy.
     select bool_or(polcmd in ('r', '*')) as may_read, bool_or(polcmd in ('w', '*')) as may_write
     from pg_policy
     where polrelid = relation.oid

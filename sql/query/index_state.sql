@@ -1,4 +1,4 @@
--- Whether an index is there and usable, and what it is of.
+-- Whether an index belongs to the table, whether it is valid, and its definition.
 -- Parameters: $1 the index's quoted name, $2 the table's quoted name.
 -- No rows when nothing of that name exists. Reads the catalogue only.
 select

@@ -33,8 +33,8 @@ alter table {table}
     add column if not exists published_at  timestamptz,
     add column if not exists last_error    text;
 
--- A column that comes with a CHECK has the whole table looked through while nobody may read or write it. NOT VALID, it has
--- not: 0007 makes up for that. A column of that name that was there stays as it is.
+-- A new CHECK scans the table under an exclusive lock, unless it is NOT VALID. 0007 validates it later. An existing
+-- column of that name stays as it is.
 do $do$
 begin
     if not exists (

@@ -1,7 +1,6 @@
--- Opt-in (`init --notify`): tells the relays that listen of each statement that wrote events, at its commit. The channel
--- is named after the table's oid, so that it holds for any name and schema. NOTIFY takes a lock of the whole server, all
--- of its databases, for the time of the commit: see the README for what that costs writers. A transaction that has told
--- cannot be prepared for a two-phase commit. Applied again, it replaces itself.
+-- Opt-in (`init --notify`): notifies listening relays when an insert commits. The channel is named after the table's
+-- oid. NOTIFY holds a server-wide lock during the commit; the README says what that costs. A transaction that has
+-- notified cannot be prepared for a two-phase commit. Idempotent.
 
 create or replace function {notify}() returns trigger
 language plpgsql

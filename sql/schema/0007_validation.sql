@@ -1,5 +1,5 @@
--- Looks through the table for what its CHECK on ordering_key, which 0001 adds NOT VALID, might refuse. To be run in a
--- transaction of its own: it keeps out other DDL and vacuum, and neither readers nor writers. Idempotent.
+-- Validates the CHECK on ordering_key that 0001 adds. Run it in a transaction of its own: then it blocks only DDL and
+-- vacuum. Idempotent.
 
 do $do$
 begin

@@ -1,4 +1,4 @@
-//! What the answers of the database's server mean. Asks them in order, and decides.
+//! Findings about the database server.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ const TESTED: &str = "15, 17 and 18";
 /// Some of our functions and triggers need at least this one.
 const OLDEST: i32 = 14;
 
-/// By how much two clocks may differ before anyone is misled.
+/// The largest harmless difference between the two clocks.
 const CLOCK_MAX_S: f64 = 5.0;
 
-/// The findings, and the role that we are, if the database can be reached.
+/// Returns the findings, and the session's role if the database can be reached.
 pub(super) fn look(database: &Database, inspector: &mut Inspector) -> (Vec<Finding>, Option<String>) {
     let server = match inspector.server() {
         Ok(server) => server,
@@ -93,7 +93,7 @@ fn clock(server: &ServerFacts) -> Finding {
     )
 }
 
-/// A short time with as many digits as anyone reads.
+/// A duration in milliseconds, with one decimal.
 pub(super) fn short(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1e3)
 }

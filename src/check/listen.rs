@@ -1,5 +1,4 @@
-//! Whether commits would be heard: the trigger, and a NOTIFY from another session. Nothing of it is looked at unless the
-//! relay is to listen.
+//! With `listen`: checks the trigger, and that a NOTIFY from another session arrives.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,7 @@ use super::{Finding, database};
 /// How long a message may take.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
-/// The message.
+/// The payload of the test notification.
 const TEST: &str = "outboxd check";
 
 pub(super) fn look(database: &Database, listen: Option<&Option<Secret>>) -> Vec<Finding> {

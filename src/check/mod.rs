@@ -1,8 +1,7 @@
-//! Looking before anything is sent: each item ok, a warning or an error, with the remedy. It goes on past failures: a
-//! broker that is down does not hide the table's state. Publishes no event and changes nothing.
+//! Checks the configuration, both servers and the table. Each item is ok, a warning or an error, with a remedy. One
+//! failure does not hide the other items. Publishes no event and changes nothing.
 //!
-//! Here is the order of the looking, and what a finding is. What is asked for is in `outbox` and `publisher`; what an
-//! answer means is decided in the files of this folder.
+//! `outbox` and `publisher` ask the servers. The files in this folder decide what the answers mean.
 
 mod broker;
 mod database;
@@ -17,14 +16,14 @@ use crate::outbox::Inspector;
 
 pub use routing::{Routed, Seen};
 
-/// How an item is.
+/// The verdict on an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     /// As it should be.
     Ok,
     /// It works, but not as well as it might, or not for long.
     Warning,
-    /// Events would not be sent; and who can fix it.
+    /// Events would not be sent. The kind says who can fix it.
     Error(Kind),
 }
 
@@ -33,7 +32,7 @@ pub enum State {
 pub struct Finding {
     /// What was looked at, such as `database`. These names stay.
     pub item: &'static str,
-    /// How it is.
+    /// The verdict.
     pub state: State,
     /// In words, one line without a secret.
     pub text: String,
@@ -57,7 +56,7 @@ impl Finding {
         Self { item, state: State::Error(kind), text: text.into(), remedy: None }
     }
 
-    /// The look itself failed.
+    /// The item could not be checked.
     pub fn of(item: &'static str, error: &Error) -> Self {
         Self { remedy: error.remedy().map(Into::into), ..Self::error(item, error.kind(), error.what()) }
     }
@@ -73,14 +72,13 @@ impl Finding {
 /// Everything that was found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// In the order in which it was looked at.
+    /// In the order of the checks.
     pub findings: Vec<Finding>,
-    /// Where each type of event would go; those of them that cannot go are among the findings, too.
+    /// Where each type of event would go. A type that cannot be sent is also a finding.
     pub routes: Vec<Routed>,
 }
 
-/// Looks at everything that the configuration names. Each wait is bounded: that for a session by `open_timeout`, that for
-/// an answer by 20 s.
+/// Checks everything that the configuration names. Waits `open_timeout` at most for a session, and 20 s for an answer.
 pub fn check(parts: &Parts) -> Report {
     let mut findings = parts.routing.as_ref().map(routing::unreachable).unwrap_or_default();
     findings.extend(broker::short_claim(parts));
@@ -113,7 +111,7 @@ pub fn check(parts: &Parts) -> Report {
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
     if let (Some(database), Some(claim), Some(_)) = (&parts.database, &parts.claim, kinds) {
-        // Where something is wrong, that is why events wait.
+        // An error already explains why events wait.
         let is_wrong =
             findings.iter().any(|it| matches!(it.state, State::Error(_))) || parts.broker.is_none();
         findings.extend(events::look(database, claim, parts.interval.filter(|_| !is_wrong)));

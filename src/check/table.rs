@@ -1,5 +1,4 @@
-//! What is found about the table: rights, columns, indexes, the claim's plan, and which events wait. Decides what that
-//! means.
+//! Findings about the table: rights, columns, constraints, indexes, the claim's plan, and unreadable rows.
 
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use crate::remedy;
 
 use super::{Finding, State};
 
-/// A table up to this size is read through in no time, whatever the plan; in bytes.
+/// Up to this many bytes, the plan does not matter.
 const SMALL: u64 = 8 << 20;
 
 /// Most kinds of events that are listed.
@@ -19,7 +18,7 @@ pub(super) const KINDS_MAX: usize = 50;
 /// The most unreadable rows that are named.
 const NAMED_MAX: usize = 20;
 
-/// The findings, and the kinds of unfinished events where those could be looked at.
+/// Returns the findings, and the kinds of unfinished events if they could be read.
 pub(super) fn look(
     table: &TableName,
     retention: Option<Duration>,
@@ -27,7 +26,7 @@ pub(super) fn look(
     role: &str,
 ) -> (Vec<Finding>, Option<Vec<EventKind>>) {
     let mut findings = Vec::new();
-    let grants = match inspector.grants(role) {
+    let grants = match inspector.rights(role) {
         Ok(found) => found,
         Err(error) => {
             findings.push(Finding::of("grants", &error));
@@ -35,10 +34,10 @@ pub(super) fn look(
         }
     };
     let (mut may_look, mut bytes) = (true, 0);
-    match grants.iter().find(|it| it.is_meant) {
-        Some(it) => {
+    match grants.iter().find(|(it, _)| it.is_meant) {
+        Some((it, names)) => {
             (may_look, bytes) = (it.missing.is_empty() && !matches!(it.sees, Sees::None(_)), it.bytes);
-            findings.extend(rights(it, role, retention.is_some()));
+            findings.extend(rights(it, names, role, retention.is_some()));
         }
         None if grants.is_empty() => {}
         None => {
@@ -49,7 +48,7 @@ pub(super) fn look(
     match inspector.payload_type() {
         Ok(payload) => findings.push(columns(table, payload)),
         Err(error) => {
-            // Rights that are missing are told already, and the way to them.
+            // Missing rights are reported already.
             if may_look || error.kind() != Kind::Denied(Server::Database) {
                 findings.push(Finding::of("table", &error));
             }
@@ -91,7 +90,7 @@ fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding
     findings.unwrap_or_else(|error| vec![Finding::of(item, &error)])
 }
 
-/// Nobody has said which table is meant.
+/// The configuration is broken, so the table's name is not known.
 pub(super) fn unknown(default: &TableName) -> Finding {
     let text = format!(
         "not looked at: a part of the configuration could not be read, and it may name another one than {default}"
@@ -99,18 +98,15 @@ pub(super) fn unknown(default: &TableName) -> Finding {
     Finding::warning("table", text, "fix that part, or name the table with --table")
 }
 
-fn rights(grants: &Grants, role: &str, purges: bool) -> Vec<Finding> {
-    let mut missing: Vec<&str> = grants.missing.iter().map(String::as_str).collect();
-    missing.extend(grants.missing_to_purge.as_deref().filter(|_| purges));
-    let mut findings: Vec<_> = missing
-        .iter()
-        .map(|grant| {
-            let right = grant.split(" on ").next().unwrap_or(grant).trim_start_matches("grant ");
-            let of = if right == "usage" { "the table's schema" } else { "the table" };
-            let text = format!("role {role} lacks {right} on {of}");
-            Finding::error("grants", Kind::Denied(Server::Database), text).with_remedy(*grant)
-        })
-        .collect();
+fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Finding> {
+    let lacks = |right: &str, grant: &String| {
+        Finding::error("grants", Kind::Denied(Server::Database), format!("role {role} lacks {right}"))
+            .with_remedy(grant)
+    };
+    let mut findings: Vec<_> =
+        names.iter().zip(&grants.missing).map(|(right, grant)| lacks(right, grant)).collect();
+    findings
+        .extend(grants.missing_to_purge.iter().filter(|_| purges).map(|it| lacks("delete on the table", it)));
     if findings.is_empty() {
         let purge = if purges { " and delete from" } else { "" };
         findings.push(Finding::ok("grants", format!("role {role} may select, update{purge} the table")));
@@ -135,17 +131,17 @@ fn rights(grants: &Grants, role: &str, purges: bool) -> Vec<Finding> {
     findings
 }
 
-/// There is a table of the name, and it is not where the name leads.
-fn elsewhere(table: &TableName, role: &str, found: &[Grants]) -> Finding {
-    let schemas: Vec<&str> = found.iter().map(|it| it.schema.as_str()).collect();
+/// The table exists, but outside the role's search path.
+fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> Finding {
+    let schemas: Vec<&str> = found.iter().map(|(it, _)| it.schema.as_str()).collect();
     let text = format!(
         "table {table} does not exist where role {role} looks for it; one is in {}",
         schemas.join(", ")
     );
-    let first = found.first().map(|it| it.schema.clone());
+    let first = found.first().map(|(it, _)| it.schema.clone());
     let full = TableName { schema: first, name: table.name.clone() };
-    let usage = found.first().and_then(|it| it.missing.iter().find(|it| it.starts_with("grant usage")));
-    let also = usage.map(|grant| format!(", and {grant}")).unwrap_or_default();
+    let also: String =
+        found.iter().take(1).flat_map(|(it, _)| &it.missing).map(|it| format!(", and {it}")).collect();
     Finding::error("table", Kind::Configuration, text)
         .with_remedy(format!("name it with --table {}{also}", remedy::word(&full.to_string())))
 }
@@ -293,8 +289,8 @@ mod tests {
             missing_to_purge: Some("grant delete on \"app\".\"t\" to \"r\"".into()),
             bytes: 0,
         };
-        assert_eq!(rights(&grants, "r", false).first().map(|it| it.state), Some(State::Ok));
-        let found = rights(&grants, "r", true);
+        assert_eq!(rights(&grants, &[], "r", false).first().map(|it| it.state), Some(State::Ok));
+        let found = rights(&grants, &[], "r", true);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].text, "role r lacks delete on the table");
         assert_eq!(found[0].remedy.as_deref(), Some("grant delete on \"app\".\"t\" to \"r\""));

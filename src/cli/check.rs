@@ -1,5 +1,4 @@
-//! `outboxd check`: what was found before anything is sent, for people and for programs. What is looked at, and what it
-//! means, is the library's.
+//! `outboxd check`: prints the library's findings as text or JSON.
 
 use clap::{Arg, ArgAction, Command};
 use outboxd::check::{self, Finding, Report, Routed, Seen, State};
@@ -19,7 +18,7 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd check", "outboxd check --json --config /etc/outboxd.toml"))
 }
 
-/// Looks and tells; the exit code is that of the worst error.
+/// Checks and prints. The worst error decides the exit code.
 pub(crate) fn check(checked: Checked, as_json: bool) -> Exit {
     let mut report = check::check(&checked.parts);
     report.findings.splice(0..0, configuration(&checked));

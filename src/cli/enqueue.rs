@@ -81,7 +81,7 @@ pub(super) fn command() -> Command {
         ))
 }
 
-/// Reads its command line; none where it has no type, which the command requires.
+/// Reads its command line. `None` if the required type is missing.
 pub(super) fn read(matches: &ArgMatches) -> Option<Enqueue> {
     let text = |id: &str| matches.get_one::<String>(id).cloned();
     let time = |id: &str| matches.get_one::<Duration>(id).copied();
@@ -110,7 +110,7 @@ pub(crate) fn enqueue(database: &Database, asked: Enqueue) -> Exit {
         _ => asked.payload,
     };
     let mut event = NewEvent::new(asked.event_type).payload(payload);
-    // What is no JSON at all is refused as what is no object.
+    // Invalid JSON becomes null, which `check` refuses as not an object.
     if let Some(headers) = asked.headers {
         event = event.headers(serde_json::from_str(&headers).unwrap_or(Value::Null));
     }

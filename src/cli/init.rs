@@ -7,7 +7,7 @@ use outboxd::outbox::{self, Initialised};
 use super::exit::Exit;
 use super::print;
 
-/// Creates the table, or completes it; with the trigger that tells of commits, if `notify` asks for it.
+/// Creates or completes the table. `notify` adds the trigger that wakes relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     let table = &database.table;
     let done = if notify { outbox::init_notify(database) } else { outbox::init(database) };
@@ -22,7 +22,7 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     }
     match outbox::advice(database) {
         Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
-        // What was asked for is done.
+        // Init itself has succeeded.
         Err(error) => log::debug!("{error}"),
     }
     Exit::Done

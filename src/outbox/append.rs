@@ -1,4 +1,4 @@
-//! The writer's side: events into the outbox, in the transaction of whoever writes them.
+//! Appends events to the outbox, in the caller's transaction.
 
 use std::time::Duration;
 
@@ -91,7 +91,6 @@ impl Writer {
 
     fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
         let failed = |error: postgres::Error| refused(&self.table, &error);
-        let parts: Vec<_> = events.iter().map(NewEvent::parts).collect();
         let payloads = events.iter().map(NewEvent::payload_text).collect::<std::result::Result<Vec<_>, _>>();
         let payloads = payloads.map_err(|reason| Error::new(Kind::Invalid, reason))?;
         let seconds = |time: Duration| time.as_secs_f64();
@@ -100,24 +99,20 @@ impl Writer {
         let moment = |due: Due| {
             if let Due::At(time) = due { Some(time.timestamp_millis() as f64 / 1e3) } else { None }
         };
-        let ids: Vec<String> =
-            parts.iter().map(|it| it.event_id.map_or_else(ids::next, str::to_owned)).collect();
+        let ids: Vec<String> = column(events, |it| it.event_id.clone().unwrap_or_else(ids::next));
         let rows = transaction
             .query_typed(
                 &self.statement,
                 &[
-                    (&parts.iter().map(|it| it.event_type).collect::<Vec<_>>(), Type::TEXT_ARRAY),
+                    (&column(events, |it| &it.event_type), Type::TEXT_ARRAY),
                     (&payloads, Type::TEXT_ARRAY),
-                    (&parts.iter().map(|it| it.ordering_key).collect::<Vec<_>>(), Type::TEXT_ARRAY),
-                    (&parts.iter().map(|it| it.headers.as_deref()).collect::<Vec<_>>(), Type::TEXT_ARRAY),
-                    (
-                        &parts.iter().map(|it| it.expires_in.map(seconds)).collect::<Vec<_>>(),
-                        Type::FLOAT8_ARRAY,
-                    ),
-                    (&parts.iter().map(|it| delay(it.due)).collect::<Vec<_>>(), Type::FLOAT8_ARRAY),
-                    (&parts.iter().map(|it| moment(it.due)).collect::<Vec<_>>(), Type::FLOAT8_ARRAY),
-                    (&parts.iter().map(|it| it.exchange).collect::<Vec<_>>(), Type::TEXT_ARRAY),
-                    (&parts.iter().map(|it| it.routing_key).collect::<Vec<_>>(), Type::TEXT_ARRAY),
+                    (&column(events, |it| &it.ordering_key), Type::TEXT_ARRAY),
+                    (&column(events, |it| it.headers.as_ref().map(ToString::to_string)), Type::TEXT_ARRAY),
+                    (&column(events, |it| it.expires_in.map(seconds)), Type::FLOAT8_ARRAY),
+                    (&column(events, |it| delay(it.due)), Type::FLOAT8_ARRAY),
+                    (&column(events, |it| moment(it.due)), Type::FLOAT8_ARRAY),
+                    (&column(events, |it| &it.exchange), Type::TEXT_ARRAY),
+                    (&column(events, |it| &it.routing_key), Type::TEXT_ARRAY),
                     (&ids, Type::TEXT_ARRAY),
                 ],
             )
@@ -130,7 +125,12 @@ impl Writer {
     }
 }
 
-/// The error of a statement that writes events. What is wrong with a value is wrong with an event.
+/// One value of each event, for an array parameter.
+fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> Vec<T> {
+    events.iter().map(value).collect()
+}
+
+/// The error of a failed append. A refused value means an invalid event.
 fn refused(table: &TableName, error: &postgres::Error) -> Error {
     let error_of = failure(&format!("writing an event into {table}"), error);
     match error.code().and_then(|it| it.code().get(..2)) {
@@ -142,7 +142,7 @@ fn refused(table: &TableName, error: &postgres::Error) -> Error {
         _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
             error_of.with_remedy("is the transaction read-only, or the server a standby?")
         }
-        // The function is older than the table, or what the table does by itself fails.
+        // The function is out of date, or one of the table's triggers fails.
         Some("42") if error_of.remedy().is_none() => {
             let init = init_command(table);
             error_of.with_remedy(format!(
@@ -187,18 +187,17 @@ fn at_once(events: &[NewEvent]) -> usize {
 /// ```
 ///
 /// # Errors
-/// [`Kind::Invalid`] when the event could never be sent (see [`NewEvent::check`]): found before anything is written,
-/// so the transaction goes on. Also when the table does not take it, such as a payload that is no JSON in a column of
-/// that type, or an id that is there already; then, and when the table or its function is missing, when the role has
-/// not the rights, or when the session is lost, the transaction is of no use any more, as after any failed statement.
+/// [`Kind::Invalid`] if the event could never be sent (see [`NewEvent::check`]). Nothing was written then, and the
+/// transaction goes on. Every other error aborts the transaction: the table refuses a value or a duplicate id (also
+/// [`Kind::Invalid`]), the table or its function is missing, the role lacks a right, or the session is lost.
 pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<String> {
     default_writer().append(transaction, event)
 }
 
 /// Writes events into the table `event_outbox` in their order, and returns their ids in the same order.
 ///
-/// One round trip for up to 10,000 events and 64 MiB, and one more for each that many more. Nothing is written when one
-/// of them could never be sent. No events are fine, and cost nothing.
+/// Takes one round trip per 10,000 events or 64 MiB. Nothing is written if one of them could never be sent. An empty
+/// list costs nothing.
 ///
 /// # Errors
 /// As [`append`]; the number of the event that could never be sent counts from 0.

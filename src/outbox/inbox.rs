@@ -41,7 +41,7 @@ use super::sql::sql;
 /// The most rows that one transaction of a purge deletes.
 const BATCH: u64 = 1_000;
 
-/// Nothing was received longer ago, and the database can compute with it: a thousand years.
+/// A thousand years. Longer ages could leave the database's range.
 const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
 /// The SQL that `init` would apply.
@@ -63,11 +63,10 @@ pub fn init(database: &Database) -> Result<()> {
 
 /// Whether `consumer` handles this event for the first time; if so, the caller's transaction now says that it has.
 ///
-/// Do the work in the same transaction, and acknowledge the message after its commit: then a copy, whenever it comes,
-/// is not the first, and what is rolled back is. Where two transactions ask for the same event at once, the second
-/// waits for the first, and is told `true` if that is rolled back. `consumer` names what is to be done once, so that
-/// several may share a table; `event_id` is the message's `message_id`. Each has 1 to 255 bytes. Unnamed statement, one
-/// round trip.
+/// Do the work in the same transaction, and acknowledge the message after the commit. Every later copy then gets
+/// `false`; a rollback undoes that. If two transactions ask at once, the second waits for the first. `consumer` names
+/// the work, so several consumers can share the table. `event_id` is the message's `message_id`. Each has 1 to 255
+/// bytes. Takes one round trip, with an unnamed statement.
 ///
 /// # Errors
 /// [`Kind::Invalid`] when a name is empty, too long or holds a NUL: nothing was asked then. Else the database's, after
@@ -86,7 +85,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
         .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error))
 }
 
-/// Forgets what was received longer ago than `older_than`, `limit` rows at most, and returns how many that were.
+/// Deletes up to `limit` rows that are older than `older_than`, and returns their number.
 ///
 /// A copy that arrives after its row is gone is handled again, so leave more time than a message can take: its time in
 /// queues, and a `retry` of published events by hand. Works in transactions of 1,000 rows, and passes over rows that
@@ -111,7 +110,7 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
     Ok(purged)
 }
 
-/// The remedy for a missing table is another one here than for the outbox.
+/// A missing inbox needs `init --inbox`.
 fn with_inbox_remedy(ours: Error, error: &postgres::Error) -> Error {
     match error.code() {
         Some(code) if *code == postgres::error::SqlState::UNDEFINED_TABLE => {

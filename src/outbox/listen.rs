@@ -1,4 +1,4 @@
-//! Hearing of commits: a session that listens on the table's channel, and a sql!("query/notify") from another one that tests it.
+//! A session that listens for commits on the table's channel, and a NOTIFY from a second session to test it.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use super::connect::session::{Opening, Session};
 use super::sql::{listen, quoted, quoted_table, sql};
 use super::table::{Queried, missing, notify};
 
-/// What a session that listens may take beyond the time for which it is to wait.
+/// How much longer than its own limit a wait may take.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// The most messages that one wait returns. They are someone else's too, up to 8,000 bytes each, and may come faster than
-/// they are read; what is left is returned by the next.
+/// The most notifications that one wait returns; the next wait returns the rest. Anyone can send them, with up to 8,000
+/// bytes each.
 const MESSAGES_MAX: usize = 256;
 
-/// Whoever wants to hear of commits. It has one session at most that listens, and opens another for each test.
+/// Listens for commits on one session. Each test opens a second one.
 pub struct Listener {
     /// Where it listens.
     database: Database,
@@ -55,12 +55,12 @@ impl Listener {
         &self.writers.table
     }
 
-    /// The channel that it listens on, once it has.
+    /// The channel; empty before the first `open`.
     pub fn channel(&self) -> &str {
         &self.channel
     }
 
-    /// Begins to listen, on a new session. Whether a trigger of the table tells of what is written.
+    /// Listens on a new session. Returns whether the table has the trigger that notifies.
     ///
     /// # Errors
     /// The database cannot be reached, or refuses: a standby does. There is no such table.
@@ -80,7 +80,7 @@ impl Listener {
         !self.has_own_url
     }
 
-    /// What is wrong with `listen_url` is not to be looked for in the other address.
+    /// Points the remedy at `listen_url`, if that is the address that failed.
     fn explained(&self, error: Error) -> Error {
         let remedy = error.remedy().map(|it| it.replace("DATABASE_URL", "listen_url"));
         match (remedy, error.kind()) {
@@ -91,10 +91,10 @@ impl Listener {
         }
     }
 
-    /// Waits for messages, at most for `limit`; none when there was none, and 256 at most.
+    /// Waits up to `limit` for notifications, and returns 256 at most.
     ///
     /// # Errors
-    /// The session is gone: what was told meanwhile is not heard any more.
+    /// The session is lost, and so are the notifications sent meanwhile.
     pub fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
         let what = "listening";
         let Some(session) = self.session.as_mut() else {
@@ -121,7 +121,7 @@ impl Listener {
         })
     }
 
-    /// Listens no more. Behind a pooler, whose sessions others go on using, it leaves nothing behind if it can.
+    /// Stops listening. Sends UNLISTEN first, because a pooler hands the session on to others.
     pub fn close(&mut self) {
         if let Some(mut session) = self.session.take() {
             let what = "ending to listen";
@@ -135,7 +135,7 @@ impl Listener {
     }
 }
 
-/// Listens; the channel, if there is such a table, and whether a trigger tells of events there.
+/// Sends LISTEN. Returns the channel if the table exists, and whether it has the trigger.
 fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, bool)> {
     let parameters = [quoted_table(table), notify::signature(table)];
     let [name, function] = &parameters;
@@ -152,7 +152,7 @@ fn hear(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>>
     let mut heard = Vec::new();
     let first = client.notifications().timeout_iter(limit).next().map_err(failed)?;
     heard.extend(first.map(|it| it.payload().to_owned()));
-    // What came along with it.
+    // Those that have arrived with it.
     let more: Vec<_> = client.notifications().iter().take(MESSAGES_MAX - 1).collect().map_err(failed)?;
     heard.extend(more.iter().map(|it| it.payload().to_owned()));
     if client.is_closed() {

@@ -1,4 +1,4 @@
-//! What `check` asks of the database: one look each, on a session of its own. Writes nothing, decides nothing.
+//! The questions that `check` asks the database. Writes nothing, decides nothing.
 //!
 //! Unlike the outbox itself it does not need the table to be there, or complete.
 
@@ -19,8 +19,7 @@ pub use super::table::advice::Suggestion;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 
-/// Looks at a database, its server and the outbox in it. Each look may fail for itself; the next one has a new session
-/// then.
+/// Inspects a server and its outbox. After a failed question, the next one gets a new session.
 pub struct Inspector {
     database: Database,
     claim: Claim,
@@ -33,7 +32,7 @@ pub struct Inspector {
 }
 
 impl Inspector {
-    /// One without a session.
+    /// Opens no session yet.
     pub fn new(database: &Database, claim: &Claim) -> Self {
         Self {
             database: database.clone(),
@@ -48,7 +47,7 @@ impl Inspector {
     fn session(&mut self) -> Result<&mut Session> {
         let session = match self.session.take() {
             Some(session) => session,
-            // A zone that the server does not know would fail each look; it has one of its own.
+            // An unknown zone would fail every question. `zone` tests it separately.
             None => self.opening.open(&Database { time_zone: None, ..self.database.clone() })?,
         };
         Ok(self.session.insert(session))

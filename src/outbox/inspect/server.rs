@@ -1,28 +1,29 @@
-//! The server: who it is, what it takes, and what stands in between.
+//! Questions about the server: version, clock, time zone, writability, and poolers.
 
 use std::time::{Duration, Instant, SystemTime};
 
 use postgres::Client;
 
 use crate::config::Database;
-use crate::error::Result;
+use crate::error::{Kind, Result};
+use crate::outbox::table::Queried;
 
 use super::Inspector;
 use crate::outbox::connect::session::Opening;
 use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
 use crate::outbox::sql::{limits_begin, sql};
 
-/// How often the clock is asked: the quickest answer tells the most.
+/// How often the clock is read. The fastest answer is the most exact.
 const CLOCK_LOOKS: usize = 3;
 
-/// What a server says of itself and of us.
+/// Facts about the server and our session.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServerFacts {
     /// Such as `15.18`.
     pub version: String,
-    /// Its first part, such as 15.
+    /// The major version, such as 15.
     pub major: i32,
-    /// The role that we are.
+    /// The session's role.
     pub role: String,
     /// Whether it is a standby.
     pub is_standby: bool,
@@ -33,7 +34,7 @@ pub struct ServerFacts {
 }
 
 impl Inspector {
-    /// Who the server is.
+    /// Reads the server's version, role and clock.
     ///
     /// # Errors
     /// It cannot be reached, or refuses.
@@ -67,7 +68,7 @@ impl Inspector {
     pub fn zone(&mut self) -> Result<(String, String)> {
         let begin = limits_begin(&self.database);
         let what = "setting the time zone";
-        // The server's words for it are not shown, as for any value.
+        // Errors hide the values that the server quotes, so name the zone here.
         let named = self.database.time_zone.as_ref().map_or(what.into(), |zone| format!("{what} {zone}"));
         self.on_session(what, move |client, _| {
             super::within_limits(client, &begin, &named, |client| {
@@ -77,16 +78,17 @@ impl Inspector {
         })
     }
 
-    /// Whether our sessions are the server's own. Opens another one to find out.
+    /// Whether sessions reach the server without a pooler. Opens a second session to find out.
     ///
     /// # Errors
     /// It cannot be reached, or refuses.
     pub fn is_direct(&mut self) -> Result<bool> {
+        self.session()?;
         let database = Database { time_zone: None, ..self.database.clone() };
         let mut session = match Opening::default().open_marked(&database) {
             Ok(session) => session,
-            // A pooler refuses the mark.
-            Err(error) if error.what().contains("startup parameter") => return Ok(false),
+            // A plain session works, so it is the mark that was refused. Only poolers do that.
+            Err(error) if error.kind() == Kind::Configuration => return Ok(false),
             Err(error) => return Err(error),
         };
         session.within_limits("asking whether the session is the server's own", |client| {
@@ -104,7 +106,7 @@ impl Inspector {
 }
 
 /// The round trip, and by how many seconds the server's clock is ahead.
-fn clock(client: &mut Client) -> std::result::Result<(Duration, f64), postgres::Error> {
+fn clock(client: &mut Client) -> Queried<(Duration, f64)> {
     let mut best = (Duration::MAX, 0.0);
     for _ in 0..CLOCK_LOOKS {
         let (asked, ours) = (Instant::now(), SystemTime::now());

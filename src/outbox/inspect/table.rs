@@ -1,4 +1,4 @@
-//! The table: what we may do there, what it is, and what waits in it.
+//! Questions about the table: rights, columns, triggers, and the claim's plan.
 
 use postgres::Row;
 use postgres::types::Type;
@@ -19,16 +19,16 @@ use crate::outbox::table::shape::{self, Shape};
 const WRITTEN: &[&str] =
     &["status", "fail_count", "available_at", "last_retried_at", "published_at", "last_error"];
 
-/// What a role may do on a table of the name.
+/// A role's rights on one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grants {
     /// Where the table is.
     pub schema: String,
-    /// Whether the configured name leads there.
+    /// Whether the configured name resolves to this table.
     pub is_meant: bool,
-    /// What row security leaves of it to the role.
+    /// Which rows row security shows to the role.
     pub sees: Sees,
-    /// The statements that give what is missing; what only purging needs is apart.
+    /// The `grant` statements that a relay still needs, except for purging.
     pub missing: Vec<String>,
     /// The statement that lets the role purge, where it may not.
     pub missing_to_purge: Option<String>,
@@ -43,23 +43,23 @@ pub enum Sees {
     All,
     /// Those that its policies let through.
     Some,
-    /// None: no policy lets any through. The statement that makes one which does.
+    /// No policy lets any through. Holds the statement that creates one.
     None(String),
 }
 
-/// How the server would do a claim.
+/// The query plan of a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// The index that it should go along.
+    /// The index that a claim should use.
     pub index: String,
     /// Whether it does.
     pub uses_index: bool,
 }
 
-/// Something of the application's own that sees what a relay writes into a row, and may refuse it. Each by its quoted name.
+/// A trigger, rule or policy that sees the relay's updates and may refuse them. Holds its quoted name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Onlooker {
-    /// A trigger; one of a partition, or of another child of the table, with that: `name on child`.
+    /// A trigger. On a partition or another child table it reads `name on child`.
     Trigger(String),
     /// A rule.
     Rule(String),
@@ -67,27 +67,33 @@ pub enum Onlooker {
     Policy(String),
 }
 
-/// Unfinished events of one type that go one way.
+/// Unfinished events with the same type, exchange and routing key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kind {
     /// Their type; cut after 256 characters.
     pub event_type: String,
-    /// What their rows say over their route.
+    /// The exchange that their rows name.
     pub exchange: Option<String>,
-    /// The same.
+    /// The routing key that their rows name.
     pub routing_key: Option<String>,
-    /// How many of those that were looked at.
+    /// How many there are in the sample.
     pub count: u64,
-    /// Those of them that have no ordering key.
+    /// How many of them have no ordering key.
     pub keyless: u64,
 }
 
 impl Inspector {
-    /// The tables of the configured name, the one that is meant first, and what `role`, which we are, may do there.
+    /// All tables with the configured name, and the rights of the session's `role` on each. The table that the name
+    /// resolves to comes first.
     ///
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn grants(&mut self, role: &str) -> Result<Vec<Grants>> {
+        Ok(self.rights(role)?.into_iter().map(|(grants, _)| grants).collect())
+    }
+
+    /// Like [`Inspector::grants`], with the name of the right that each statement in `missing` gives.
+    pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<(Grants, Vec<String>)>> {
         let (table, role) = (self.database.table.clone(), role.to_owned());
         self.ask("looking at the role's rights", move |client| {
             let (read, written) = (shape::column_names(), WRITTEN);
@@ -104,7 +110,7 @@ impl Inspector {
         })
     }
 
-    /// What the payload's column is, of a table that is complete.
+    /// Checks that the table is complete, and returns the type of its payload.
     ///
     /// # Errors
     /// What the table lacks, and what to do.
@@ -158,7 +164,7 @@ impl Inspector {
         })
     }
 
-    /// How the server would claim. The payload's type must have been asked for.
+    /// Explains a claim. Call [`Inspector::payload_type`] first.
     ///
     /// # Errors
     /// The database cannot be reached, or refuses.
@@ -167,7 +173,7 @@ impl Inspector {
         let index = suffixed(&self.database.table, "unfinished");
         let what = "asking how a claim would be done";
         self.on_session(what, move |client, _| {
-            // As a claim begins: what it switches off decides the plan.
+            // The claim's own planner settings decide the plan.
             let begin = statements.of(sql!("query/claim_begin"));
             super::within_limits(client, &begin, what, move |client| {
                 let headers_max = i32::try_from(HEADERS_TEXT_MAX).unwrap_or(i32::MAX);
@@ -186,7 +192,6 @@ impl Inspector {
                         (&i64::MIN, Type::INT8),
                         (&Vec::<String>::new(), Type::TEXT_ARRAY),
                         (&Vec::<i64>::new(), Type::INT8_ARRAY),
-                        (&0_i32, Type::INT4),
                     ],
                 )?;
                 let lines = rows.iter().map(|row| row.try_get(0)).collect::<Queried<Vec<_>>>()?;
@@ -201,22 +206,23 @@ impl Inspector {
     }
 }
 
-fn grants(row: &Row, name: &str, role: &str) -> Queried<Grants> {
+fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
     let schema: String = row.try_get(0)?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quoted(role));
-    let mut missing = Vec::new();
-    if !row.try_get::<_, bool>(2)? {
-        missing.push(grant("usage", &format!("schema {}", quoted(&schema))));
-    }
-    if !row.try_get::<_, bool>(3)? {
-        missing.push(grant("select", &table));
-    }
-    if !row.try_get::<_, bool>(4)? {
-        missing.push(grant(&format!("update ({})", WRITTEN.join(", ")), &table));
+    let (mut missing, mut names) = (Vec::new(), Vec::new());
+    for (column, right, object, in_words) in [
+        (2, "usage", &format!("schema {}", quoted(&schema)), "the table's schema"),
+        (3, "select", &table, "the table"),
+        (4, &format!("update ({})", WRITTEN.join(", ")), &table, "the table"),
+    ] {
+        if !row.try_get::<_, bool>(column)? {
+            missing.push(grant(right, object));
+            names.push(format!("{right} on {in_words}"));
+        }
     }
     let may_delete: bool = row.try_get(5)?;
-    Ok(Grants {
+    let grants = Grants {
         schema,
         is_meant: row.try_get(1)?,
         missing,
@@ -229,7 +235,8 @@ fn grants(row: &Row, name: &str, role: &str) -> Queried<Grants> {
             }
         },
         bytes: u64::try_from(row.try_get::<_, i64>(8)?).unwrap_or(0),
-    })
+    };
+    Ok((grants, names))
 }
 
 /// Whether the plan walks along the index. The server quotes names where it must.
