@@ -257,6 +257,9 @@ impl Objection<'_> {
         let (about, effect) = match need {
             Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
             Need::Rare => ("columns", format!("the relay cannot mark some events as {list}")),
+            Need::Append if self.obstacle == Obstacle::NoDefault => {
+                ("append", "the append function and outboxd enqueue fail, unless a trigger fills it".into())
+            }
             Need::Append => ("append", "the append function and outboxd enqueue fail".into()),
             Need::Retry => ("columns", "outboxd retry fails".into()),
             Need::Skip => ("columns", "outboxd skip fails".into()),
