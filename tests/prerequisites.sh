@@ -49,6 +49,7 @@ has setpriv || need "setpriv" util-linux
 has promtool || need "promtool" prometheus
 has systemd-analyze || need "systemd-analyze" systemd
 has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"
+has git || need "git, to build the first release" git
 has script || need "script" bsdutils
 
 # A folder's name is in PATH only after the next login, so rustup's own folder is looked at too.

@@ -94,10 +94,9 @@ fn uses(matches: &ArgMatches, setting: &Setting) -> bool {
     matches.try_contains_id(setting.name).is_ok()
 }
 
-/// The secret in a file, without the line's end that editors and `echo` leave behind it.
+/// The secret in a file, without the blanks and line ends that editors and `echo` leave around it.
 fn read(path: &Path) -> io::Result<String> {
-    let mut text = text_of(path, SECRET_MAX)?;
-    text.truncate(text.trim_end_matches(['\r', '\n']).len());
+    let text = text_of(path, SECRET_MAX)?.trim_ascii().to_owned();
     // What follows the first line would become part of a name that is shown.
     if text.contains(['\r', '\n']) {
         return Err(io::Error::other("more than one line"));

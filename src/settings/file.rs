@@ -9,6 +9,7 @@ use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
 use super::given::{Given, GivenRoute, Origin, Problem, Problems};
+use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
 
 /// Reads the text of a configuration file in TOML; `path` is only what problems call it.
@@ -38,7 +39,14 @@ fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     let before = text.get(..span.start).unwrap_or(text);
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     let subject = format!("{} line {} column {column}", path.escape_debug(), line(text, &span));
-    Problem::new(subject, error.message())
+    match text
+        .lines()
+        .nth(line(text, &span) - 1)
+        .and_then(|line| line.trim_start_matches('\u{feff}').chars().find_map(lookalike))
+    {
+        Some(stray) => Problem::new(subject, format!("{}; the line holds {stray}", error.message())),
+        None => Problem::new(subject, error.message()),
+    }
 }
 
 /// The line that `span` begins in, counted from 1.
@@ -218,6 +226,11 @@ mod tests {
             let message = shown(&problems);
             assert!(message.starts_with(&format!("o.toml line {line} column ")), "{message}");
             assert!(!message.contains("hunter2") && !message.contains('\n'), "{message}");
+        }
+        for (text, stray) in
+            [("grace =\u{a0}'5s'", "a no-break space"), ("\ngrace = “5s”", "a typographic quote")]
+        {
+            assert!(shown(&parse_toml(text, "o.toml").unwrap_err()).ends_with(stray), "{text}");
         }
         let nested = "a = ".to_owned() + &"[".repeat(100_000);
         assert!(parse_toml(&nested, "o.toml").is_err());

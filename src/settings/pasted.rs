@@ -30,6 +30,11 @@ pub(super) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Resu
     }
 }
 
+/// Names a stray character that looks like an ASCII one, or like nothing.
+pub(super) fn lookalike(c: char) -> Option<&'static str> {
+    name(c).filter(|_| !c.is_ascii()).map(|name| if name == QUOTE { "a typographic quote" } else { name })
+}
+
 const QUOTE: &str = "a quote";
 const BRACKET: &str = "an angle bracket";
 

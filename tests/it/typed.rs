@@ -59,7 +59,7 @@ fn a_secret_that_an_editor_saved_is_read_or_its_fault_is_named() {
             refuses(variable, (&format!("{variable}_FILE"), file), cause);
         }
     }
-    fs::write(file, format!("{} \r\n\r\n", world.amqp_url)).unwrap();
+    fs::write(file, format!("\n{} \r\n \r\n", world.amqp_url)).unwrap();
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL_FILE", file)];
     let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
