@@ -66,19 +66,6 @@ pub(super) fn opening_failure(
     }
 }
 
-/// What gives the right that is missing.
-fn right_for(what: &str) -> &'static str {
-    if what.starts_with("init of") {
-        "run it as the role that owns the table, or may create it in its schema"
-    } else if what.starts_with("purging events") {
-        "to purge, the role needs these: grant select, delete, update (last_error) on the table"
-    } else if what.starts_with("making events due again") {
-        "the role needs this, too: grant update (expired_at) on the table"
-    } else {
-        "grant it to the relay's role; outboxd check says which grant it needs"
-    }
-}
-
 /// The error's text, followed by each cause that adds something.
 fn with_causes(error: &postgres::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string);
@@ -121,7 +108,9 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         _ if db.code().code().starts_with("53") => {
             error.with_remedy("the database has run out of a resource: its log says which")
         }
-        SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(right_for(what)),
+        SqlState::INSUFFICIENT_PRIVILEGE => {
+            error.with_remedy("grant it to the relay's role; outboxd check says which grant it needs")
+        }
         SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; pg_locks says which"),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_FUNCTION
             if !is_inside(db) =>

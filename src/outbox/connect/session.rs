@@ -194,24 +194,26 @@ impl Session {
         what: &str,
         work: impl FnOnce(&mut Client) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (answer, answered) = bounded(1);
-        let call: Call = Box::new(move |client| {
-            // The caller may have timed out.
-            let _ = answer.send(work(client));
-        });
-        let given_up = || unavailable(format!("{what} failed: the session was given up"));
-        let calls = self.calls.take().ok_or_else(given_up)?;
-        calls.send(call).map_err(|_| thread_gone(what))?;
-        match answered.recv_timeout(limit) {
-            Ok(result) => {
-                self.calls = Some(calls);
-                result
-            }
-            Err(RecvTimeoutError::Timeout) => {
-                Err(unavailable(format!("{what} failed: the server did not answer within {limit:?}")))
-            }
-            Err(RecvTimeoutError::Disconnected) => Err(thread_gone(what)),
+        let answer = self.start(what, work).answer.recv_timeout(limit);
+        answer.unwrap_or_else(|why| {
+            self.calls = None;
+            Err(unanswered(what, limit, why))
+        })
+    }
+
+    /// Starts `work` without waiting for it. Get its result before the next call.
+    pub(crate) fn start<T: Send + 'static>(
+        &mut self,
+        what: &str,
+        work: impl FnOnce(&mut Client) -> Result<T> + Send + 'static,
+    ) -> Pending<T> {
+        let (reply, answer) = bounded(1);
+        // A call that cannot be sent drops `reply`, which the waiter sees. A reply fails if the waiter has timed out.
+        match &self.calls {
+            Some(calls) => drop(calls.try_send(Box::new(move |client| drop(reply.send(work(client)))))),
+            None => drop(reply.send(Err(unavailable(format!("{what} failed: the session was given up"))))),
         }
+        Pending { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }
 
     /// Like [`Session::within_limits`], and may write even if the role is read-only by default.
@@ -257,6 +259,36 @@ impl Session {
     ) -> Result<T> {
         let (name, begin) = (what.to_owned(), self.begin());
         self.call(what, move |client| within_limits(client, &begin, &name, work))
+    }
+}
+
+/// A call that is running on a session's thread.
+pub(crate) struct Pending<T> {
+    what: String,
+    answer: Receiver<Result<T>>,
+    deadline: Instant,
+}
+
+impl<T> Pending<T> {
+    /// The result, or `None` if it has not come by `until`. It is returned only once.
+    ///
+    /// # Errors
+    /// As [`Session::call`]. Drop the session after an error.
+    pub(crate) fn wait(&self, until: Instant) -> Option<Result<T>> {
+        match self.answer.recv_deadline(until.min(self.deadline)) {
+            Ok(result) => Some(result),
+            Err(RecvTimeoutError::Timeout) if Instant::now() < self.deadline => None,
+            Err(why) => Some(Err(unanswered(&self.what, CALL_MAX, why))),
+        }
+    }
+}
+
+fn unanswered(what: &str, limit: Duration, why: RecvTimeoutError) -> Error {
+    match why {
+        RecvTimeoutError::Timeout => {
+            unavailable(format!("{what} failed: the server did not answer within {limit:?}"))
+        }
+        RecvTimeoutError::Disconnected => thread_gone(what),
     }
 }
 
