@@ -69,7 +69,7 @@ pub struct Database {
 /// Which events a claim takes, and its bounds.
 #[derive(Debug, Clone)]
 pub struct Claim {
-    /// Most events in one claim.
+    /// Most events in one claim. Claims grow up to it by themselves.
     pub batch_rows: usize,
     /// Most bytes of payload in one claim; a larger event goes alone.
     pub batch_bytes: usize,

@@ -46,7 +46,7 @@ settings! {
             LISTEN_URL => listen_url;
     }
     Claim {
-        batch_rows = "500", "most events in one claim",
+        batch_rows = "2000", "most events that a claim grows to",
             count!(usize, "1" to "10000") => claim.batch_rows;
         batch_bytes = "8MiB", "most payload in one claim",
             size!("1KiB" to "256MiB", like "8MiB") => claim.batch_bytes;

@@ -114,7 +114,7 @@ fn the_nearest_origin_wins_and_only_it_is_read() {
         (Origin::Environment, "OUTBOXD_BATCH_ROWS", "2"),
         (file(1), "batch_rows", "1"),
     ];
-    for (from, expected) in [(0, 4), (1, 3), (2, 2), (3, 1), (4, 500)] {
+    for (from, expected) in [(0, 4), (1, 3), (2, 2), (3, 1), (4, 2000)] {
         let mut some = all[from..].to_vec();
         assert_eq!(read(&some).unwrap().claim.batch_rows, expected);
         some.reverse();
