@@ -117,7 +117,7 @@ pub(super) fn text_of(path: &Path, bytes_max: u64) -> io::Result<String> {
             "it is UTF-16, as PowerShell and some editors write it; save it as UTF-8",
         ));
     }
-    String::from_utf8(bytes).map_err(|_| io::Error::other("it is not UTF-8"))
+    io::read_to_string(bytes.as_slice())
 }
 
 /// Why a file cannot be read. These errors never quote its content.
