@@ -23,7 +23,6 @@ build: ## build the release binary
 test: prepare ## check format and lints, run all tests against real servers, check the documentation
 	$(CARGO) fmt --check
 	$(CARGO) clippy --all-targets --locked -- -D warnings
-	$(CARGO) clippy --all-targets --locked --features mutants -- -D warnings
 	PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) * 2))}" \
 		$(CARGO) test --locked
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --locked
@@ -38,10 +37,8 @@ chaos: prepare ## prove it under faults by chance: SECONDS_MAX=180 SEED=7, both 
 	SECONDS_MAX="$(SECONDS_MAX)" SEED="$(SEED)" KINDS="$(KINDS)" $(CARGO) test --locked \
 		--profile "$${PROFILE:-dev}" --test chaos
 
-# A folder of its own: a relay with defects must not lie where somebody may take it for the relay.
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
-	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --features mutants \
-		--target-dir "$${CARGO_TARGET_DIR:-target}/mutants" --test chaos -- mutants
+	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
 fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"

@@ -81,8 +81,6 @@ pub mod event;
 mod last_error;
 #[doc(hidden)]
 pub mod message;
-#[cfg(feature = "mutants")]
-mod mutants;
 mod new_event;
 pub mod outbox;
 pub mod policy;
@@ -101,12 +99,6 @@ mod simulated;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod testing;
-
-// All that the source is told of the profile: `tests/tidy.rs` sees that no profile of ours but the debug one has them.
-#[cfg(all(feature = "mutants", not(debug_assertions)))]
-compile_error!(
-    "the feature `mutants` puts known defects into the relay: it is for builds with debug assertions alone"
-);
 
 pub use event::NewEvent;
 pub use outbox::{Writer, append, append_all, inbox, postgres};

@@ -33,7 +33,7 @@ fn each_side_is_spoken_to_in_one_place() {
         ("env_logger::", &["cli/"]),
         ("signal_hook::", &["cli/"]),
         ("httparse::", &["cli/watch/"]),
-        ("std::env::", &["cli/", "main.rs", "mutants.rs"]),
+        ("std::env::", &["cli/", "main.rs"]),
     ];
     let mut crossings = Vec::new();
     for source in sources() {
@@ -96,8 +96,8 @@ fn no_module_imports_one_that_imports_it() {
     let is_node =
         |module: &str| !module.contains('/') || all.keys().any(|it| it.starts_with(&format!("{module}/")));
     let mut imports = BTreeMap::new();
-    // The hooks for simulated time and known defects are not in the product.
-    for source in sources.iter().filter(|it| !["lib.rs", "mutants.rs", "simulated.rs"].contains(&&*it.path)) {
+    // Simulated time is not in the product.
+    for source in sources.iter().filter(|it| !["lib.rs", "simulated.rs"].contains(&&*it.path)) {
         for path in source.paths(false) {
             // A name that a folder's `mod.rs` has imported counts for the place that it comes from.
             let (owner, name) = path.rsplit_once('/').unwrap_or(("", &path));
@@ -266,16 +266,6 @@ fn every_link_of_the_documentation_leads_somewhere() {
 fn anchor_of(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase();
     words.chars().filter(|c| c.is_alphanumeric() || " -".contains(*c)).collect::<String>().replace(' ', "-")
-}
-
-/// What the build refuses known defects by: `src/lib.rs` has no other way to know the profile.
-#[test]
-fn only_the_debug_profile_has_debug_assertions() {
-    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
-    assert!(!manifest.contains("debug-assertions"), "a profile that sets them may let known defects in");
-    let library = fs::read_to_string(root().join("src/lib.rs")).unwrap();
-    let guard = "#[cfg(all(feature = \"mutants\", not(debug_assertions)))]\ncompile_error!(";
-    assert!(library.contains(guard));
 }
 
 /// The rules above are only as good as the reading.

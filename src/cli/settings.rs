@@ -153,8 +153,6 @@ impl Gathered {
             } else if name == FILE_VARIABLE {
                 // An empty variable is how a unit file or a container unsets one.
                 file = (!value.is_empty()).then(|| value.into());
-            } else if cfg!(feature = "mutants") && name == "OUTBOXD_MUTANT" {
-                // The library's own: which known defect it is to have.
             } else if is_ours(&name) {
                 match value.into_string() {
                     Ok(value) => {
@@ -383,12 +381,6 @@ mod tests {
         assert_eq!(problems.to_string(), "AMQP_URL: is not UTF-8");
         let foreign = environment(&[]).into_iter().chain([variable("HOME")]);
         assert!(config(&matches(&["run"]), foreign).is_ok());
-    }
-
-    #[test]
-    fn the_name_of_a_known_defect_is_taken_only_where_there_are_any() {
-        let read = read_config(&["run"], &[("OUTBOXD_MUTANT", "x")]);
-        assert_eq!(read.is_ok(), cfg!(feature = "mutants"), "{:?}", read.err());
     }
 
     #[test]
