@@ -1,4 +1,4 @@
-//! TLS to the broker, with the system's library: who the broker must be, and who we are to it.
+//! TLS to the broker, with the system's library.
 
 use std::fs;
 
@@ -9,17 +9,22 @@ use crate::error::{Error, Kind, Result};
 use super::guard::Plain;
 use super::url::TlsFiles;
 
-/// A connector that accepts a broker whose certificate is signed by the CA in `cacertfile`, or by one that the
-/// system trusts when there is none. It always verifies.
+/// A connector that trusts every CA in `cacertfile`, or the system's CAs without that file. It always verifies.
 ///
 /// # Errors
 /// Names the file that cannot be read or understood.
 pub(super) fn connector(files: &TlsFiles) -> Result<TlsConnector> {
     let mut builder = TlsConnector::builder();
     if let Some(path) = &files.ca {
-        let certificate = Certificate::from_pem(&read("cacertfile", path)?)
+        let bundle = Certificate::stack_from_pem(&read("cacertfile", path)?)
             .map_err(|error| unusable("cacertfile", path, &error))?;
-        builder.disable_built_in_roots(true).add_root_certificate(certificate);
+        if bundle.is_empty() {
+            return Err(unusable("cacertfile", path, &"holds no certificate in PEM"));
+        }
+        builder.disable_built_in_roots(true);
+        for certificate in bundle {
+            builder.add_root_certificate(certificate);
+        }
     }
     if let (Some(certificate_path), Some(key_path)) = (&files.certificate, &files.key) {
         let (certificate, key) = (read("certfile", certificate_path)?, read("keyfile", key_path)?);
@@ -31,7 +36,7 @@ pub(super) fn connector(files: &TlsFiles) -> Result<TlsConnector> {
     builder.build().map_err(|error| Error::new(Kind::Internal, format!("starting TLS failed: {error}")))
 }
 
-/// Speaks TLS on the stream, which must block: with the broker of this name, and nobody else.
+/// Does the TLS handshake on a blocking stream. The certificate must be for `name`.
 pub(super) fn shake_hands(
     connector: &TlsConnector,
     name: &str,

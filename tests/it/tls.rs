@@ -244,3 +244,16 @@ fn a_running_relay_goes_on_once_the_ca_file_is_right() {
     assert_eq!(log.matches("level=error ").count(), 1, "told once\n{log}");
     assert!(!log.contains(PASSWORD), "{log}");
 }
+
+#[test]
+fn every_certificate_of_a_ca_bundle_counts() {
+    let certificates = Certificates::make();
+    let [ours, other] =
+        [certificates.ca(), certificates.other_ca()].map(|it| fs::read_to_string(it).unwrap());
+    let file = env::temp_dir().join(unique("outboxd-test-bundle"));
+    for bundle in [format!("{ours}{other}"), format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")] {
+        fs::write(&file, bundle).unwrap();
+        check_delivery(&url("amqps", "localhost", listeners().tls, &trusting(&file)));
+    }
+    fs::remove_file(file).unwrap();
+}
