@@ -1,11 +1,11 @@
-//! What the broker's answers mean: the connection, its alarms, and whether what events are sent to is there.
+//! Checks the broker: the connection, its alarms, and the exchanges and queues that events go to.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::config::{Broker, Parts};
 use crate::error::{Kind, Result};
-use crate::publisher::{self, Alarms, BrokerInfo, Session};
+use crate::publisher::{self, Alarms, BrokerInfo, Presence, Session};
 use crate::remedy;
 
 use super::routing::{Routed, There};
@@ -14,10 +14,10 @@ use super::{Finding, State, database};
 /// The versions that everything here is tested on.
 const TESTED: &str = "3.10, 4.0 and 4.3";
 
-/// The longest wait for the broker's goodbye.
+/// The longest wait for the connection to close.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Whether a relay that was frozen might send what others have sent since.
+/// Warns if a frozen relay can lose its claim and still keep its connection to the broker.
 pub(super) fn short_claim(parts: &Parts) -> Option<Finding> {
     let (broker, idle) = (parts.broker.as_ref()?, parts.database.as_ref()?.claim_max_idle);
     Some(match publisher::cut_off(broker.url.expose()) {
@@ -38,17 +38,17 @@ pub(super) fn short_claim(parts: &Parts) -> Option<Finding> {
     })
 }
 
-/// The findings; and what is there of what the routes lead to. `without_default` is how it is when the user may not
-/// publish to the default exchange.
+/// Returns the findings, and sets `there` in each route. `without_default` is how bad it is if the user may not publish
+/// to the default exchange.
 pub(super) fn look(config: &Broker, routes: &mut [Routed], without_default: State) -> Vec<Finding> {
     let (asked, url) = (Instant::now(), config.url.expose());
-    // Nothing is published but one message to nobody.
-    let mut session = match Session::open(&Broker { workers: 1, ..config.clone() }) {
+    // With all workers, so that a channel limit shows.
+    let mut session = match Session::open(config) {
         Ok(session) => session,
         Err(error) => return vec![Finding::of("broker", &error)],
     };
     let mut findings = vec![reached(url, asked.elapsed()), version(&session.broker())];
-    // Before anything is published: while an alarm is on, a broker answers nothing more to those who have.
+    // Before the probe: during an alarm the broker stops answering a connection that has published.
     match targets(&mut session, routes) {
         Ok(seen) => {
             findings.push(match session.probe() {
@@ -83,7 +83,7 @@ fn permission(url: &str, routes: &[Routed]) -> String {
         exchanges.filter(|it| !it.is_empty()).chain(["amq.default"]).map(escaped).collect();
     let write = format!("^({})$", Vec::from_iter(named).join("|"));
     format!(
-        "this gives it what a relay needs, and takes all else: rabbitmqctl set_permissions -p {} {} '^$' {} '^$'",
+        "replace its permissions with what a relay needs: rabbitmqctl set_permissions -p {} {} '^$' {} '^$'",
         remedy::word(&publisher::vhost(url)),
         remedy::word(&user),
         remedy::word(&write)
@@ -121,38 +121,48 @@ fn version(broker: &BrokerInfo) -> Finding {
 
 /// Asks for each exchange once, and for each queue that the default exchange leads to.
 fn targets(session: &mut Session, routes: &mut [Routed]) -> Result<Vec<Finding>> {
-    let to: Vec<_> =
-        routes.iter().filter_map(|it| it.to().map(|(a, b)| (a.to_owned(), b.to_owned()))).collect();
-    let exchanges: BTreeSet<_> =
-        to.iter().map(|(exchange, _)| exchange).filter(|it| !it.is_empty()).collect();
-    let queues: BTreeSet<_> = routes.iter().filter_map(Routed::queue).map(str::to_owned).collect();
+    let exchange_of = |it: &Routed| it.to().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty());
     let mut findings = Vec::new();
-    let (mut known, mut known_queues) = (BTreeMap::new(), BTreeMap::new());
-    for exchange in exchanges {
-        let answer = session.check_exchange(exchange)?;
-        findings.push(match &answer {
-            Ok(()) => Finding::ok("exchange", format!("{exchange:?} is there")),
-            Err(reason) => {
-                let (text, remedy) = reason.rsplit_once(": ").unwrap_or((reason, "declare it"));
+    for exchange in routes.iter().filter_map(exchange_of).collect::<BTreeSet<_>>() {
+        let presence = session.find_exchange(&exchange)?;
+        for route in routes.iter_mut().filter(|it| exchange_of(it).as_ref() == Some(&exchange)) {
+            route.there = there(&presence);
+        }
+        findings.push(match presence {
+            Presence::There => Finding::ok("exchange", format!("{exchange:?} is there")),
+            Presence::Hidden => hidden("exchange", "exchange", &exchange),
+            Presence::Unusable(_, why) => {
+                let (text, remedy) = why.rsplit_once(": ").unwrap_or((&why, "declare it"));
                 Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
             }
         });
-        known.insert(exchange.clone(), answer.is_ok());
     }
-    for queue in queues {
-        let answer = session.check_queue(&queue)?;
-        known_queues.insert(queue, answer.is_ok());
-    }
-    for route in routes {
-        let queue = route.queue().and_then(|it| known_queues.get(it)).copied();
-        let exchange = route.to().and_then(|(exchange, _)| known.get(exchange)).copied();
-        route.there = match queue.or(exchange) {
-            Some(true) => There::Yes,
-            Some(false) => There::No,
-            None => There::NotKnown,
-        };
+    for queue in routes.iter().filter_map(Routed::queue).map(str::to_owned).collect::<BTreeSet<_>>() {
+        let presence = session.find_queue(&queue)?;
+        for route in routes.iter_mut().filter(|it| it.queue() == Some(&queue)) {
+            route.there = there(&presence);
+        }
+        if presence == Presence::Hidden {
+            findings.push(hidden("route", "queue", &queue));
+        }
     }
     Ok(findings)
+}
+
+fn there(presence: &Presence) -> There {
+    match presence {
+        Presence::There => There::Yes,
+        Presence::Hidden => There::NotKnown,
+        Presence::Unusable(..) => There::No,
+    }
+}
+
+fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
+    Finding::warning(
+        item,
+        format!("not known whether {kind} {name:?} exists: the user has no permission to ask (403)"),
+        format!("see rabbitmqctl list_{kind}s, or run check as a user with the configure permission on it"),
+    )
 }
 
 #[cfg(test)]

@@ -9,17 +9,17 @@ use crate::route::{Destination, Route, Unroutable};
 
 use super::{Finding, State};
 
-/// What stands for an ordering key, and for a type that a pattern may name.
+/// Placeholders that are shown where the ordering key or the type is not known.
 const KEY: &str = "{ordering_key}";
 const TYPE: &str = "{event_type}";
 
 /// The pattern of all types.
 const ANY: &str = "*";
 
-/// Where a type of event was met.
+/// Where an event type was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
-    /// In the table: so many unfinished events, of those that were looked at.
+    /// In the table, in this many of the sampled unfinished events.
     Table(u64),
     /// In a route.
     Route,
@@ -41,7 +41,7 @@ pub enum There {
 pub struct Routed {
     /// The type, or a route's pattern.
     pub event_type: String,
-    /// Where it was met.
+    /// Where the type was found.
     pub seen: Seen,
     /// The route that decides, such as `route 2, order.*`; none when no route names the type.
     pub by: Option<String>,
@@ -55,18 +55,18 @@ pub struct Routed {
     pub without_key: u64,
 }
 
-/// Where all known types would go: those in the table, those that routes name, and those that none does.
+/// The destinations of the types in the table, of each route, and of types without a route.
 pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
     let of_table = kinds.iter().map(|it| of_kind(routing, it));
     let of_routes = routing.routes.iter().zip(1..).map(|(route, number)| {
         named(routing, &route.event_type.to_string(), &route.destination, Some(name(route, number)))
     });
     let rest = named(routing, ANY, &routing.fallback, None);
-    // A queue for each type is nothing that can be looked at.
+    // The fallback is left out if its queue's name depends on the event.
     let rest = (rest.queue().is_some() || !routing.fallback.exchange.is_empty()).then_some(rest);
     let mut all: Vec<Routed> = of_table.collect();
     for routed in of_routes.chain(rest) {
-        // The events of that very type are there already.
+        // The table may have listed this type already.
         if !all.iter().any(|it| it.event_type == routed.event_type && it.to == routed.to) {
             all.push(routed);
         }
@@ -74,8 +74,8 @@ pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
     all
 }
 
-/// What it means when the user may not publish to the default exchange: events go there, or those would that no route
-/// names, or none does.
+/// How bad it is if the user may not publish to the default exchange: an error if known events go there, a warning if
+/// only events without a route would.
 pub(super) fn without_default(routing: Option<&Routing>, routes: &[Routed]) -> State {
     let falls_back = routing.is_some_and(|it| it.fallback.exchange.is_empty());
     let goes = |it: &Routed| it.to().is_some_and(|(exchange, _)| exchange.is_empty());
@@ -163,7 +163,7 @@ impl Routed {
         self.to().filter(|(exchange, _)| exchange.is_empty()).map(|(_, key)| key).filter(known)
     }
 
-    /// How it is.
+    /// Whether these events can be sent.
     pub fn state(&self) -> State {
         self.finding().map_or(State::Ok, |it| it.state)
     }
@@ -171,18 +171,20 @@ impl Routed {
     /// What is wrong with it, if anything is.
     pub(super) fn finding(&self) -> Option<Finding> {
         let (event_type, by) = (&self.event_type, self.by());
-        let error = |text: String| Some(Finding::error("route", Kind::Configuration, text));
+        let error = |what: String| {
+            Finding::error(
+                "route",
+                Kind::Configuration,
+                format!("events of type {event_type:?} ({by}) {what}"),
+            )
+        };
         match (&self.to, self.there) {
-            (Err(reason), _) => {
-                let found = error(format!("events of type {event_type:?} ({by}) cannot be sent: {reason}"));
-                found.map(|it| it.with_remedy("fix the route, or what writes them"))
-            }
+            (Err(why), _) => Some(
+                error(format!("cannot be sent: {why}")).with_remedy("fix the route, or what writes them"),
+            ),
             (Ok((exchange, key)), There::No) if exchange.is_empty() && !self.accepts_unroutable => {
-                let text = format!(
-                    "events of type {event_type:?} ({by}) go to the queue {key:?}, which does not exist"
-                );
                 let remedy = format!("declare the queue {key:?}, or route the type to an exchange");
-                error(text).map(|it| it.with_remedy(remedy))
+                Some(error(format!("go to the queue {key:?}, which does not exist")).with_remedy(remedy))
             }
             _ if self.without_key > 0 => Some(Finding::warning(
                 "route",
@@ -193,10 +195,10 @@ impl Routed {
                 ),
                 "write them with one, or take {ordering_key} out of the routing key",
             )),
-            // A missing exchange is a finding of its own.
-            (Ok((exchange, _)), There::No) if !exchange.is_empty() => error(format!(
-                "events of type {event_type:?} ({by}) go to exchange {exchange:?}, which does not exist"
-            )),
+            // The exchange's own finding has the remedy.
+            (Ok((exchange, _)), There::No) if !exchange.is_empty() => {
+                Some(error(format!("go to exchange {exchange:?}, which does not exist")))
+            }
             _ => None,
         }
     }
@@ -226,12 +228,12 @@ pub(super) fn delayed(routing: &Routing, kinds: &[EventKind]) -> Vec<Finding> {
         .collect()
 }
 
-/// Routes that no event comes to, because an earlier one takes all of theirs.
+/// Warns of routes that never match, because an earlier route matches all their types.
 pub(super) fn unreachable(routing: &Routing) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (at, route) in routing.routes.iter().enumerate() {
         let pattern = route.event_type.to_string();
-        // A star stands for any text, so a pattern that takes it as text takes all that it stands for.
+        // A pattern that matches this one as a text matches every type that this one does.
         let taker = routing.routes.iter().take(at).zip(1..).find(|(it, _)| it.event_type.matches(&pattern));
         if let Some((earlier, number)) = taker {
             findings.push(Finding::warning(

@@ -33,6 +33,7 @@ mod url;
 mod wire;
 
 pub use client::BrokerInfo;
+pub(crate) use screen::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
 

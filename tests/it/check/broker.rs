@@ -17,6 +17,7 @@ fn a_refused_login_and_an_unknown_virtual_host_end_with_77() {
         "error",
         &["login refused", "check user and password in AMQP_URL"],
     );
+    told(&world, &url.replace("%2F", "")).ends(77).is("broker", "error", &["virtual host is \"/\""]);
     let url = world.amqp_url.replace("%2F", "nowhere");
     told(&world, &url).ends(77).is("broker", "error", &["nowhere", "check the virtual host"]);
 }
@@ -61,6 +62,15 @@ fn an_alarm_ends_with_69_and_what_the_user_may_not_do_is_told() {
     let words: Vec<&str> = command.split(' ').map(|word| word.trim_matches('\'')).collect();
     rabbit.ctl(&words);
     told(&world, &url).ends(0).is("alarms", "ok", &["takes messages"]);
+
+    // What is missing never passes for being there, although newer brokers do not let this user ask.
+    world.insert("nobody", "{}");
+    let version: Vec<u32> = world.broker.version().split('.').map_while(|it| it.parse().ok()).collect();
+    let (state, words) =
+        if version < vec![4, 2, 6] { ("error", "does not exist") } else { ("warning", "not known") };
+    told(&world, &url).is("route", state, &["nobody", words]);
+    world.insert_with("x", "{}", "exchange", "'missing'");
+    told(&world, &url).is("exchange", state, &["missing"]);
 }
 
 #[test]
