@@ -1,4 +1,4 @@
-//! What the client writes, on its way to the broker: a message that it leaves unfinished is finished here.
+//! Finishes a message that the client leaves half written.
 //!
 //! The client queues a message as several frames: method, header, body. When the broker closes the channel in between, it
 //! drops those that are left and answers `close-ok`. For a method in the middle of a message the broker ends the whole
@@ -9,7 +9,7 @@ use std::io::{self, Write};
 
 use super::guard::{BODY, END_MARK, HEADER, Head, METHOD};
 
-/// What a channel has announced and not brought yet.
+/// What a channel has announced and not sent yet.
 #[derive(Clone, Copy)]
 enum Missing {
     Header,
@@ -17,14 +17,14 @@ enum Missing {
     Body(u64),
 }
 
-/// The messages on their way out. Expects whole frames, and to be offered again what was not taken: the client writes so.
+/// Follows the frames that the client writes. The client offers whole frames, and offers again what was not taken.
 #[derive(Default)]
 pub(super) struct Contents {
     /// By channel.
     missing: HashMap<u16, Missing>,
     /// How many of the next bytes may go as they are.
     cleared: usize,
-    /// What is left of a frame of ours.
+    /// The unwritten rest of a frame that we insert.
     ours: Vec<u8>,
 }
 
@@ -83,7 +83,7 @@ impl Contents {
 }
 
 impl Missing {
-    /// The next frame that brings some of it.
+    /// The next frame that fills the gap.
     fn frame(self, channel: u16) -> Vec<u8> {
         /// Every broker takes frames of 4,096 bytes.
         const PIECE: usize = 4_096 - 8;

@@ -1,9 +1,10 @@
-//! The stream under the broker's client, above TLS: it checks and mends what the client reads, and finishes what it
-//! writes (`content.rs`).
+//! Our stream between the client and the socket, above TLS. It corrects three faults in how the client reads:
 //!
-//! The client reserves the memory that a frame's head asks for before it looks at anything else of the frame: what
-//! a web server answers would cost it more than a gigabyte. It takes the broker's `heartbeat = 0` for its own. And it gives
-//! the connection up over a reason that the broker has cut within a character.
+//! - It allocates what a frame's head asks for, unchecked. A web server's answer would cost over a gigabyte.
+//! - It takes the broker's `heartbeat = 0` as its own.
+//! - It ends the connection when the broker has cut an error text within a character.
+//!
+//! It also reads the broker's `frame_max`, which the client does not tell. `content.rs` corrects what the client writes.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -24,22 +25,21 @@ const HEARTBEAT: u8 = 8;
 
 pub(super) const END_MARK: u8 = 0xCE;
 
-/// The longest frame that is kept until all of it is there, in bytes. What there is to mend is shorter: a reason has at
-/// most 255.
+/// Frames up to this many bytes are held back until they are complete. Every frame that needs mending is shorter.
 const KEPT_MAX: usize = 512;
 
 /// What a frame begins with: AMQP 0-9-1, section 4.2.3.
 pub(super) struct Head {
     pub(super) kind: u8,
     pub(super) channel: u16,
-    /// Of its payload, in bytes.
+    /// The bytes of its payload.
     pub(super) size: u32,
 }
 
 impl Head {
     const LENGTH: usize = 7;
 
-    /// A frame's head, and what is there behind it.
+    /// A frame's head, and the bytes after it.
     pub(super) fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let [kind, c1, c2, s1, s2, s3, s4, rest @ ..] = bytes else { return None };
         let channel = u16::from_be_bytes([*c1, *c2]);
@@ -52,14 +52,14 @@ impl Head {
     }
 }
 
-/// A stream that blocks nobody, encrypted or not.
+/// The socket, or TLS over it.
 pub(super) trait Plain: Read + Write + Send + 'static {}
 
 impl<T: Read + Write + Send + 'static> Plain for T {}
 
 pub(super) struct Guard {
     stream: Box<dyn Plain>,
-    /// The same connection, for whoever waits for it.
+    /// The socket under `stream`, for the client to poll.
     socket: TcpStream,
     incoming: Incoming,
     /// What was read and is not handed on yet.
@@ -68,8 +68,7 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    /// The stream must be one over the socket. The broker's `frame_max` is told once it is known; our `heartbeat_s` counts
-    /// when the broker has none.
+    /// `frame_max` is lowered to the broker's during the handshake. `heartbeat_s` counts if the broker proposes none.
     pub(super) fn new(
         stream: Box<dyn Plain>,
         socket: TcpStream,
@@ -83,7 +82,7 @@ impl Guard {
 
 /// What the broker sends.
 struct Incoming {
-    /// Of a frame that is handed on in parts, its end mark included.
+    /// The bytes still to come of a frame that is handed on in parts.
     left: usize,
     heartbeat_s: u16,
     frame_max: Arc<AtomicU32>,
@@ -127,7 +126,7 @@ impl Incoming {
                 if (1..FRAME_MAX).contains(&offered) {
                     self.frame_max.store(offered, Ordering::Relaxed);
                 }
-                // The broker's own clients take the larger value when one of them is 0, and so does it.
+                // The broker's own clients take the larger value when one of them is 0.
                 if heartbeat == [0, 0] {
                     heartbeat.copy_from_slice(&self.heartbeat_s.to_be_bytes());
                 }

@@ -10,7 +10,7 @@ use crate::reason::{Attempt, Reason};
 
 use super::client::ANSWER_LIMIT;
 use super::desk::Lesson;
-use super::wire::{ChannelError, Closed};
+use super::wire::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
 
 /// What the broker says when it is asked for an exchange or a queue.
@@ -31,7 +31,7 @@ impl Presence {
         }
     }
 
-    pub(super) fn into_result(self) -> Result<(), String> {
+    fn into_result(self) -> Result<(), String> {
         match self {
             Self::Unusable(_, text) => Err(text),
             Self::There | Self::Hidden => Ok(()),
@@ -69,7 +69,7 @@ impl Exchanges {
         }
     }
 
-    pub(super) fn forget_unusable(&mut self) {
+    fn forget_unusable(&mut self) {
         self.known.retain(|_, presence| !matches!(presence, Presence::Unusable(..)));
     }
 }
@@ -157,7 +157,8 @@ pub(super) fn objection(found: Result<Presence, Error>, was_open: bool) -> Optio
     match found {
         Ok(presence) => presence.refusal(),
         // The question itself may have ended the connection. This outcome makes the event back off if that repeats.
-        Err(error) if was_open => {
+        // A channel limit is no event's fault.
+        Err(error) if was_open && !wire::names_limit(error.what()) => {
             Some(Attempt::unknown(Reason::Connection, format!("asking for its exchange: {error}")))
         }
         Err(_) => Some(Attempt::UNSENT),

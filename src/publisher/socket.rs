@@ -1,7 +1,7 @@
 //! The TCP socket under the broker's client, opened by us, and the switch that ends it.
 //!
 //! The client sets no option on its socket and can wait on it without end. NODELAY spares small batches Nagle's
-//! 40 ms; keepalive and the user timeout notice a peer that vanished, each in one of two states.
+//! 40 ms. Keepalive notices a vanished peer on an idle connection, the user timeout on a busy one.
 
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
@@ -24,8 +24,7 @@ pub(super) fn connect(host: &str, port: u16, deadline: Instant) -> Result<TcpStr
         .collect();
     let mut reason = String::from("its name resolves to no address");
     for (n, address) in addresses.iter().enumerate() {
-        // Each address gets a fair share of what is left, so that one that swallows everything leaves the next
-        // one time.
+        // Each address gets a share of the time, so that a silent one leaves time for the next.
         let left = deadline.saturating_duration_since(Instant::now());
         let share = left / u32::try_from(addresses.len() - n).unwrap_or(1);
         if share.is_zero() {
@@ -65,7 +64,7 @@ impl KillSwitch {
         Ok(Self { stream: stream.try_clone()? })
     }
 
-    /// Ends the connection. Fails only when it has ended already.
+    /// Ends the connection. Errors only mean that it has ended already.
     pub(super) fn pull(&self) {
         let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         let _ = self.stream.shutdown(Shutdown::Read);

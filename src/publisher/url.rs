@@ -13,7 +13,7 @@ const PORT_TLS: u16 = 5671;
 /// Seconds between heartbeats, when the URL names none: two missed ones end the connection.
 const HEARTBEAT_S: u16 = 10;
 
-/// The files that TLS takes; each is one that the system chooses when it is not named.
+/// The URL's parameters for TLS.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct TlsFiles {
     pub(crate) ca: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) struct TlsFiles {
     pub(crate) server_name: Option<String>,
 }
 
-/// Where the broker is, and who we are to it.
+/// Where the broker is, and how we log in.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     /// None for a connection in the clear.
@@ -56,18 +56,18 @@ impl Address {
     /// What is wrong with it, without repeating any of it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         const FORM: &str = "expected amqp://user:password@host:port/vhost";
-        // A password that holds one would end there, and what follows it would be shown as a host.
+        // A password with @, / or # would be split there, and its rest shown as the host.
         let place =
             text.split_once("://").map_or(text, |(_, rest)| rest).split('?').next().unwrap_or_default();
         let path = place.split_once('/').map_or("", |(_, path)| path);
         if place.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
             return Err(ENCODE.into());
         }
-        // A URL's reader drops these, and would put together what they part.
+        // The URL parser would drop these silently.
         if text.contains(char::is_control) {
             return Err("has a line break, or another character that cannot be seen".into());
         }
-        // Before it is read: a folder and .. after it would be gone from the path then.
+        // Checked before parsing, which would remove `name/..` from the path.
         if path.contains('/') {
             return Err("has a / in its virtual host: write it as %2F".into());
         }
@@ -84,7 +84,7 @@ impl Address {
             Some(host) if !host.is_empty() => decoded("host", host.trim_matches(['[', ']']))?,
             _ => return Err(format!("names no host: {FORM}")),
         };
-        // To a URL these are the folder itself and the one above it, and gone from its path; to a broker they are names.
+        // The URL parser removes `.` and `..`, but a virtual host may have such a name.
         let dotted = path.to_ascii_lowercase().replace("%2e", ".");
         let vhost = match url.path() {
             _ if matches!(dotted.as_str(), "." | "..") => dotted,

@@ -123,7 +123,9 @@ pub(super) fn in_words(error: &amiquip::Error) -> String {
         {
             source.to_string()
         }
-        amiquip::Error::ExhaustedChannelIds => "the broker's channel limit (channel_max) is reached".into(),
+        amiquip::Error::ExhaustedChannelIds => {
+            "the number of channels opened has reached the broker's limit channel_max".into()
+        }
         amiquip::Error::EventLoopDropped => "the connection ended".into(),
         amiquip::Error::IoThreadPanic => "the client's I/O thread ended by a panic".into(),
         other => other.to_string(),
@@ -175,8 +177,8 @@ pub(super) fn opening_failed(address: &Address, error: &amiquip::Error) -> Error
     }
 }
 
-/// Whether a 530 is about a limit on connections or channels. The word "limit" alone may be part of a name.
-fn names_limit(text: &str) -> bool {
+/// Whether a connection was closed over a limit on connections or channels. The word "limit" alone may be part of a name.
+pub(super) fn names_limit(text: &str) -> bool {
     ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
 }
 

@@ -2,6 +2,7 @@
 //! same drain or soon after, what arrives twice is bounded, and connections, memory and time are too.
 
 mod killers;
+mod limits;
 mod storms;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +10,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use crate::harness::{Broker, ExchangeType, Proc, Rabbit, RabbitOptions, unique};
+use crate::harness::{Broker, Certificates, ExchangeType, Proc, Rabbit, free_port, unique};
 use crate::world::{DEADLINE, World};
 
 /// The most bytes of a message that this broker takes.
@@ -18,11 +19,20 @@ const MESSAGE_MAX: usize = 65_536;
 /// The largest frame that it agrees to; its default is 131,072.
 const FRAME_MAX: usize = 8_192;
 
+/// Where it speaks TLS.
+static TLS_PORT: LazyLock<u16> = LazyLock::new(free_port);
+
 /// A broker with narrow limits, for all tests here; none of them breaks it.
 fn narrow() -> &'static Rabbit {
     static NARROW: LazyLock<Rabbit> = LazyLock::new(|| {
-        let config = vec![format!("max_message_size = {MESSAGE_MAX}"), format!("frame_max = {FRAME_MAX}")];
-        Rabbit::start(&RabbitOptions { config, ..RabbitOptions::default() })
+        let mut options = Certificates::make().server().rabbit_options(*TLS_PORT);
+        options.config.extend([
+            format!("max_message_size = {MESSAGE_MAX}"),
+            format!("frame_max = {FRAME_MAX}"),
+            "channel_max = 16".into(),
+            "heartbeat = 0".into(),
+        ]);
+        Rabbit::start(&options)
     });
     &NARROW
 }
@@ -41,14 +51,22 @@ fn exchange(world: &World, kind: ExchangeType) -> String {
     name
 }
 
+/// A new user who may write to what this pattern names, and its URL.
+fn writer(pattern: &str) -> (String, String) {
+    let user = unique("user");
+    narrow().eval(&format!(
+        r#"U = <<"{user}">>, ok = rabbit_auth_backend_internal:add_user(U, <<"secret">>, U),
+        ok = rabbit_auth_backend_internal:set_permissions(U, <<"/">>, <<"^$">>, <<"{pattern}">>, <<"^$">>, U)."#
+    ));
+    let url = format!("amqp://{user}:secret@127.0.0.1:{}/%2F", narrow().port());
+    (user, url)
+}
+
 /// A user who may use no topic on this exchange but `allowed`.
 fn user_for_topic(exchange: &str, allowed: &str) -> String {
-    let user = unique("user");
-    let rabbit = narrow();
-    rabbit.ctl(&["add_user", &user, "secret"]);
-    rabbit.ctl(&["set_permissions", &user, "^$", ".*", ".*"]);
-    rabbit.ctl(&["set_topic_permissions", &user, exchange, &format!("^{allowed}$"), "^$"]);
-    format!("amqp://{user}:secret@127.0.0.1:{}/%2F", rabbit.port())
+    let (user, url) = writer(".*");
+    narrow().ctl(&["set_topic_permissions", &user, exchange, &format!("^{allowed}$"), "^$"]);
+    url
 }
 
 /// A route that sends each of these types to the exchange of the same name.
@@ -179,9 +197,8 @@ fn an_exchange_deleted_under_full_windows_costs_at_most_a_window_per_closed_chan
     let rest = ("PUBLISHED".to_owned(), 0, EACH - failed);
     assert_eq!(found, [("FAILED".to_owned(), 1, failed), rest], "{relay}");
     assert_eq!(saying(&mut world, &lost, &["NOT_FOUND", "404", &lost]), failed);
-    // A connection that ends takes the windows of both workers with it.
-    let connections = relay.output().1.matches("opening another").count();
-    let bound = WINDOW * (channel_exceptions(&user) + 2 * connections);
+    assert!(!relay.output().1.contains("connection was lost"), "{relay}");
+    let bound = WINDOW * channel_exceptions(&user);
     // What was in flight may arrive again, or fail although it had arrived unconfirmed.
     let lost_arrived = world.arrivals(&lost).len();
     let published = (EACH - failed) as usize;

@@ -258,7 +258,7 @@ fn only_an_event_that_may_have_been_delivered_is_marked_as_a_possible_duplicate(
         ("FAILED", 1, "'unconfirmed x12: no confirm'", true),
         ("FAILED", 1, "'NO_ROUTE (312)'", false),
         ("WAITING", 0, "null", false),
-        ("FAILED", 1, "'nacked by the broker'", false),
+        ("FAILED", 1, "'nacked by the broker'", true),
     ];
     for (status, fail_count, last_error, _) in cases {
         let values = format!("'2020-01-01', '{status}', {fail_count}, {last_error}, '{{\"own\": 1}}'");

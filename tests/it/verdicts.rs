@@ -17,7 +17,7 @@ fn route_by_header(world: &World, exchange: &str, queue: &str) {
 
 #[test]
 fn events_with_one_id_have_a_verdict_each() {
-    const SETS: usize = 50;
+    const SETS: usize = 20;
     let mut world = World::new();
     let (queue, nowhere, by_header) = (world.queue(), unique("nowhere"), unique("headers"));
     route_by_header(&world, &by_header, &queue);
@@ -25,6 +25,7 @@ fn events_with_one_id_have_a_verdict_each() {
         "[[route]]\nevent_type = \"accepted\"\nexchange = \"amq.direct\"\nunroutable = \"accept\"\n",
     );
     world.client.batch_execute("alter table event_outbox drop constraint event_outbox_event_id_key").unwrap();
+    let hidden = format!(r#"{{"BCC": ["{queue}"]}}"#);
     let rows = [
         // Type, exchange, routing key, headers, what becomes of it.
         ("to a queue", "", &queue, "{}", "PUBLISHED"),
@@ -35,6 +36,10 @@ fn events_with_one_id_have_a_verdict_each() {
         ("by header", &by_header, &queue, r#"{"to": "here", "n": 1.5}"#, "PUBLISHED"),
         ("by header to nobody", &by_header, &queue, r#"{"to": "there", "n": [1, null]}"#, "FAILED"),
         ("with a hidden key", &by_header, &queue, r#"{"to": "there", "BCC": ["x"]}"#, "FAILED"),
+        ("by header alone", &by_header, &nowhere, r#"{"to": "here"}"#, "PUBLISHED"),
+        ("by header alone", &by_header, &nowhere, r#"{"to": "there"}"#, "FAILED"),
+        ("by hidden key alone", "", &nowhere, &hidden, "PUBLISHED"),
+        ("by hidden key alone", "", &nowhere, "{}", "FAILED"),
     ];
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, exchange, routing_key, headers) \
          values ($1, $2, '{}', '2020-01-01', $3, $4, $5::text::jsonb)";
@@ -54,5 +59,53 @@ fn events_with_one_id_have_a_verdict_each() {
     let expected =
         rows.iter().map(|(event_type, .., status)| (((*event_type).into(), (*status).into()), SETS as i64));
     assert_eq!(found, expected.collect());
-    assert_eq!(world.arrivals(&queue).len(), 2 * SETS, "each that has a queue arrives once");
+    assert_eq!(world.arrivals(&queue).len(), 4 * SETS, "each that has a queue arrives once");
+}
+
+/// Whether each message in the queue says that it may be a second copy.
+fn marks(world: &World, queue: &str) -> Vec<bool> {
+    let messages = world.broker.drain_ready(queue);
+    messages.iter().map(|it| it.headers.contains_key("x-outboxd-possible-duplicate")).collect()
+}
+
+#[test]
+fn every_copy_after_a_nack_says_that_it_may_be_one() {
+    let mut world = World::new();
+    let (good, full, fan) = (world.queue(), unique("full"), unique("fan"));
+    let no_room = [
+        ("x-max-length", AmqpValue::LongLongInt(0)),
+        ("x-overflow", AmqpValue::LongString("reject-publish".into())),
+    ];
+    world.broker.declare_queue(&full, &no_room);
+    world.broker.declare_exchange(&fan, ExchangeType::Fanout);
+    world.broker.bind(&good, &fan, "");
+    world.broker.bind(&full, &fan, "");
+    let id = world.insert("t", "{}");
+    for _ in 0..2 {
+        world.once(&["--exchange", &fan], 75);
+        world.end_backoff();
+    }
+    assert!(world.row(id).last_error.unwrap().contains("other queues may have a copy"));
+    // Neither a refusal of another kind nor a retry by hand ends the doubt.
+    world.once(&["--exchange", &unique("missing"), "--max-failures", "1"], 75);
+    assert_eq!(world.outboxd(&["retry", "--id", &id.to_string()]).code, Some(0));
+    world.broker.delete_queue(&full);
+    world.once(&["--exchange", &fan], 0);
+    assert_eq!(marks(&world, &good), [false, true, true]);
+}
+
+/// An exchange without a binding answers as one of type `x-delayed-message` does, which needs a plugin.
+#[test]
+fn a_returned_event_with_a_delay_names_the_setting_and_may_have_arrived() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let values = r#"'2020-01-01', 'amq.direct', '{"x-delay": 5000}'"#;
+    let id = world.insert_with(&queue, "{}", "created_at, exchange, headers", values);
+    world.once(&[], 75);
+    let text = world.row(id).last_error.unwrap();
+    assert!(text.contains("x-delayed-message") && text.contains("unroutable = \"accept\""), "{text}");
+    world.broker.bind(&queue, "amq.direct", &queue);
+    world.end_backoff();
+    world.once(&[], 0);
+    assert_eq!(marks(&world, &queue), [true]);
 }

@@ -139,25 +139,6 @@ impl Session<'_> {
     }
 }
 
-/// The released calls.
-impl Session<'_> {
-    pub(crate) fn check_exchange(&mut self, exchange: &str) -> Result<std::result::Result<(), String>> {
-        self.find_exchange(exchange).map(Presence::into_result)
-    }
-
-    pub(crate) fn forget_missing(&mut self) {
-        self.with(|it, _, _| it.exchanges.forget_unusable());
-    }
-
-    pub(crate) fn send(&mut self, jobs: Vec<Job>) {
-        self.with(|it, broker, now| it.send(broker, jobs, now));
-    }
-
-    pub(crate) fn wait(&mut self, deadline: Instant) -> Option<crate::publisher::News> {
-        self.hear(deadline).map(Heard::without_reason)
-    }
-}
-
 impl Drop for Session<'_> {
     fn drop(&mut self) {
         let mut hub = self.hub.borrow_mut();

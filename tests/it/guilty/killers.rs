@@ -1,7 +1,10 @@
-//! Events that pass our checks and end the whole connection each time they are sent.
+//! Events that would end the whole connection if the client were left to itself.
 
-use super::{FRAME_MAX, exchange, narrow, routes, states, surplus, user_for_topic, wait_with, world};
-use crate::harness::{Broker, ExchangeType, Proc, unique};
+use super::{
+    FRAME_MAX, TLS_PORT, exchange, narrow, routes, saying, states, surplus, user_for_topic, wait_with, world,
+    writer,
+};
+use crate::harness::{Broker, Certificates, ExchangeType, Proc, unique};
 use crate::world::World;
 
 /// Options of a relay that comes back soon, and where an event in doubt stays back long.
@@ -21,18 +24,60 @@ fn check(world: &mut World, relay: &mut Proc, guilty: i64, innocent: i64) {
 
 /// The broker has agreed to smaller frames than ours could be, and ends a connection over a larger one.
 #[test]
-fn headers_larger_than_the_brokers_frame_cost_their_neighbours_nothing_but_time() {
+fn headers_larger_than_the_brokers_frame_are_refused_at_once() {
     let mut world = world();
     let queue = world.queue();
     world.insert_many(&queue, 300);
     let headers = format!("'2020-01-01', jsonb_build_object('h', repeat('v', {}))", FRAME_MAX + 1000);
     let guilty = world.insert_with(&queue, "{}", "created_at, headers", &headers);
     world.insert_many(&queue, 300);
-    let mut relay = world.start(&RUN);
-    check(&mut world, &mut relay, guilty, 600);
-    let twice = surplus(&world, &queue, 600);
-    // Two windows per connection that ended.
-    assert!(twice <= 2 * 256 * relay.output().1.matches("opening another").count(), "{twice}:\n{relay}");
+    // Every size around the limit, with a body of several frames.
+    let near = world.queue();
+    let sql = "insert into event_outbox (event_id, event_type, payload, created_at, headers) \
+        select n, $1, repeat('x', 20000), '2020-01-01', jsonb_build_object('h', repeat('v', $2 - n)) \
+        from generate_series(0, 300) as n";
+    world.client.execute(sql, &[&near, &(FRAME_MAX as i32)]).unwrap();
+    let output = world.once(&[], 75);
+    assert!(!output.stderr.contains("connection was lost"), "{output:?}");
+    let row = world.row(guilty);
+    assert!(
+        row.status == "DEAD" && row.last_error.as_ref().unwrap().contains("frame_max is 8192"),
+        "{row:?}"
+    );
+    assert_eq!(surplus(&world, &queue, 600), 0);
+    let statuses: Vec<_> = states(&mut world, &near).into_iter().map(|it| it.0).collect();
+    assert_eq!(statuses, ["DEAD", "PUBLISHED"]);
+}
+
+/// The broker closes the channel while the client is in the middle of a later message.
+#[test]
+fn a_refused_message_costs_no_connection_and_at_most_a_window_of_copies() {
+    const WINDOW: usize = 64;
+    let (_, plain) = writer("^amq.default$");
+    let tls = plain
+        .replace("amqp:", "amqps:")
+        .replace(&format!(":{}/", narrow().port()), &format!(":{}/", *TLS_PORT));
+    let tls = format!("{tls}?cacertfile={}", Certificates::make().ca().display());
+    for url in [plain, tls] {
+        for (change, code) in
+            [("exchange = 'amq.direct'", "(403)"), ("payload = repeat('x', 70000)", "(406)")]
+        {
+            let mut world = world();
+            world.amqp_url = url.clone();
+            let queue = world.queue();
+            world.insert_many(&queue, 600);
+            let sql = format!(
+                "update event_outbox set payload = repeat('x', 30000); update event_outbox set {change} where id % 200 = 50"
+            );
+            world.client.batch_execute(&sql).unwrap();
+            let output = world.once(&["--window", &WINDOW.to_string()], 75);
+            assert!(!output.stderr.contains("connection was lost"), "{output:?}");
+            assert_eq!(states(&mut world, &queue), [("FAILED".into(), 1, 3), ("PUBLISHED".into(), 0, 597)]);
+            assert_eq!(saying(&mut world, &queue, &[code]), 3);
+            let copies = surplus(&world, &queue, 597);
+            assert!(copies <= 3 * WINDOW, "{code}: {copies}");
+        }
+    }
 }
 
 /// The broker's reason names the key and is cut at 255 bytes, here inside a letter, which its client cannot read.
@@ -71,8 +116,6 @@ fn a_missing_exchange_that_the_client_cannot_read_of_costs_its_neighbours_nothin
     }
     world.insert_many(&queue, 300);
     let relay = world.start(&RUN);
-    std::thread::sleep(std::time::Duration::from_secs(8));
-    eprintln!("DIAG {relay}");
     wait_with(&relay, "the innocent are published", || world.count("PUBLISHED") == 600);
     let published: Vec<_> = states(&mut world, &queue).into_iter().filter(|it| it.0 == "PUBLISHED").collect();
     assert_eq!(published, [("PUBLISHED".to_owned(), 0, 600)]);

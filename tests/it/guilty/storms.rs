@@ -65,8 +65,7 @@ fn hundreds_of_events_that_each_close_a_channel_cost_their_neighbours_nothing() 
     assert_all(&mut world, &refused, "FAILED", 1, 300);
     assert_eq!(saying(&mut world, &refused, &["ACCESS_REFUSED", "access to topic", "403"]), 300);
     surplus(&world, &topics, 2_000);
-    // A client that is told of a channel's end while it publishes may lose the connection over it, now and then.
-    assert!(proxy.accepted() <= 30, "{} connections:\n{relay}", proxy.accepted());
+    assert_eq!(proxy.accepted(), 1, "connections:\n{relay}");
     let peak = peak_memory(&relay);
     assert!(peak < MEMORY_MAX, "{peak} bytes");
 }

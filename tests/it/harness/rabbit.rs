@@ -130,7 +130,8 @@ impl Rabbit {
         let cookie = fs::read_to_string(self.folder().join(".erlang.cookie")).unwrap_or_default();
         let mut command = self.root.command(folder.join("erl_call"));
         command.env("ERL_EPMD_PORT", self.ports.mapper.to_string());
-        command.args(["-c", &cookie, "-n", &self.node(), "-e"]);
+        // A name of its own: two callers with the default name would refuse each other.
+        command.args(["-h", &super::unique("caller"), "-c", &cookie, "-n", &self.node(), "-e"]);
         let output = feed(&mut command, expression);
         let output = output.unwrap_or_else(|error| panic!("cannot run erl_call: {error}"));
         let text = String::from_utf8_lossy(&output).trim().to_owned();

@@ -1,0 +1,54 @@
+//! The broker's limits and settings that are no event's fault.
+
+use super::{assert_all, channel_exceptions, narrow, world, writer};
+use crate::harness::wait_until;
+use crate::world::DEADLINE;
+
+#[test]
+fn a_limit_on_connections_or_channels_ends_with_69_and_is_named() {
+    let mut world = world();
+    let id = world.insert_with("t", "{}", "created_at, exchange", "'2020-01-01', 'amq.direct'");
+    let before = world.row(id);
+    let cases = [
+        ("max-connections", 0, "2", "connection limit (0)"),
+        ("max-channels", 1, "2", "limit of (1)"),
+        ("max-channels", 99, "17", "channel_max"),
+        // Enough for the workers, but not to ask for the exchange.
+        ("max-channels", 2, "2", "limit of (2)"),
+        ("max-channels", 99, "16", "channel_max"),
+    ];
+    for (limit, value, workers, words) in cases {
+        let (user, url) = writer(".*");
+        narrow().eval(&format!(
+            r#"ok = rabbit_auth_backend_internal:set_user_limits(<<"{user}">>, #{{<<"{limit}">> => {value}}}, <<>>)."#
+        ));
+        world.amqp_url = url;
+        let output = world.once(&["--workers", workers], 69);
+        assert!(output.stderr.contains(words) && !output.stderr.contains("password"), "{output:?}");
+        assert_eq!(world.row(id), before);
+    }
+}
+
+#[test]
+fn our_heartbeat_counts_when_the_broker_proposes_none() {
+    let mut world = world();
+    let (user, url) = writer(".*");
+    world.amqp_url = format!("{url}?heartbeat=7");
+    let _relay = world.start(&[]);
+    let heartbeat = wait_until("the relay is connected", DEADLINE, || {
+        let listed = narrow().ctl(&["list_connections", "user", "timeout"]);
+        listed.lines().find_map(|line| Some(line.strip_prefix(&format!("{user}\t"))?.to_owned()))
+    });
+    assert_eq!(heartbeat, "7");
+}
+
+#[test]
+fn no_right_on_the_default_exchange_is_learned_from_one_event() {
+    let mut world = world();
+    let (user, url) = writer("^$");
+    world.amqp_url = url;
+    world.insert_many("t", 200);
+    world.once(&[], 75);
+    assert_all(&mut world, "t", "FAILED", 1, 200);
+    assert!(channel_exceptions(&user) <= 2, "{}", channel_exceptions(&user));
+}
