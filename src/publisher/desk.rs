@@ -146,7 +146,12 @@ impl Desk {
             } else if by_name && !named(&job) {
                 self.backlog.push_back(job.again());
             } else {
-                lessons.push(Lesson::Ask(job.message.exchange.clone()));
+                let exchange = job.message.exchange.clone();
+                // Asking shows whether an exchange exists, but not whether we may write to it.
+                lessons.push(match by_name && error.reason() == Reason::Denied {
+                    true => Lesson::Unusable(exchange, error.clone()),
+                    false => Lesson::Ask(exchange),
+                });
                 self.suspects.push_back(job.again());
             }
         }

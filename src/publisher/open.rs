@@ -71,6 +71,9 @@ impl Session {
         for _ in 0..config.workers {
             let left = deadline.saturating_duration_since(Instant::now());
             if let Err(error) = session.start_lane(Duty::Window, session.fed.clone(), left) {
+                if Instant::now() >= deadline {
+                    return Err(timed_out(&address, config.open_timeout, "a channel"));
+                }
                 // At a channel limit the broker closes the connection, and only that error names the limit.
                 let closed = session
                     .client
@@ -126,10 +129,14 @@ fn connect_within(address: &Address, limit: Duration) -> Result<Client> {
         }
         Err(_) => "its address to answer",
     };
+    Err(timed_out(address, limit, phase))
+}
+
+fn timed_out(address: &Address, limit: Duration, phase: &str) -> Error {
     let what = format!(
         "opening a session on broker {address} waited longer than open_timeout {limit:?} for {phase}"
     );
-    Err(Error::new(Kind::Unavailable(Server::Broker), what))
+    Error::new(Kind::Unavailable(Server::Broker), what)
 }
 
 fn connect(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSwitch>>) -> Result<Client> {

@@ -68,6 +68,8 @@ impl Session {
                 for lesson in self.desk.blame(in_flight, &error) {
                     self.exchanges.learn(lesson);
                 }
+                // Jobs in the feed were let go before we knew this, and could close the next channel too.
+                self.take_back_unsent();
                 if duty == Duty::Window {
                     self.add_lane(duty, self.fed.clone());
                 }

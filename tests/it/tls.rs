@@ -92,7 +92,9 @@ fn world() -> World {
 /// Runs `once` with this URL, and expects the exit code in time, and no password.
 fn once(database_url: &str, amqp_url: &str, code: i32) -> Output {
     let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
-    let output = Proc::run(OUTBOXD, &["once", "-vv", "--open-timeout", "2s"], &environment, IN_TIME);
+    // Short only where it may have to pass.
+    let timeout = if code == 69 { "2s" } else { "20s" };
+    let output = Proc::run(OUTBOXD, &["once", "-vv", "--open-timeout", timeout], &environment, IN_TIME);
     let told = format!("{}{}", output.stdout, output.stderr);
     assert!(!told.contains(PASSWORD) && !told.contains("panic"), "{told}");
     assert_eq!(output.code, Some(code), "{output:?}");

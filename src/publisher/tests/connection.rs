@@ -303,6 +303,7 @@ impl Connection {
         for lesson in self.desk.blame(lane.ledger.abandon(), &ChannelError { code, text: text.into() }) {
             self.exchanges.learn(lesson);
         }
+        self.take_back_unsent();
         if let Some(queue) = queue {
             self.desk.end_trial(queue);
         }

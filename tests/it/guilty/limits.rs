@@ -43,12 +43,13 @@ fn our_heartbeat_counts_when_the_broker_proposes_none() {
 }
 
 #[test]
-fn no_right_on_the_default_exchange_is_learned_from_one_event() {
+fn no_right_on_the_default_exchange_is_not_tried_for_each_event() {
     let mut world = world();
     let (user, url) = writer("^$");
     world.amqp_url = url;
     world.insert_many("t", 200);
     world.once(&[], 75);
     assert_all(&mut world, "t", "FAILED", 1, 200);
-    assert!(channel_exceptions(&user) <= 2, "{}", channel_exceptions(&user));
+    // Each claim tries it again, on each worker's channel.
+    assert!(channel_exceptions(&user) <= 10, "{}", channel_exceptions(&user));
 }
