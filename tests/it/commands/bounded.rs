@@ -133,8 +133,7 @@ fn the_backlog_is_read_once_for_the_summary_and_the_file() {
     world.client.batch_execute(&sql).unwrap();
     let reads = || {
         let log = fs::read_to_string(postgres.log_path()).unwrap();
-        log.matches("\n    count(*) filter (where due and held)").count()
-            + log.matches("\n\t    count(*) filter (where due and held)").count()
+        log.matches("with blockers as materialized").count()
     };
     // Nothing due, and a bound that was met: both look at what is left.
     for (events, arguments, expected) in [(0, &[][..], 1), (3, &["--max-events", "2"], 2)] {
