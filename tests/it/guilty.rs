@@ -186,7 +186,9 @@ fn an_exchange_deleted_under_full_windows_costs_at_most_a_window_per_closed_chan
         "1h",
     ];
     let relay = world.start(&[&limits[..], &["--window", &window]].concat());
-    wait_with(&relay, "the drain is on its way", || world.count("PUBLISHED") > 0);
+    wait_with(&relay, "the drain is on its way", || {
+        states(&mut world, &lost).iter().any(|it| it.0 == "PUBLISHED")
+    });
     world.broker.delete_exchange(&lost);
     wait_for_verdicts(&mut world, &relay);
 

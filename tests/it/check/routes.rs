@@ -111,3 +111,16 @@ fn types_are_found_at_both_ends_of_a_long_backlog_and_are_at_most_50() {
     assert_eq!((&routes[0]["event_type"], &routes[0]["unfinished"]), (&json!("many"), &json!(4_999 + 4_940)));
     assert_eq!(routes[1]["event_type"], "first");
 }
+
+#[test]
+fn events_with_an_x_delay_header_are_warned_of() {
+    let mut world = World::new();
+    let route = "[[route]]\nevent_type = \"later\"\nexchange = \"amq.direct\"\n";
+    world.configure(route);
+    world.insert("later", "{}");
+    Told::of(&world, &[]).ends(0).lacks("route");
+    world.insert_with("later", "{}", "headers", r#"'{"x-delay": 5000}'"#);
+    Told::of(&world, &[]).ends(0).is("route", "warning", &["x-delayed-message", "unroutable = \"accept\""]);
+    world.configure(&format!("{route}unroutable = \"accept\""));
+    Told::of(&world, &[]).ends(0).lacks("route");
+}

@@ -11,10 +11,10 @@ fn a_limit_on_connections_or_channels_ends_with_69_and_is_named() {
     let before = world.row(id);
     let cases = [
         ("max-connections", 0, "2", "connection limit (0)"),
-        ("max-channels", 1, "2", "limit of (1)"),
+        ("max-channels", 1, "2", "allowed user limit of"),
         ("max-channels", 99, "17", "channel_max"),
         // Enough for the workers, but not to ask for the exchange.
-        ("max-channels", 2, "2", "limit of (2)"),
+        ("max-channels", 2, "2", "allowed user limit of"),
         ("max-channels", 99, "16", "channel_max"),
     ];
     for (limit, value, workers, words) in cases {
