@@ -24,7 +24,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut client = Client::connect(&servers.database_url, NoTls)?;
 
     let mut config = servers.config()?;
-    // This application has no stage 1 that would want to be the first. With the default of 30 s, a nudge would find
+    // There is no stage 1 to wait for. With the default of 30 s, a nudge would find
     // nothing that is due yet.
     config.claim.min_age = Duration::ZERO;
 
@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         tx.commit()?;
         // Without a nudge the event would wait for the next beat.
         handle.nudge();
-        // Only so that what is typed and what comes of it stand together: a host has no need to wait.
+        // This only keeps each result next to its input. A host need not wait.
         while told.recv_timeout(Duration::from_secs(5)).is_ok_and(|it| it != event_id) {}
         if let Some(trouble) = handle.status().trouble {
             println!("not now: {}", trouble.error);

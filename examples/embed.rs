@@ -65,7 +65,7 @@ fn main() -> Result<()> {
     }
     println!("After {:.1?} it is {}.", started.elapsed(), status(&mut client, &event_id)?);
 
-    // The end of the application. Nothing is lost by any other end: what is in flight is due again.
+    // The end of the application. A crash would lose nothing either: what is in flight is due again.
     drop(stage1); // its last handle ends it; waits a second at most
     match relay.stop(Duration::from_secs(10)) {
         Stopped::Ended(total) => println!("The relay has ended in order; {total}."),

@@ -1,6 +1,6 @@
 //! What the examples share: where their servers are, and what an example needs there before it begins.
 //!
-//! They are for servers on which things may be tried out: `cargo run --release --example demo -- servers` starts such.
+//! Run the examples on test servers only; `make servers` starts some.
 
 use std::env;
 use std::error::Error;

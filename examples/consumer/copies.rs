@@ -22,8 +22,8 @@ pub(crate) fn send(client: &mut Client, config: Config, event_type: &str) -> Res
 
     let stage1 = Stage1::start(config.clone())?;
     published(&stage1, &ids)?;
-    // As `outboxd retry --status published --id ...` does. An answer of stage 1 is the broker's; the row says the same
-    // a moment later, and is passed over until then.
+    // As `outboxd retry --status published --id ...` does. Stage 1 answers before it settles the row, and retry
+    // passes the row over until then.
     let events: Vec<_> = ids.iter().cloned().map(Reference::Event).collect();
     let filter = Filter { events, statuses: vec![Status::Published], ..Filter::default() };
     let again = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };

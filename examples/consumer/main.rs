@@ -48,7 +48,7 @@ fn consume(
     idle: Duration,
 ) -> Result<(), Box<dyn Error>> {
     let channel = connection.open_channel(None)?;
-    // At most so many are on their way here without an acknowledgement; they would come again.
+    // Limits the messages that are delivered and not yet acknowledged.
     channel.qos(0, 20, false)?;
     let queue = channel.queue_declare(queue, QueueDeclareOptions { durable: true, ..Default::default() })?;
     let consumer = queue.consume(ConsumerOptions { no_ack: false, ..Default::default() })?;
@@ -58,7 +58,7 @@ fn consume(
         };
         // An error ends this program: what is not acknowledged comes again.
         match handle(client, &delivery)? {
-            // Only after the commit. Dying in between brings the message again, and it is known then.
+            // Only after the commit. After a crash in between the message comes again, and the inbox knows it.
             Handled::Yes => consumer.ack(delivery)?,
             // Without requeue, since it would only come again. A dead-letter exchange keeps it.
             Handled::Never => consumer.reject(delivery, false)?,
@@ -83,7 +83,7 @@ fn handle(client: &mut Client, delivery: &Delivery) -> Result<Handled, Box<dyn E
     };
     let paid = String::from_utf8_lossy(&delivery.body);
     let mut tx = client.transaction()?;
-    // The question and the work commit together, or neither does.
+    // The inbox entry and the work commit together, or neither does.
     if inbox::first_time(&mut tx, CONSUMER, id)? {
         tx.execute("insert into invoices (paid) values ($1)", &[&paid])?;
         println!("{id}  handled: {paid}");

@@ -66,7 +66,7 @@ fn listen(end: Sender<&'static str>) {
     });
 }
 
-/// An error is no end: a terminal gives one to whoever reads in the background.
+/// A read error does not count as the end: a background process gets one from its terminal.
 fn wait_for_end_of_input(end: &Sender<&'static str>) {
     if io::copy(&mut io::stdin(), &mut io::sink()).is_ok() {
         let _ = end.send("the end of input");

@@ -141,8 +141,7 @@ fn read(url: &str) -> String {
 
 /// Four pictures of the page as it is now.
 fn pictures(url: &str, folder: &Path, name: &str) {
-    // A phone is narrower than the browser lets its window be, so there it is a frame; of a file, as the page itself
-    // does not want to be in one.
+    // The browser's window cannot be as narrow as a phone, so use a frame. The server forbids framing, so frame a saved copy.
     let (page, phone) = (folder.join("page.html"), folder.join("phone.html"));
     fs::write(&page, read(url)).expect("the folder is ours");
     let frame = "<body style=\"margin:0;background:#888\"><iframe src=\"page.html\" style=\"width:390px;height:3000px;border:0\">";

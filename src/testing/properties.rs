@@ -1,5 +1,5 @@
-//! What must be true of any text and any sequence that comes from outside: for tests that make them up, and for fuzzing.
-//! Each property panics where it does not hold. Not for anyone else.
+//! Properties that hold for any input, shared by the property tests and the fuzz targets.
+//! Each property panics where it does not hold.
 
 #![allow(missing_docs)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
@@ -22,7 +22,7 @@ fn shows_no_secret(what: &str) {
     assert!(!what.contains(SECRET), "{what} tells the secret");
 }
 
-/// A file of any text, with the two URLs, whose passwords are never shown, whatever else is in it.
+/// No configuration file makes a password appear in a message.
 pub fn config_file(text: &str) {
     if text.contains(SECRET) {
         return;
@@ -36,7 +36,7 @@ pub fn config_file(text: &str) {
     }
 }
 
-/// An environment of any names and values, likewise. A name that is a setting's, with its secret in it, is one.
+/// No environment makes a password appear in a message.
 pub fn environment(pairs: &[(String, String)]) {
     let given = |name: &str, value: &str| Given {
         name: name.into(),
@@ -120,7 +120,7 @@ pub fn pattern(pattern: &str, event_type: &str) {
     );
 }
 
-/// By the table of all beginnings, character by character.
+/// The reference: dynamic programming over prefixes.
 fn matches_plainly(pattern: &str, text: &str) -> bool {
     let text: Vec<char> = text.chars().collect();
     let mut reached = vec![false; text.len() + 1];
