@@ -12,7 +12,7 @@ use crate::world::OUTBOXD;
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The commit of the first release.
-const COMMIT: &str = "b8339dc";
+pub(super) const COMMIT: &str = "b8339dc";
 
 /// The frozen host of the first release, with today's crate.
 pub(super) fn host() -> &'static Path {
@@ -40,9 +40,12 @@ pub(super) fn relay() -> &'static Path {
         let name = format!("outboxd-{COMMIT}");
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(&name);
         let manifest = folder.join("Cargo.toml");
-        if !fs::read_to_string(&manifest).is_ok_and(|it| it.contains(&name)) {
+        // With today's name and version, its library would overwrite today's in the target folder.
+        let version = format!("version = \"0.0.0-{COMMIT}\"");
+        if !fs::read_to_string(&manifest).is_ok_and(|it| it.contains(&version)) {
             check_out(&folder);
-            fs::write(&manifest, read(&manifest) + &example(&name)).unwrap();
+            let renamed = read(&manifest).replacen("version = \"0.1.0\"", &version, 1);
+            fs::write(&manifest, renamed + &example(&name)).unwrap();
         }
         fs::write(folder.join("Cargo.lock"), read("Cargo.lock")).unwrap();
         build(&folder, &name)

@@ -145,7 +145,7 @@ fn the_first_relay_works_on_its_own_table_after_todays_init() {
     scene.run(&["init", "--notify"], 0);
     scene.run(&["init", "--inbox"], 0);
     scene.relay = built::relay();
-    assert_ne!(scene.relay, Path::new(OUTBOXD));
+    assert!(scene.run(&["--version"], 0).contains(built::COMMIT));
     scene.opens_whole();
 }
 
