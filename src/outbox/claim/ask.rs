@@ -1,5 +1,7 @@
 //! The statements of a claim on PostgreSQL: their parameters, and how their rows are read. Decides nothing.
 
+use std::collections::HashSet;
+
 use postgres::types::{ToSql, Type};
 use postgres::{Client, Row, SimpleQueryMessage};
 
@@ -27,6 +29,8 @@ pub(super) struct Asker<'a> {
     statements: &'a Statements,
     config: &'a config::Claim,
     wanted: &'a Wanted,
+    /// Rows that were fetched together with their locks.
+    fetched: Vec<Fetched>,
     /// The server's own error, if the last query failed.
     pub(super) failed: Option<postgres::Error>,
 }
@@ -59,11 +63,21 @@ impl Ask for Asker<'_> {
     }
 
     fn rollback(&mut self) -> Result<()> {
+        self.fetched.clear();
         self.execute("rollback")
     }
 
     fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>> {
-        self.lock_within("{lock}", scope, rows_max, locked)
+        if !matches!(scope, Scope::Walk { fresh: false, .. }) {
+            return self.lock_within("{lock}", scope, rows_max, locked);
+        }
+        let rows = self.lock_within(sql!("query/claim_walk_fetch"), scope, rows_max, |row| {
+            let fits: bool = row.try_get(row.len() - 3)?;
+            Ok((locked(row)?, fits.then(|| fetch::read(row)).transpose()?))
+        })?;
+        let (locked, fetched): (_, Vec<_>) = rows.into_iter().unzip();
+        self.fetched = fetched.into_iter().flatten().collect();
+        Ok(locked)
     }
 
     fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
@@ -77,7 +91,19 @@ impl Ask for Asker<'_> {
     }
 
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
-        self.query_due(sql!("query/claim_fetch"), &[(&ids, Type::INT8_ARRAY)], fetch::read)
+        let mut rows = std::mem::take(&mut self.fetched);
+        rows.retain(|it| ids.binary_search(&it.event.id).is_ok());
+        if rows.len() < ids.len() {
+            let known: HashSet<i64> = rows.iter().map(|it| it.event.id).collect();
+            let ids: Vec<&i64> = ids.iter().filter(|id| !known.contains(id)).collect();
+            rows.extend(self.query_due(
+                sql!("query/claim_fetch"),
+                &[(&ids, Type::INT8_ARRAY)],
+                fetch::read,
+            )?);
+        }
+        rows.sort_unstable_by_key(|it| it.event.id);
+        Ok(rows)
     }
 
     fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
@@ -120,10 +146,10 @@ impl<'a> Asker<'a> {
         config: &'a config::Claim,
         wanted: &'a Wanted,
     ) -> Self {
-        Self { client, statements, config, wanted, failed: None }
+        Self { client, statements, config, wanted, fetched: Vec::new(), failed: None }
     }
 
-    /// Runs `outer`, in which `{lock}` stands for the statement that locks rows of this scope.
+    /// Runs `outer` with the parameters of this scope. `{lock}` in it stands for the statement that locks its rows.
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
@@ -132,6 +158,7 @@ impl<'a> Asker<'a> {
         read: Read<T>,
     ) -> Result<Vec<T>> {
         let passed_over = &self.wanted.passed_over.rows;
+        let share = integer(self.config.batch_bytes / rows_max.max(1));
         let mut lock = |sql: &str, own: &Parameters| self.query_due(&outer.replace("{lock}", sql), own, read);
         match scope {
             Scope::Walk { after, barred, .. } => {
@@ -141,6 +168,7 @@ impl<'a> Asker<'a> {
                     (&from, Type::INT8),
                     (barred, Type::TEXT_ARRAY),
                     (passed_over, Type::INT8_ARRAY),
+                    (&share, Type::INT4),
                 ];
                 lock(sql!("query/claim_walk"), own)
             }
@@ -190,8 +218,9 @@ impl<'a> Asker<'a> {
     }
 }
 
+/// The id comes first in a row; size and key come last.
 pub(super) fn locked(row: &Row) -> std::result::Result<Locked, postgres::Error> {
-    Ok(Locked { id: row.try_get(0)?, bytes: row.try_get(1)?, key: row.try_get(2)? })
+    Ok(Locked { id: row.try_get(0)?, bytes: row.try_get(row.len() - 2)?, key: row.try_get(row.len() - 1)? })
 }
 
 fn integer(number: usize) -> i32 {

@@ -1,8 +1,8 @@
 //! From a fetched row to an event.
 //!
-//! To claim another column: select it last in `sql/query/claim_fetch.sql` and read it here. `Event` is public and cannot gain
-//! a field, so carry it in `Fetched` and `Batch`, as `identity` is. A new column also needs a file in `sql/schema` and a line in
-//! `table/shape.rs`.
+//! To claim another column: select it last in `sql/part/fetched.sql`, name it in `claim_walk_fetch.sql`, and read it here.
+//! `Event` is public and cannot gain a field, so carry it in `Fetched` and `Batch`, as `identity` is. A new column also needs a
+//! file in `sql/schema` and a line in `table/shape.rs`.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct Fetched {
     pub(crate) identity: Identity,
 }
 
-/// Reads a row of `claim_fetch.sql`.
+/// Reads the columns of `part/fetched.sql`.
 pub(super) fn read(row: &Row) -> Result<Fetched, postgres::Error> {
     let headers: Option<String> = row.try_get(5)?;
     let headers = match (headers, row.try_get::<_, Option<i32>>(4)?) {
