@@ -23,6 +23,7 @@ pub mod inbox;
 mod inspect;
 mod listen;
 mod operate;
+mod released;
 mod settle;
 mod sql;
 mod table;
@@ -49,7 +50,6 @@ pub use {
     claim::batch::{Left, Scope},
     claim::lease::Claim,
     claim::order::Chain,
-    claim::released::{Claimed, Look},
     inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts, Suggestion},
     listen::Listener,
     operate::backlog::ServerInfo,
@@ -57,14 +57,15 @@ pub use {
         DEPTH_MAX, KEYS_MAX, OldSnapshot, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE,
         SNAPSHOT_TRANSACTIONS,
     },
-    settle::apart::{LostClaim, Settled, Unsettled},
+    released::{Claimed, Look, LostClaim},
+    settle::apart::{Settled, Unsettled},
     settle::late::{Confirmed, Late},
     table::advice::advice,
 };
 
 pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
 pub(crate) use claim::take::BARRED_MAX;
-pub(crate) use settle::apart::confirms;
+pub(crate) use settle::{Settling, apart::confirms};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;

@@ -1,18 +1,42 @@
-//! How many rows may be claimed: within the bounds of a run, and few at first.
+//! How many rows may be claimed: few at first, then as many as fit the distance to the database, within the bounds of a run.
 
 use std::time::{Duration, Instant};
 
 use crate::clock;
+use crate::config::Config;
 use crate::event::Tally;
 
 /// Most rows in flight before the table has taken an outcome. If its disk is full, each new process sends these again.
 const FIRST_ROWS: usize = 64;
 
 /// Each outcome that the table has taken allows so many rows in flight. A full disk may still have room for a few.
-const GROWTH: usize = 4;
+const GROWTH: usize = 16;
+
+/// Claims do not shrink below this, nor below what fills all windows.
+const ROWS_MIN: usize = 500;
+
+/// A claim should be published within this time: its rows stay locked, and are sent again if the relay dies.
+const FLIGHT_MAX: Duration = Duration::from_millis(250);
+
+/// A settle should stay far below its limit of 5 s, also with slow triggers.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+/// How a claim went, up to its settle.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    /// Whether a bound stopped it, so that more was due.
+    pub(super) was_full: bool,
+    /// The time to take it, and the time from there to its last outcome.
+    pub(super) claim: Duration,
+    pub(super) flight: Duration,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Budget {
+    /// The size of the next claim, and its range.
+    size: usize,
+    size_min: usize,
+    size_max: usize,
     /// Nothing is claimed from then on.
     until: Option<Instant>,
     /// How many events may still be claimed.
@@ -20,11 +44,17 @@ pub(super) struct Budget {
     in_flight: usize,
     /// Outcomes that the table has taken from this relay.
     written: usize,
-    /// Stage 1 sends only what it is asked for, and does not come back to it.
-    pub(super) starts_at_full_size: bool,
+    /// Stage 1 sends only what it is asked for. It claims that at full size, and after its last settle has ended.
+    pub(super) on_request: bool,
 }
 
 impl Budget {
+    pub(super) fn new(config: &Config) -> Self {
+        let size_max = config.claim.batch_rows.max(1);
+        let size_min = config.broker.window.saturating_mul(config.broker.workers).max(ROWS_MIN).min(size_max);
+        Self { size: size_min, size_min, size_max, ..Self::default() }
+    }
+
     /// Sets the bounds of a run.
     pub(super) fn bound(&mut self, until: Option<Instant>, events: Option<u64>) {
         (self.until, self.events) = (until, events);
@@ -45,13 +75,11 @@ impl Budget {
     }
 
     /// How many rows the next claim may take.
-    pub(super) fn rows(&self, batch_rows: usize) -> usize {
+    pub(super) fn rows(&self) -> usize {
         let left = self.events.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX);
-        let trusted = match self.starts_at_full_size {
-            true => usize::MAX,
-            false => self.written.saturating_mul(GROWTH).max(FIRST_ROWS).saturating_sub(self.in_flight),
-        };
-        if self.is_spent() { 0 } else { batch_rows.max(1).min(left).min(trusted) }
+        let trusted = self.written.saturating_mul(GROWTH).max(FIRST_ROWS).saturating_sub(self.in_flight);
+        let size = if self.on_request { self.size_max } else { self.size.min(trusted) };
+        if self.is_spent() { 0 } else { size.min(left) }
     }
 
     pub(super) fn claimed(&mut self, rows: usize) {
@@ -70,9 +98,23 @@ impl Budget {
         self.events = self.events.map(|left| left.saturating_add(events));
     }
 
-    pub(super) fn written(&mut self, tally: &Tally) {
+    /// A claim is committed. Claims grow while they are full and the database takes over a tenth of their time, and
+    /// shrink when they take too long.
+    pub(super) fn written(&mut self, tally: &Tally, pace: Pace, settle: Duration) {
         let written = tally.published + tally.failed + tally.dead + tally.expired + tally.unconfirmed;
         self.written = self.written.saturating_add(usize::try_from(written).unwrap_or(usize::MAX));
+        if !pace.was_full {
+            return;
+        }
+        let database = pace.claim + settle;
+        let wanted = if database * 9 > pace.flight { self.size.saturating_mul(4) } else { self.size };
+        let rows_within = |limit: Duration, took: Duration| {
+            usize::try_from(u128::from(tally.claimed) * limit.as_micros() / took.as_micros().max(1))
+                .unwrap_or(usize::MAX)
+        };
+        // A flight that is shorter than its round trips would leave the broker idle.
+        let fitting = rows_within(FLIGHT_MAX.max(database), pace.flight).min(rows_within(SETTLE_MAX, settle));
+        self.size = wanted.min(fitting).clamp(self.size_min, self.size_max);
     }
 }
 
@@ -80,37 +122,67 @@ impl Budget {
 mod tests {
     use super::*;
 
+    fn budget(batch_rows: usize) -> Budget {
+        let mut config = Config::new("postgres://h/d", "amqp://h").unwrap();
+        config.claim.batch_rows = batch_rows;
+        Budget::new(&config)
+    }
+
+    /// The sizes of claims in a row, where claim and settle take `trips_ms` each, and a row takes so long on top.
+    fn sizes(
+        budget: &mut Budget,
+        was_full: bool,
+        trips_ms: u64,
+        broker_us: u64,
+        trigger_us: u64,
+    ) -> [u64; 4] {
+        [(); 4].map(|()| {
+            let (rows, claim) = (budget.rows() as u64, Duration::from_millis(trips_ms));
+            let pace = Pace { was_full, claim, flight: Duration::from_micros(rows * broker_us) };
+            let tally = Tally { claimed: rows, published: rows, ..Tally::default() };
+            budget.written(&tally, pace, claim + Duration::from_micros(rows * trigger_us));
+            rows
+        })
+    }
+
+    #[test]
+    fn claims_fit_the_distance() {
+        assert_eq!(sizes(&mut budget(2000), true, 0, 100, 0), [64, 512, 512, 512], "near");
+        assert_eq!(sizes(&mut budget(2000), false, 40, 100, 0), [64, 512, 512, 512], "no backlog");
+        assert_eq!(sizes(&mut budget(100), true, 40, 100, 0), [64, 100, 100, 100], "a bound");
+        assert_eq!(sizes(&mut budget(2000), true, 40, 100, 5000), [64, 512, 512, 512], "a slow trigger");
+        let mut far = budget(2000);
+        assert_eq!(sizes(&mut far, true, 40, 100, 0), [64, 1024, 2000, 2000], "far");
+        assert_eq!(sizes(&mut far, true, 40, 250, 0), [2000, 1000, 1000, 1000], "the broker slows down");
+    }
+
+    #[test]
+    fn few_rows_are_in_flight_until_the_table_has_taken_an_outcome() {
+        let mut budget = budget(2000);
+        budget.claimed(60);
+        assert_eq!(budget.rows(), 4);
+        budget.ended(60, 60);
+        assert_eq!(budget.rows(), 64);
+    }
+
     #[test]
     fn events_are_counted_down_to_nothing() {
-        let mut budget = Budget { events: Some(700), starts_at_full_size: true, ..Budget::default() };
-        assert_eq!((budget.rows(500), budget.is_spent()), (500, false));
+        let mut budget = Budget { events: Some(700), on_request: true, ..budget(500) };
+        assert_eq!((budget.rows(), budget.is_spent()), (500, false));
         budget.claimed(500);
-        assert_eq!(budget.rows(500), 200);
+        assert_eq!(budget.rows(), 200);
         budget.ended(500, 490);
-        assert_eq!(budget.rows(500), 210);
+        assert_eq!(budget.rows(), 210);
         budget.claimed(210);
-        assert_eq!((budget.rows(500), budget.is_spent()), (0, true));
+        assert_eq!((budget.rows(), budget.is_spent()), (0, true));
     }
 
     #[test]
     fn time_ends_it_too() {
-        let (mut budget, second) = (Budget::default(), Duration::from_secs(1));
+        let (mut budget, second) = (budget(500), Duration::from_secs(1));
         budget.bound(Some(clock::now() + 3600 * second), None);
         assert!(!budget.is_spent() && !budget.is_over_by(Duration::ZERO));
         budget.bound(Some(clock::now() - 2 * second), None);
-        assert!(budget.rows(500) == 0 && budget.is_over_by(second) && !budget.is_over_by(3600 * second));
-    }
-
-    #[test]
-    fn claims_grow_with_what_the_table_has_taken() {
-        let mut budget = Budget::default();
-        for (rows, published) in [(64, 0), (64, 64), (256, 256)] {
-            assert_eq!(budget.rows(500), rows);
-            budget.claimed(rows);
-            assert_eq!(budget.rows(500), 0);
-            budget.ended(rows, rows);
-            budget.written(&Tally { published, ..Tally::default() });
-        }
-        assert_eq!(budget.rows(500), 500);
+        assert!(budget.rows() == 0 && budget.is_over_by(second) && !budget.is_over_by(3600 * second));
     }
 }

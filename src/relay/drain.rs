@@ -3,7 +3,7 @@
 //! Several claims are in flight at once, each on its own database session. While one is settled and the next is taken, the
 //! workers publish another. When to stop, and what to do about a lost server, is in `watch.rs`.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::clock;
 use crate::config::Config;
@@ -19,9 +19,6 @@ use super::report::Report;
 use super::servers::{Broker, Connection, Table};
 use super::source::Source;
 use super::watch::{End, Phase};
-
-/// The longest wait for outcomes, before the drain looks after its claims and the request to stop.
-const HEAR_MAX: Duration = Duration::from_millis(100);
 
 /// If the process dies in here, the server rolls back the open claims. Their events are due again, and those that the
 /// broker had taken arrive twice.
@@ -50,6 +47,8 @@ pub(super) struct Drain<'a, T: Table, C> {
     pub(super) source: &'a mut dyn Source,
     pub(super) report: &'a mut Report,
     pub(super) flights: Vec<Flight>,
+    /// Flights whose commit is under way. Their keys stay busy until its result is known.
+    pub(super) settling: Vec<Flight>,
     pub(super) phase: Phase,
     pub(super) began: Instant,
 }
@@ -58,8 +57,9 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
     /// Takes one more claim, if there is room for it and something is due.
     fn claim(&mut self) -> bool {
         let Some(rows_max) = self.room() else { return false };
-        let busy_keys = self.flights.iter().flat_map(|it| it.followers.keys()).collect();
-        let next = self.source.next(self.config.interval, rows_max, !self.flights.is_empty(), busy_keys);
+        let busy_keys =
+            self.flights.iter().chain(&self.settling).flat_map(|it| it.followers.keys()).collect();
+        let next = self.source.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
         let Some(scope) = next else { return false };
         let began = clock::now();
         match self.table.claim(Wanted::new(scope.clone(), rows_max, self.began)) {
@@ -94,7 +94,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 
     /// Takes in outcomes until a flight is complete. A confirm frees the next event of its key, which is sent at once.
     fn hear(&mut self) {
-        let deadline = clock::now() + HEAR_MAX;
+        let deadline = self.next_patrol();
         while !self.flights.is_empty()
             && !self.flights.iter().any(Flight::is_complete)
             && clock::now() < deadline
@@ -114,16 +114,24 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    /// Writes and commits the flights whose events all have an outcome.
+    /// Begins to settle each flight whose events all have an outcome, and takes in the commits that have ended.
     fn settle(&mut self) {
+        // A commit is waited for only when there is nothing else to do.
+        let mut until = if self.flights.is_empty() { self.next_patrol() } else { clock::now() };
         while let Some(place) = self.flights.iter().position(Flight::is_complete) {
             let mut flight = self.flights.remove(place);
             let settlements = flight.settlements();
             self.report.completed(settlements.len(), flight.departed);
-            match self.table.settle(flight.claim, settlements, self.report) {
-                Ok(tally) => self.source.settled(flight.followers.left(), &tally),
-                Err(error) => self.fail(error),
+            self.table.settle(flight.claim, settlements);
+            self.settling.push(flight);
+        }
+        for flight in std::mem::take(&mut self.settling) {
+            match self.table.settled(flight.claim, until, self.report) {
+                Some(Ok(tally)) => self.source.settled(flight.followers.left(), &tally),
+                Some(Err(error)) => self.fail(error),
+                None => self.settling.push(flight),
             }
+            until = clock::now();
         }
     }
 }

@@ -62,7 +62,7 @@ impl Engine {
 impl<T: Table, B: Broker> Engine<T, B> {
     pub(super) fn on(table: T, broker: B, mut config: Config) -> Self {
         config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let leases = Leases::new(table, config.retry.clone());
+        let leases = Leases::new(table, &config);
         Self { config, leases, report: Report::default(), broker, connection: None }
     }
 
@@ -102,7 +102,17 @@ impl<T: Table, B: Broker> Engine<T, B> {
         leases.owed.write(&mut leases.table, report)?;
         source.begin();
         let (flights, phase, began) = (Vec::new(), Phase::FIRST, clock::now());
-        Ok(Drain { config, table: leases, broker, source, report, flights, phase, began })
+        Ok(Drain {
+            config,
+            table: leases,
+            broker,
+            source,
+            report,
+            flights,
+            settling: Vec::new(),
+            phase,
+            began,
+        })
     }
 
     /// Whether confirms are owed to the table, or may still come.

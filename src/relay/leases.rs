@@ -1,18 +1,18 @@
 //! The table as a drain sees it: a wrapper that holds the open claims, and loses no confirm.
 //!
-//! **When a claim's session is lost**, the server frees its rows. The drain learns of it from `keep_alive` or `settle`, stops
+//! **When a claim's session is lost**, the server frees its rows. The drain learns of it from `keep_alive` or `settled`, stops
 //! sending, and hears out what is sent. The claim's confirms are then owed to the table (`owed.rs`), and are written on a new
 //! session before anything else is claimed. Its other outcomes are dropped: without the lock a refusal might count twice.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config::Retry;
+use crate::config::Config;
 use crate::confirm::Receipt;
-use crate::error::{Error, Kind, Result, Server};
+use crate::error::{Error, Result};
 use crate::event::Tally;
-use crate::outbox::{Batch, LostClaim, Wanted, confirms};
+use crate::outbox::{Batch, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 
@@ -28,17 +28,23 @@ pub(super) struct Leases<T: Table> {
     pub(super) table: T,
     pub(super) owed: Owed,
     pub(super) budget: Budget,
-    /// By number: the claim or why it was lost, and its rows.
-    open: BTreeMap<u64, (Result<T::Claim>, ClaimedRows)>,
+    /// The claims by their numbers. Each stays here until the result of its commit is known.
+    open: BTreeMap<u64, (Lease<T>, ClaimedRows)>,
     last_number: u64,
 }
 
+enum Lease<T: Table> {
+    Held(T::Claim),
+    Settling(T::Settling),
+    Lost(Error),
+}
+
 impl<T: Table> Leases<T> {
-    pub(super) fn new(table: T, retry: Retry) -> Self {
+    pub(super) fn new(table: T, config: &Config) -> Self {
         Self {
             table,
-            owed: Owed::new(retry),
-            budget: Budget::default(),
+            owed: Owed::new(config),
+            budget: Budget::new(config),
             open: BTreeMap::new(),
             last_number: 0,
         }
@@ -46,62 +52,62 @@ impl<T: Table> Leases<T> {
 
     /// Claims due events, but none whose outcome is owed. Returns the claim's number, if it took any.
     pub(super) fn claim(&mut self, mut wanted: Wanted) -> Result<(Option<u64>, Batch)> {
+        let began = clock::now();
         wanted.passed_over = self.owed.passed_over(&mut self.table)?;
+        // An open claim may have lost its locks without our knowing yet. Its rows must not be sent twice.
+        wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.scope)));
         let (claim, mut batch) = self.table.claim(&wanted)?;
         let Some(mut claim) = claim else { return Ok((None, batch)) };
-        if self.open.values().any(|(_, rows)| rows.overlap(&batch)) {
-            // We could lock these rows again, so an earlier claim is lost. Its flight may still be sending them.
-            let _ = self.table.settle(claim, Vec::new());
-            self.touch(Duration::ZERO)?;
-            return Err(Error::new(
-                Kind::Unavailable(Server::Database),
-                "two claims have locked the same rows",
-            ));
-        }
         if self.budget.is_unproven() {
             T::probe(&mut claim)?;
         }
-        self.owed.leave_out_confirmed(&mut batch);
+        self.owed.leave_out_sent(&mut batch, &wanted);
         self.budget.claimed(batch.identities.len());
         self.last_number += 1;
-        self.open.insert(self.last_number, (Ok(claim), ClaimedRows::of(&batch)));
+        self.open.insert(self.last_number, (Lease::Held(claim), ClaimedRows::of(&batch, began)));
         Ok((Some(self.last_number), batch))
     }
 
-    /// Writes a claim's settlements and commits. What cannot be written is owed.
-    pub(super) fn settle(
+    /// Begins to write a claim's settlements, and does not wait for it.
+    pub(super) fn settle(&mut self, number: u64, settlements: Vec<(i64, Settlement)>) {
+        let Some((mut lease, mut rows)) = self.open.remove(&number) else { return };
+        self.owed.settling(number, &mut rows, &settlements);
+        if let Lease::Held(claim) = lease {
+            lease = Lease::Settling(T::settle(claim, settlements));
+        }
+        self.open.insert(number, (lease, rows));
+    }
+
+    /// The result of a claim's settle, if it is known by `until`. What was not written is owed from then on.
+    pub(super) fn settled(
         &mut self,
         number: u64,
-        settlements: Vec<(i64, Settlement)>,
+        until: Instant,
         report: &mut Report,
-    ) -> Result<Tally> {
-        let Some((claim, rows)) = self.open.remove(&number) else { return Ok(Tally::default()) };
-        let (claimed, began) = (settlements.len() as u64, clock::now());
-        self.budget.ended(rows.len(), settlements.len());
-        self.owed.expect_late(number, &rows, &settlements);
-        let settled = match claim {
-            Ok(claim) => self.table.settle(claim, settlements),
-            Err(error) => Err(LostClaim { error, confirmed: confirms(&settlements) }),
+    ) -> Option<Result<Tally>> {
+        let result = match &mut self.open.get_mut(&number)?.0 {
+            Lease::Held(_) => return None,
+            Lease::Settling(settling) => self.table.settled(settling, until)?,
+            Lease::Lost(error) => Err(error.clone()),
         };
-        let settled = settled.map_err(|lost| self.owed.lost(&rows, lost))?;
-        let tally = Tally { claimed, ..settled.tally };
-        self.budget.written(&tally);
-        report.settled(&tally, &settled.refused, began);
-        self.owed.settled(&rows, settled).map(|()| tally)
+        let (_, rows) = self.open.remove(&number)?;
+        self.budget.ended(rows.len(), rows.decided);
+        Some(result.inspect_err(|_| self.owed.lost(&rows)).and_then(|(settled, took)| {
+            let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
+            self.budget.written(&tally, rows.pace, took);
+            report.settled(&tally, &settled.refused, took);
+            self.owed.settled(&rows, settled).map(|()| tally)
+        }))
     }
 
-    /// Keeps the server from ending the open claims. Fails as long as one of them is lost.
+    /// Keeps the server from ending the open claims. Fails when it finds one lost.
     pub(super) fn keep_alive(&mut self) -> Result<()> {
-        self.touch(TOUCH)
-    }
-
-    fn touch(&mut self, after: Duration) -> Result<()> {
-        for (claim, _) in self.open.values_mut() {
-            if let Ok(Err(error)) = claim.as_mut().map(|claim| T::touch(claim, after)) {
-                *claim = Err(error);
+        for (lease, _) in self.open.values_mut() {
+            if let Lease::Held(claim) = lease {
+                T::touch(claim, TOUCH).inspect_err(|error| *lease = Lease::Lost(error.clone()))?;
             }
         }
-        self.open.values().find_map(|(claim, _)| claim.as_ref().err().cloned()).map_or(Ok(()), Err)
+        Ok(())
     }
 
     /// Takes a confirm that came after the wait for it was given up.

@@ -60,7 +60,7 @@ pub use host::background::{RelayHandle, Status, Stopped};
 pub use host::preview::{Plan, Preview, Previewed, preview};
 pub use host::stage1::{Answer, Stage1};
 pub use host::wake::WakeUp;
-pub use report::contact::Contact;
+pub use report::happening::Contact;
 pub use report::happening::Happening;
 pub use report::health::Trouble;
 pub use stop::Stop;

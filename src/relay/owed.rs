@@ -6,21 +6,25 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crate::config::Retry;
+use crate::config::{Config, Retry};
 use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Event, Tally};
-use crate::outbox::{Batch, Confirmed, Identity, Late, Left, LostClaim, PassedOver, Settled, Unsettled};
+use crate::outbox::{
+    Batch, Confirmed, Identity, Late, Left, PassedOver, Scope, Settled, Unsettled, Wanted, confirms,
+};
 use crate::policy::{self, Settlement};
 use crate::publisher::JobId;
 use crate::{clock, last_error};
 
+use super::budget::Pace;
 use super::report::Report;
 use super::servers::Table;
+use super::watch::FLIGHTS_MAX;
 
-/// With more confirms owed, or more rows put off, nothing is claimed: the table seems to refuse everything, and the next
+/// With more confirms refused, or more rows put off, nothing is claimed: the table seems to refuse everything, and the next
 /// process would send it all again.
 const OWED_MAX: usize = 1000;
 
@@ -30,6 +34,8 @@ const REST: u32 = 10;
 #[derive(Debug)]
 pub(super) struct Owed {
     retry: Retry,
+    /// Claims that are lost together may leave so many confirms, whose rows stay locked until the server notices.
+    confirms_max: usize,
     confirms: BTreeMap<i64, Confirm>,
     put_off: BTreeMap<i64, PutOff>,
     /// Events that were settled as unconfirmed. Their confirm may still come.
@@ -67,27 +73,47 @@ struct PutOff {
     until: Instant,
 }
 
-/// What a claim's rows held when they were claimed.
+/// What is kept of a claim until the result of its commit is known.
 pub(super) struct ClaimedRows {
     identities: Arc<HashMap<i64, Identity>>,
     /// `last_error` of the rows that an operator had retried.
     retried: HashMap<i64, String>,
     at: Instant,
+    pub(super) pace: Pace,
+    /// How many of its events were decided, and the confirms among them.
+    pub(super) decided: usize,
+    confirms: Vec<(i64, Receipt)>,
 }
 
 impl ClaimedRows {
-    pub(super) fn of(batch: &Batch) -> Self {
+    pub(super) fn of(batch: &Batch, began: Instant) -> Self {
         let retried =
             batch.events.iter().filter_map(|(event, _)| Some((event.id, retry_mark(event)?.clone())));
-        Self { identities: Arc::clone(&batch.identities), retried: retried.collect(), at: clock::now() }
+        Self {
+            identities: Arc::clone(&batch.identities),
+            retried: retried.collect(),
+            at: clock::now(),
+            pace: Pace {
+                was_full: batch.more_after.is_some(),
+                claim: clock::since(began),
+                flight: Duration::ZERO,
+            },
+            decided: 0,
+            confirms: Vec::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
         self.identities.len()
     }
 
-    pub(super) fn overlap(&self, batch: &Batch) -> bool {
-        batch.identities.keys().any(|row| self.identities.contains_key(row))
+    /// Its rows that a claim of this scope could meet. A key is never claimed by name while it is in flight.
+    pub(super) fn within(&self, scope: &Scope) -> impl Iterator<Item = i64> {
+        self.identities.keys().copied().filter(move |row| match scope {
+            Scope::Walk { after, .. } => row >= after,
+            Scope::Keys(_) => false,
+            Scope::Events(_) => true,
+        })
     }
 }
 
@@ -95,10 +121,27 @@ fn retry_mark(event: &Event) -> Option<&String> {
     event.last_error.as_ref().filter(|text| last_error::was_retried(Some(text)))
 }
 
+impl Confirm {
+    fn is_for(&self, event: &Event, identity: Option<&Identity>) -> bool {
+        identity == Some(&self.identity)
+            && retry_mark(event).is_none_or(|it| Some(it) == self.confirmed.retried.as_ref())
+    }
+}
+
 impl Owed {
-    pub(super) fn new(retry: Retry) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let (confirms, put_off, expected) = Default::default();
-        Self { retry, confirms, put_off, expected, refused_turn: None, last_refusal: None, recovered: 0 }
+        let confirms_max = config.claim.batch_rows.saturating_mul(FLIGHTS_MAX).max(OWED_MAX);
+        Self {
+            retry: config.retry.clone(),
+            confirms_max,
+            confirms,
+            put_off,
+            expected,
+            refused_turn: None,
+            last_refusal: None,
+            recovered: 0,
+        }
     }
 
     /// The rows that the next claim is to leave alone. Asks the table only if there are any.
@@ -129,26 +172,35 @@ impl Owed {
         self.put_off.retain(|row, it| it.until <= now || unfinished.get(row) == Some(&it.identity));
     }
 
-    /// Stage 1 claims by event id, and passes over nothing. What is confirmed already must not be sent again.
-    pub(super) fn leave_out_confirmed(&self, batch: &mut Batch) {
+    /// A claim by event ids passes over nothing in the server. What is confirmed or in flight must not be sent again.
+    pub(super) fn leave_out_sent(&self, batch: &mut Batch, wanted: &Wanted) {
+        let Scope::Events(_) = wanted.scope else { return };
+        let mut busy_keys = HashSet::new();
         batch.events.retain(|(event, _)| {
-            let is_confirmed = self.confirms.get(&event.id).is_some_and(|it| {
-                batch.identities.get(&event.id) == Some(&it.identity)
-                    && retry_mark(event).is_none_or(|mark| Some(mark) == it.confirmed.retried.as_ref())
-            });
-            if is_confirmed {
-                batch.left.push((event.event_id.clone(), Left::Finished("PUBLISHED".into())));
-            }
-            !is_confirmed
+            let key = &event.ordering_key;
+            let left = match self.confirms.get(&event.id) {
+                Some(it) if it.is_for(event, batch.identities.get(&event.id)) => {
+                    Left::Finished("PUBLISHED".into())
+                }
+                None if key.as_ref().is_some_and(|key| busy_keys.contains(key))
+                    || (wanted.passed_over.rows.contains(&event.id)
+                        && !self.put_off.contains_key(&event.id)) =>
+                {
+                    busy_keys.extend(key.clone());
+                    Left::Locked(key.clone())
+                }
+                _ => return true,
+            };
+            batch.left.push((event.event_id.clone(), left));
+            false
         });
     }
 
-    /// Keeps the confirms of a lost claim, and returns why it was lost.
-    pub(super) fn lost(&mut self, rows: &ClaimedRows, lost: LostClaim) -> Error {
-        for (row, receipt) in lost.confirmed {
-            self.keep_of(rows, row, receipt, Debt::ClaimEnded);
+    /// Keeps the confirms of a lost claim.
+    pub(super) fn lost(&mut self, rows: &ClaimedRows) {
+        for (row, receipt) in &rows.confirms {
+            self.keep_of(rows, *row, receipt.clone(), Debt::ClaimEnded);
         }
-        lost.error
     }
 
     /// Keeps what a settle could not write.
@@ -171,8 +223,10 @@ impl Owed {
         self.within_bounds()
     }
 
-    /// Remembers which events a claim leaves unconfirmed.
-    pub(super) fn expect_late(&mut self, claim: u64, rows: &ClaimedRows, settlements: &[(i64, Settlement)]) {
+    /// Remembers a claim's confirms, in case its settle fails, and which events it leaves unconfirmed.
+    pub(super) fn settling(&mut self, claim: u64, rows: &mut ClaimedRows, settlements: &[(i64, Settlement)]) {
+        (rows.decided, rows.confirms) = (settlements.len(), confirms(settlements));
+        rows.pace.flight = clock::since(rows.at);
         for (row, _) in settlements.iter().filter(|(_, it)| matches!(it, Settlement::Unconfirmed { .. })) {
             self.expected.extend(rows.identities.get(row).map(|it| (JobId { claim, row: *row }, *it)));
         }
@@ -230,7 +284,7 @@ impl Owed {
             }
             let began = clock::now();
             let late = table.write_confirms(&confirmed, &identities)?;
-            report.settled(&self.tried(&confirmed, &late), &late.refused, began);
+            report.settled(&self.tried(&confirmed, &late), &late.refused, clock::since(began));
             if were_refused {
                 self.refused_turn = Some(clock::after(clock::since(began) * REST));
             }
@@ -291,7 +345,7 @@ impl Owed {
 
     fn within_bounds(&self) -> Result<()> {
         let what = match (self.confirms.len(), self.backing_off().count()) {
-            (confirms, _) if confirms > OWED_MAX => {
+            (confirms, _) if confirms > self.confirms_max || self.refused().0 > OWED_MAX as u64 => {
                 format!("{confirms} events are confirmed and cannot be marked")
             }
             (_, put_off) if put_off > OWED_MAX => {

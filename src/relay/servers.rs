@@ -6,22 +6,24 @@ use std::time::{Duration, Instant};
 
 use crate::config;
 use crate::error::Result;
-use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, LostClaim, Outbox, Settled, Wanted};
+use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, Outbox, Settled, Settling, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::{Heard, Job, Session, State};
 
 pub(super) trait Table {
     /// Dropped, it frees its rows.
     type Claim;
+    type Settling;
 
     fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
     fn probe(claim: &mut Self::Claim) -> Result<()>;
     fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()>;
-    fn settle(
+    fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
+    fn settled(
         &mut self,
-        claim: Self::Claim,
-        settlements: Vec<(i64, Settlement)>,
-    ) -> std::result::Result<Settled, LostClaim>;
+        settling: &mut Self::Settling,
+        until: Instant,
+    ) -> Option<Result<(Settled, Duration)>>;
     fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late>;
     fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>>;
 }
@@ -44,6 +46,7 @@ pub(super) trait Connection {
 
 impl Table for Outbox {
     type Claim = Claim;
+    type Settling = Settling;
 
     fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
         self.claim_batch(wanted)
@@ -57,12 +60,16 @@ impl Table for Outbox {
         claim.touch(after)
     }
 
-    fn settle(
+    fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
+        claim.settle(settlements)
+    }
+
+    fn settled(
         &mut self,
-        claim: Self::Claim,
-        settlements: Vec<(i64, Settlement)>,
-    ) -> std::result::Result<Settled, LostClaim> {
-        Self::settle(self, claim, settlements)
+        settling: &mut Self::Settling,
+        until: Instant,
+    ) -> Option<Result<(Settled, Duration)>> {
+        Self::settled(self, settling, until)
     }
 
     fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {

@@ -13,8 +13,14 @@ use super::drain::Drain;
 use super::flight::Flight;
 use super::servers::{Connection, Table};
 
-/// Claims in flight at once, and how many of them may be wide.
-const FLIGHTS_MAX: usize = 4;
+/// The longest wait, before the drain looks after its claims and the request to stop.
+const PATROL: Duration = Duration::from_millis(100);
+
+/// The same while it waits for both confirms and a commit, of which only the confirms can wake it.
+const PATROL_SETTLING: Duration = Duration::from_millis(4);
+
+/// Open claims at once, and how many of them may be wide and with the broker.
+pub(super) const FLIGHTS_MAX: usize = 4;
 const WIDE_FLIGHTS_MAX: usize = 2;
 
 /// A flight is narrow if it has fewer events sent, and followers wait for them. It does not keep the workers busy.
@@ -67,17 +73,30 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         for flight in self.flights.iter_mut().filter(|it| clock::since(it.departed) > FOLLOWERS_MAX) {
             flight.followers.hand_back();
         }
-        !self.flights.is_empty() || (self.room().is_some() && !self.source.is_over())
+        self.open_claims() > 0 || (self.room().is_some() && !self.source.is_over())
+    }
+
+    pub(super) fn open_claims(&self) -> usize {
+        self.flights.len() + self.settling.len()
+    }
+
+    pub(super) fn next_patrol(&self) -> Instant {
+        clock::after(if self.flights.is_empty() || self.settling.is_empty() {
+            PATROL
+        } else {
+            PATROL_SETTLING
+        })
     }
 
     /// How many rows the next claim may take; none if no claim may be taken now.
     pub(super) fn room(&self) -> Option<usize> {
         let Phase::Claiming { flights_max } = self.phase else { return None };
         let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
-        let has_room = self.flights.len() < flights_max
+        let has_room = self.open_claims() < flights_max
+            && (self.settling.is_empty() || !self.table.budget.on_request)
             && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX
             && clock::since(self.began) <= self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
-        Some(self.table.budget.rows(self.config.claim.batch_rows)).filter(|rows| has_room && *rows > 0)
+        Some(self.table.budget.rows()).filter(|rows| has_room && *rows > 0)
     }
 
     pub(super) fn end(&mut self, stop: &Stop) -> Result<End> {
@@ -96,10 +115,10 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 
     pub(super) fn claim_failed(&mut self, scope: Scope, error: Error) {
         self.keep_claims_alive();
-        match &mut self.phase {
+        match self.phase {
             // The server may only lack room for a second session.
-            Phase::Claiming { flights_max } if error.is_transient() && !self.flights.is_empty() => {
-                *flights_max = 1;
+            Phase::Claiming { .. } if error.is_transient() && self.open_claims() > 0 => {
+                self.phase = Phase::Claiming { flights_max: 1 };
                 self.report.narrowed(&error);
                 self.source.missed(scope);
             }

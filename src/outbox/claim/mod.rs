@@ -6,7 +6,6 @@ pub(super) mod bytes;
 pub(super) mod fetch;
 pub(super) mod lease;
 pub(super) mod order;
-pub(super) mod released;
 pub(super) mod take;
 mod unreadable;
 

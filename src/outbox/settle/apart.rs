@@ -41,15 +41,6 @@ pub struct Unsettled {
     pub alone: bool,
 }
 
-/// A claim whose settle failed. Its rows are unchanged, and others may send them.
-#[derive(Debug)]
-pub struct LostClaim {
-    /// Why.
-    pub error: Error,
-    /// The confirms that are not written yet. They are for `settle_late`.
-    pub confirmed: Vec<(i64, Receipt)>,
-}
-
 /// The confirms among settlements.
 pub(crate) fn confirms(settlements: &[(i64, Settlement)]) -> Vec<(i64, Receipt)> {
     settlements.iter().filter_map(|(id, it)| Some((*id, it.receipt()?.clone()))).collect()

@@ -6,45 +6,56 @@ pub(super) mod late;
 mod others;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use postgres::Client;
 use postgres::types::{ToSql, Type};
 
+use crate::error::Error;
 use crate::event::Tally;
 use crate::policy::Settlement;
 
 use super::connect::failure::failure;
+use super::connect::session::Pending;
 use super::sql::{Statements, sql};
-use super::{Claim, Outbox};
-use apart::{LostClaim, Settled};
+use super::{Claim, Outbox, Ready};
+use apart::Settled;
 
 const WHAT: &str = "settling events";
 
-impl Outbox {
-    /// Writes the settlements and commits. If the process dies in here, the server commits all or nothing. Nothing means
-    /// that the events are sent again.
-    ///
-    /// # Errors
-    /// The claim is lost. Its confirms are handed back: they may be forgotten only after a commit that holds them.
-    #[doc(hidden)]
-    pub fn settle(
-        &mut self,
-        claim: Claim,
-        settlements: Vec<(i64, Settlement)>,
-    ) -> Result<Settled, LostClaim> {
-        let Claim { mut ready, claimed, identities, .. } = claim;
-        let (statements, confirmed) = (Arc::clone(&ready.statements), apart::confirms(&settlements));
-        let settled = ready.session.call(WHAT, move |client| {
+/// A settle that runs on its session's own thread. Its result comes with the time that it took.
+pub(crate) struct Settling {
+    ready: Option<Ready>,
+    result: Pending<(Settled, Duration)>,
+}
+
+impl Claim {
+    /// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
+    pub(crate) fn settle(self, settlements: Vec<(i64, Settlement)>) -> Settling {
+        let Self { mut ready, claimed, identities, .. } = self;
+        let statements = Arc::clone(&ready.statements);
+        let result = ready.session.start(WHAT, move |client| {
             let mut settle = Settle { client, statements: &statements, began: Instant::now() };
             // A trigger or a constraint may refuse one row. The others are then written without it.
-            settle
+            let settled = settle
                 .together(&settlements)
-                .or_else(|error| settle.apart(settlements, claimed, &identities, error))
+                .or_else(|why| settle.apart(settlements, claimed, &identities, why))?;
+            Ok((settled, settle.began.elapsed()))
         });
-        let settled = settled.map_err(|error| LostClaim { error, confirmed })?;
-        self.resting.push(ready);
-        Ok(settled)
+        Settling { ready: Some(ready), result }
+    }
+}
+
+impl Outbox {
+    /// The result of a settle, if it is known by `until`. After an error nobody knows whether it was committed.
+    pub(crate) fn settled(
+        &mut self,
+        settling: &mut Settling,
+        until: Instant,
+    ) -> Option<Result<(Settled, Duration), Error>> {
+        let result = settling.result.wait(until)?;
+        self.resting.extend(settling.ready.take().filter(|_| result.is_ok()));
+        Some(result)
     }
 }
 
@@ -56,7 +67,7 @@ struct Settle<'a> {
 }
 
 impl Settle<'_> {
-    fn together(&mut self, settlements: &[(i64, Settlement)]) -> crate::error::Result<Settled> {
+    fn together(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
         let tally = self.write(settlements).map_err(apart::failed)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)
@@ -86,7 +97,7 @@ impl Settle<'_> {
         rows.iter().map(|row| row.try_get::<_, bool>(0).map(u64::from)).sum()
     }
 
-    fn commit(&mut self) -> crate::error::Result<()> {
+    fn commit(&mut self) -> Result<(), Error> {
         self.client.batch_execute("commit").map_err(|error| failure("the commit of settled events", &error))
     }
 }

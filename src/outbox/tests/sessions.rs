@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::config::Claim as ClaimConfig;
-use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::policy::Settlement;
@@ -16,7 +15,7 @@ use super::rows::{Backend, Rows, kept};
 use super::statements::Asker;
 use crate::outbox::claim::take;
 use crate::outbox::claim::take::Search;
-use crate::outbox::{Batch, Confirmed, Late, LostClaim, Settled, Wanted};
+use crate::outbox::{Batch, Confirmed, Late, Settled, Wanted};
 
 /// The way to the database.
 #[derive(Clone)]
@@ -143,16 +142,21 @@ impl<'y> Table<'y> {
         Ok((Some(Claim { session, touched: clock::now(), rows }), batch))
     }
 
-    pub(crate) fn settle(
+    /// Unless it is waited for, a settle may take its time both to happen and to be known.
+    pub(crate) fn settled(
         &mut self,
-        claim: Claim<'y>,
-        settlements: Vec<(i64, Settlement)>,
-    ) -> std::result::Result<Settled, LostClaim> {
-        let confirmed = settlements.iter().filter_map(|(id, it)| match it {
-            Settlement::Published(receipt) => Some((*id, receipt.clone())),
-            _ => None,
-        });
-        let confirmed: Vec<(i64, Receipt)> = confirmed.collect();
+        settling: &mut Settling<'y>,
+        until: Instant,
+    ) -> Option<Result<(Settled, Duration)>> {
+        let (rows, is_awaited) = (Rc::clone(&self.wire.rows), until > clock::now());
+        let goes_on = || is_awaited || rows.borrow_mut().chance.one_in(2);
+        if let Some((claim, settlements)) = settling.todo.take_if(|_| goes_on()) {
+            settling.result = Some(self.write(claim, &settlements));
+        }
+        settling.result.take_if(|_| goes_on()).map(|result| result.map(|it| (it, Duration::ZERO)))
+    }
+
+    fn write(&mut self, claim: Claim<'y>, settlements: &[(i64, Settlement)]) -> Result<Settled> {
         let mut ids: Vec<i64> = settlements.iter().map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids.dedup();
@@ -163,7 +167,7 @@ impl<'y> Table<'y> {
         let written = self.wire.ask(session, |_| ()).and_then(|()| {
             self.wire.ask(session, |rows| {
                 let (mut tally, mut refused) = (Tally::default(), Vec::new());
-                for (id, settlement) in &settlements {
+                for (id, settlement) in settlements {
                     let is_kept = rows.get(*id).is_some_and(|it| it.is_kept);
                     if is_kept && !matches!(settlement, Settlement::Released) {
                         tally.unwritten += 1;
@@ -190,7 +194,7 @@ impl<'y> Table<'y> {
                 self.rest(claim.session);
                 Ok(Settled { tally, refused, ..Settled::default() })
             }
-            Err(error) => Err(LostClaim { error, confirmed }),
+            Err(error) => Err(error),
         }
     }
 
@@ -211,7 +215,16 @@ impl<'y> Table<'y> {
     }
 }
 
-impl Claim<'_> {
+pub(crate) struct Settling<'y> {
+    todo: Option<(Claim<'y>, Vec<(i64, Settlement)>)>,
+    result: Option<Result<Settled>>,
+}
+
+impl<'y> Claim<'y> {
+    pub(crate) fn settle(self, settlements: Vec<(i64, Settlement)>) -> Settling<'y> {
+        Settling { todo: Some((self, settlements)), result: None }
+    }
+
     pub(crate) fn touch(&mut self, after: Duration) -> Result<()> {
         if clock::since(self.touched) < after {
             return Ok(());

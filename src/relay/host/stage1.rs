@@ -179,7 +179,7 @@ impl Drop for Shared {
 fn serve(config: Config, mut requests: Requests, stop: &Stop) {
     let mut engine = Engine::new(config);
     engine.report.logs = Logs::Trouble;
-    engine.leases.budget.starts_at_full_size = true;
+    engine.leases.budget.on_request = true;
     // A server in trouble is not tried again for each caller.
     let next_try =
         |it: &Engine| clock::after(it.report.health.retry_after(it.config.interval).unwrap_or_default());

@@ -28,7 +28,7 @@ fn batch(row: i64, identity: Identity, last_error: Option<&str>) -> Batch {
 
 /// A claim of one row, whose identity is its id.
 fn claim(row: i64) -> ClaimedRows {
-    ClaimedRows::of(&batch(row, row, None))
+    ClaimedRows::of(&batch(row, row, None), clock::now())
 }
 
 fn error() -> Error {
@@ -38,11 +38,20 @@ fn error() -> Error {
 /// The confirms of so many lost claims, from row 0 on. The clock stands still.
 fn owing(count: i64) -> Owed {
     set_clock(Some(Instant::now()));
-    let mut owed = Owed::new(Retry { max_failures: 3, backoff_base: 2 * SECOND, backoff_max: 5 * SECOND });
+    let mut config = Config::new("postgres://h/d", "amqp://h").unwrap();
+    (config.retry, config.claim.batch_rows) =
+        (Retry { max_failures: 3, backoff_base: 2 * SECOND, backoff_max: 5 * SECOND }, 250);
+    let mut owed = Owed::new(&config);
     for row in 0..count {
-        owed.lost(&claim(row), LostClaim { error: error(), confirmed: vec![(row, receipt())] });
+        lose(&mut owed, &batch(row, row, None));
     }
     owed
+}
+
+fn lose(owed: &mut Owed, batch: &Batch) {
+    let mut rows = ClaimedRows::of(batch, clock::now());
+    owed.settling(1, &mut rows, &[(batch.events[0].0.id, Settlement::Published(receipt()))]);
+    owed.lost(&rows);
 }
 
 fn wait(time: Duration) {
@@ -119,15 +128,12 @@ fn what_another_run_counted_as_unwritten_is_not_taken_from_this_one() {
 #[test]
 fn a_confirm_is_good_for_one_event_and_one_retry() {
     let (mut owed, first) = (owing(0), Some("re-sent by hand; was DEAD"));
-    owed.lost(
-        &ClaimedRows::of(&batch(1, 7, first)),
-        LostClaim { error: error(), confirmed: vec![(1, receipt())] },
-    );
+    lose(&mut owed, &batch(1, 7, first));
     for (identity, last_error, sent) in
         [(7, first, 0), (8, first, 1), (7, Some("re-sent by hand; was FAILED"), 1)]
     {
         let mut batch = batch(1, identity, last_error);
-        owed.leave_out_confirmed(&mut batch);
+        owed.leave_out_sent(&mut batch, &Wanted::new(Scope::Events(vec![]), 1, clock::now()));
         assert_eq!((batch.events.len(), batch.left.len()), (sent, 1 - sent), "{identity} {last_error:?}");
     }
 }
@@ -136,8 +142,8 @@ fn a_confirm_is_good_for_one_event_and_one_retry() {
 fn a_late_confirm_is_of_the_event_that_its_own_claim_had() {
     let mut owed = owing(0);
     let unconfirmed = [(1, Settlement::Unconfirmed { backoff: None, reason: String::new() })];
-    owed.expect_late(1, &ClaimedRows::of(&batch(1, 7, None)), &unconfirmed);
-    owed.expect_late(2, &ClaimedRows::of(&batch(1, 8, None)), &unconfirmed);
+    owed.settling(1, &mut ClaimedRows::of(&batch(1, 7, None), clock::now()), &unconfirmed);
+    owed.settling(2, &mut ClaimedRows::of(&batch(1, 8, None), clock::now()), &unconfirmed);
     owed.confirmed_late(JobId { claim: 1, row: 1 }, receipt(), None);
     assert_eq!(owed.due(false).1, [7]);
 }
@@ -175,4 +181,16 @@ fn too_many_rows_put_off_are_trouble_until_they_are_due_again() {
     // Row 0 was refused twice. The others are forgotten, so no number of refusals fills the memory.
     refuse(&mut owed, dead(-1)).unwrap();
     assert_eq!(owed.put_off.keys().copied().collect::<Vec<_>>(), [-1, 0]);
+}
+
+#[test]
+fn stage_1_leaves_a_row_and_its_followers_to_the_lost_claim_that_is_still_sending_it() {
+    let event = |id, key: &str| {
+        (Event { ordering_key: Some(key.into()), ..Event::new(id, "01", "t") }, Payload::Missing)
+    };
+    let mut batch = Batch { events: vec![event(1, "a"), event(2, "a"), event(3, "b")], ..Batch::default() };
+    let mut wanted = Wanted::new(Scope::Events(vec![]), 3, clock::now());
+    wanted.passed_over.rows.push(1);
+    owing(0).leave_out_sent(&mut batch, &wanted);
+    assert_eq!((batch.events, batch.left.len()), (vec![event(3, "b")], 2));
 }

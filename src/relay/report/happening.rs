@@ -5,9 +5,8 @@ use std::time::Duration;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
 use crate::policy::Settlement;
+use crate::problem::Condition;
 use crate::reason::Reason;
-
-use super::contact::Contact;
 
 /// Something that a host may want to count or to log. It holds no payload, no URL and no password.
 #[derive(Debug, Clone, Copy)]
@@ -85,4 +84,57 @@ pub enum Happening<'a> {
         /// Why.
         reason: Reason,
     },
+}
+
+/// What became of the connection to a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Contact<'a> {
+    /// The server is usable: for the first time, or again.
+    Connected,
+    /// The broker has stopped taking messages (a memory or disk alarm), in its own words. Said again when these change.
+    Blocked(&'a str),
+    /// The broker takes messages again.
+    Unblocked,
+    /// The server is not usable, and why. Said again when the reason is another one.
+    Lost(&'a str),
+}
+
+impl<'a> Contact<'a> {
+    /// What to tell of a server whose condition goes from `before` to `now`.
+    pub(super) fn between(before: &Condition, now: &'a Condition) -> Option<Self> {
+        match now {
+            _ if before == now => None,
+            Condition::Unknown => None,
+            Condition::Usable if matches!(before, Condition::Blocked(_)) => Some(Self::Unblocked),
+            Condition::Usable => Some(Self::Connected),
+            Condition::Blocked(reason) => Some(Self::Blocked(reason)),
+            Condition::Unusable(reason) => Some(Self::Lost(reason)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Condition::{Blocked, Unknown, Unusable, Usable};
+    use super::*;
+
+    #[test]
+    fn only_changes_are_told() {
+        let mut before = Unknown;
+        for (now, expected) in [
+            (Unusable("refused".into()), Some(Contact::Lost("refused"))),
+            (Unusable("refused".into()), None),
+            (Unusable("gone".into()), Some(Contact::Lost("gone"))),
+            (Usable, Some(Contact::Connected)),
+            (Usable, None),
+            (Blocked("low on memory".into()), Some(Contact::Blocked("low on memory"))),
+            (Blocked("low on memory".into()), None),
+            (Blocked("low on disk".into()), Some(Contact::Blocked("low on disk"))),
+            (Usable, Some(Contact::Unblocked)),
+        ] {
+            assert_eq!(Contact::between(&before, &now), expected, "{before:?} to {now:?}");
+            before = now;
+        }
+    }
 }

@@ -1,7 +1,6 @@
 //! The one object that is told what happens. It keeps the tally and the health, writes the log, and calls the host's
 //! observers; the binary's metrics are such an observer. It changes nothing that the relay does.
 
-pub(super) mod contact;
 mod digest;
 mod fold;
 pub(super) mod happening;
@@ -17,13 +16,13 @@ use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
+use crate::problem::Condition;
 use crate::publisher::State;
 use crate::reason::Reason;
 
-use contact::{Contact, LastContact};
 use digest::Digest;
 use fold::Sort;
-use happening::Happening;
+use happening::{Contact, Happening};
 use health::Health;
 use line::Line;
 
@@ -35,8 +34,8 @@ pub(super) struct Report {
     pub(super) health: Health,
     pub(super) logs: Logs,
     digest: Digest,
-    broker: LastContact,
-    database: LastContact,
+    broker: Condition,
+    database: Condition,
     /// Of the present tick.
     tally: Tally,
     /// How many of its unconfirmed events back off.
@@ -76,10 +75,10 @@ impl Report {
         self.tell(Happening::Completed { events: events as u64, took: clock::since(departed) });
     }
 
-    pub(super) fn settled(&mut self, tally: &Tally, refused: &[Unsettled], began: Instant) {
+    pub(super) fn settled(&mut self, tally: &Tally, refused: &[Unsettled], took: Duration) {
         self.tally += *tally;
         self.digest.unwritable(refused);
-        self.tell(Happening::Settled { tally, took: clock::since(began) });
+        self.tell(Happening::Settled { tally, took });
     }
 
     /// The relay is not stuck. `answers` are the times that the broker took for each message since the last call.
@@ -96,16 +95,19 @@ impl Report {
 
     /// Returns whether this state is new.
     pub(super) fn broker_is(&mut self, state: &State) -> bool {
-        let contact = self.broker.saw(state);
-        if let Some(Contact::Blocked(reason)) = contact {
-            log::debug!("{}; waiting for what is in flight", crate::publisher::blocked(reason));
-        }
-        self.contact(Server::Broker, contact);
-        contact.is_some()
+        self.server_is(Server::Broker, state.into())
     }
 
-    fn contact(&mut self, server: Server, contact: Option<Contact<'_>>) {
-        contact.into_iter().for_each(|contact| self.tell(Happening::Contact { server, contact }));
+    fn server_is(&mut self, server: Server, now: Condition) -> bool {
+        let known = if server == Server::Broker { &mut self.broker } else { &mut self.database };
+        let Some(contact) = Contact::between(&std::mem::replace(known, now.clone()), &now) else {
+            return false;
+        };
+        if let Contact::Blocked(reason) = contact {
+            log::debug!("{}; waiting for what is in flight", crate::publisher::blocked(reason));
+        }
+        self.tell(Happening::Contact { server, contact });
+        true
     }
 
     /// There was no session for a second claim.
@@ -131,7 +133,7 @@ impl Report {
 
     /// A try to use the servers has ended, with this error or without one.
     pub(super) fn tried(&mut self, error: Option<Error>) {
-        let lines = self.health.update(error, self.broker == LastContact::Up);
+        let lines = self.health.update(error, self.broker == Condition::Usable);
         if self.logs >= Logs::Trouble {
             lines.iter().for_each(Line::log);
         }
@@ -147,15 +149,14 @@ impl Report {
     ) -> Tally {
         let tally = std::mem::take(&mut self.tally);
         self.backing_off = 0;
-        let reason = error.as_ref().map(Error::to_string).unwrap_or_default();
-        let (server, contact) = match error.as_ref().map(|it| it.kind().server()) {
-            None => (Server::Database, self.database.is_up()),
-            Some(Server::Database) => (Server::Database, self.database.is_down(&reason)),
-            // A connection tells its own state.
-            Some(Server::Broker) if has_connection => (Server::Broker, None),
-            Some(Server::Broker) => (Server::Broker, self.broker.is_down(&reason)),
-        };
-        self.contact(server, contact);
+        let server = error.as_ref().map_or(Server::Database, |it| it.kind().server());
+        // A connection to the broker tells its own state.
+        if server == Server::Database || !has_connection {
+            self.server_is(
+                server,
+                error.as_ref().map_or(Condition::Usable, |it| Condition::Unusable(it.to_string())),
+            );
+        }
         if self.health.trouble().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
             self.tell(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
         }

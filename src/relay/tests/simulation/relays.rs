@@ -11,8 +11,8 @@ use corosensei::{Coroutine, Yielder};
 use crate::config::{self, Config};
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
-use crate::outbox::tests::sessions::{Claim, Table as ModelledTable, Wire};
-use crate::outbox::{Batch, Confirmed, Identity, Late, LostClaim, Settled, Wanted};
+use crate::outbox::tests::sessions::{Claim, Settling, Table as ModelledTable, Wire};
+use crate::outbox::{Batch, Confirmed, Identity, Late, Settled, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};
 use crate::publisher::{Heard, Job, State};
@@ -65,6 +65,7 @@ fn run(relay: usize, servers: Servers, config: Config, stop: &Stop, pause: &Paus
 
 impl<'y> Table for ModelledTable<'y> {
     type Claim = Claim<'y>;
+    type Settling = Settling<'y>;
 
     fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
         Self::claim(self, wanted)
@@ -78,12 +79,16 @@ impl<'y> Table for ModelledTable<'y> {
         claim.touch(after)
     }
 
-    fn settle(
+    fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
+        claim.settle(settlements)
+    }
+
+    fn settled(
         &mut self,
-        claim: Self::Claim,
-        settlements: Vec<(i64, Settlement)>,
-    ) -> std::result::Result<Settled, LostClaim> {
-        Self::settle(self, claim, settlements)
+        settling: &mut Self::Settling,
+        until: Instant,
+    ) -> Option<Result<(Settled, Duration)>> {
+        Self::settled(self, settling, until)
     }
 
     fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {

@@ -1,14 +1,13 @@
-//! The public form of a claim, which hosts may rely on. The relay itself uses `Outbox::claim_batch`.
+//! Claim and settle in the public form that hosts may rely on. The relay itself uses `claim/` and `settle/`.
 
 use std::time::{Duration, Instant};
 
-use crate::error::Result;
+use crate::confirm::Receipt;
+use crate::error::{Error, Result};
 use crate::event::{Event, Payload};
-use crate::outbox::Outbox;
+use crate::policy::Settlement;
 
-use super::batch::{Batch, Left, Scope, Wanted};
-use super::lease::Claim;
-use super::order::Chain;
+use super::{Batch, Chain, Claim, Left, Outbox, Scope, Settled, Wanted, confirms};
 
 /// What a claim saw.
 #[derive(Debug)]
@@ -38,6 +37,15 @@ pub struct Claimed<C = Claim> {
     pub withheld: Option<i64>,
 }
 
+/// A claim whose settle failed. Its rows are unchanged, and others may send them.
+#[derive(Debug)]
+pub struct LostClaim {
+    /// Why.
+    pub error: Error,
+    /// The confirms that are not written yet. They are for `settle_late`.
+    pub confirmed: Vec<(i64, Receipt)>,
+}
+
 impl Outbox {
     /// Claims due events, up to `batch_rows` and `batch_bytes`. A single event over `batch_bytes` is claimed alone.
     /// Events that were tried within the last `drain_age` are left for the next drain.
@@ -51,5 +59,25 @@ impl Outbox {
         let Batch { events, chains, withheld, barred, unasked, left, more_after, .. } = batch;
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
         Ok(Look { claimed, barred, unasked, left, more_after })
+    }
+
+    /// Writes the settlements and commits. Rows that the table refuses do not keep the others from being written.
+    ///
+    /// # Errors
+    /// The claim is lost. Its confirms are handed back: they may be forgotten only after a commit that holds them.
+    #[doc(hidden)]
+    pub fn settle(
+        &mut self,
+        claim: Claim,
+        settlements: Vec<(i64, Settlement)>,
+    ) -> std::result::Result<Settled, LostClaim> {
+        let confirmed = confirms(&settlements);
+        let mut settling = claim.settle(settlements);
+        // The session's own deadline ends this.
+        loop {
+            if let Some(result) = self.settled(&mut settling, Instant::now() + Duration::from_secs(1)) {
+                return result.map(|(settled, _)| settled).map_err(|error| LostClaim { error, confirmed });
+            }
+        }
     }
 }
