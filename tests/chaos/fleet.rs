@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::defects;
 use crate::harness::{Output, Proc};
 use crate::ledger::{End, Entry, Ledger, Life, Millis, Sample, now};
 use crate::setting::{self, RELAYS};
@@ -70,10 +71,10 @@ impl<'a> Fleet<'a> {
 
     fn spawn(&self, relay: usize, arguments: &[&str]) -> Proc {
         let mut environment = self.world.environment(relay);
-        environment.extend(self.mutant.map(|name| ("OUTBOXD_MUTANT".to_owned(), name.to_owned())));
+        environment.extend(self.mutant.map(|name| (defects::VARIABLE.to_owned(), name.to_owned())));
         let environment: Vec<(&str, &str)> =
             environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        Proc::spawn(OUTBOXD, arguments, &environment)
+        Proc::spawn(self.mutant.map_or(OUTBOXD.into(), |_| defects::binary()), arguments, &environment)
     }
 
     /// Ends a relay with SIGKILL.

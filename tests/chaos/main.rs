@@ -28,6 +28,7 @@ mod harness;
 #[allow(dead_code, unused_imports)]
 mod check;
 mod consumers;
+mod defects;
 mod dice;
 mod faults;
 mod fleet;
@@ -53,6 +54,8 @@ fn main() -> ExitCode {
         println!("chaos: test");
         return ExitCode::SUCCESS;
     }
+    // Every run notices when a known defect no longer fits the sources.
+    defects::patched();
     let seed = number("SEED").unwrap_or_else(by_chance);
     match words.iter().map(String::as_str).find(|word| !word.starts_with("--")) {
         Some("mutants") => mutants::all(seed),

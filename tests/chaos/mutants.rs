@@ -14,7 +14,7 @@ use crate::run::{self, Plan};
 /// How long faults go on for each.
 const SECONDS: u64 = 30;
 
-/// A defect: its name in the relay's sources, what it is, the invariants of which one at least has to be found broken,
+/// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
 struct Mutant {
     name: &'static str,
@@ -110,10 +110,7 @@ const MUTANTS: [Mutant; 8] = [
 
 /// Runs each, and fails when one with a defect is not caught, or the one without is.
 pub fn all(seed: u64) -> ExitCode {
-    if !cfg!(feature = "mutants") {
-        println!("This relay has no known defects: run make chaos-mutants");
-        return ExitCode::FAILURE;
-    }
+    crate::defects::build();
     let chosen = std::env::var("MUTANT").unwrap_or_default();
     let mut wrong = 0;
     for mutant in MUTANTS.iter().filter(|it| chosen.is_empty() || it.name == chosen) {

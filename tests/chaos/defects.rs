@@ -1,0 +1,134 @@
+//! Known defects, put into a copy of the sources. The relay itself has no trace of them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs};
+
+use crate::world::OUTBOXD;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+
+/// The variable that names the defect which the copy is to have.
+pub const VARIABLE: &str = "CHAOS_DEFECT";
+
+/// A file under `src`, a text that it holds once, and the code to put in front of that text.
+const PATCHES: &[(&str, &str, &str)] = &[
+    (
+        "lib.rs",
+        "mod clock;",
+        r#"fn defect(name: &str) -> bool { std::env::var("CHAOS_DEFECT").is_ok_and(|it| it == name) }
+        static UNSETTLED: std::sync::Mutex<Vec<(u64, Vec<(i64, policy::Settlement)>)>> = std::sync::Mutex::new(Vec::new());"#,
+    ),
+    (
+        "publisher/lane.rs",
+        "Confirm::Nack(it) =>",
+        r#"Confirm::Nack(it) if crate::defect("nack-is-ack") => self.ledger.ack(it.delivery_tag, it.multiple),"#,
+    ),
+    ("publisher/lane.rs", "returns::mark(", r#"if crate::defect("returns-ignored") { continue; }"#),
+    (
+        "publisher/lane.rs",
+        "published?;",
+        r#"if crate::defect("settle-before-confirm") {
+            self.confirm(Confirm::Ack(amiquip::ConfirmPayload { delivery_tag: 0, multiple: true }));
+        }"#,
+    ),
+    (
+        "policy.rs",
+        "match outcome {",
+        r#"let outcome = match outcome {
+            Outcome::Unknown(reason) if crate::defect("outage-counted") => Outcome::Refused(reason),
+            other => other,
+        };"#,
+    ),
+    (
+        "outbox/claim/order.rs",
+        "let locked: HashSet<i64>",
+        r#"if crate::defect("hold-back-off") {
+            return Ours { ids: rows.iter().map(|row| row.id).collect(), ..Ours::default() };
+        }"#,
+    ),
+    (
+        "publisher/socket.rs",
+        "let _ = SockRef::from(&self.stream).set_linger(",
+        r#"if crate::defect("kill-switch-off") { return; }"#,
+    ),
+    // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
+    (
+        "relay/leases.rs",
+        "self.owed.settling(",
+        "crate::UNSETTLED.lock().unwrap().push((number, settlements.clone()));",
+    ),
+    (
+        "relay/leases.rs",
+        "self.budget.ended(rows.len(), rows.decided);",
+        r#"crate::UNSETTLED.lock().unwrap().retain(|(claim, settlements)| {
+            if *claim == number && result.is_err() && crate::defect("refusals-without-claim") {
+                self.table.write_unclaimed(settlements);
+            }
+            *claim != number
+        });"#,
+    ),
+    (
+        "relay/servers.rs",
+        "type Settling;",
+        "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]);",
+    ),
+    (
+        "relay/servers.rs",
+        "type Settling = Settling;",
+        "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]) { self.unclaimed(settlements) }",
+    ),
+    (
+        "outbox/settle/mod.rs",
+        "impl Settle<'_> {",
+        "impl Outbox {
+            pub(crate) fn unclaimed(&mut self, settlements: &[(i64, Settlement)]) {
+                let _ = self.with_session(|ready| {
+                    let (settlements, statements) = (settlements.to_vec(), Arc::clone(&ready.statements));
+                    ready.session.call(WHAT, move |client| {
+                        let mut settle = Settle { client, statements: &statements, began: Instant::now() };
+                        settle.write(&settlements).map_err(apart::failed)
+                    })
+                });
+            }
+        }",
+    ),
+];
+
+/// The changed files. Panics if a patch no longer fits.
+pub fn patched() -> BTreeMap<&'static str, String> {
+    let mut files = BTreeMap::new();
+    for (file, place, code) in PATCHES {
+        let read = || fs::read_to_string(Path::new(ROOT).join("src").join(file)).unwrap();
+        let text: &mut String = files.entry(*file).or_insert_with(read);
+        assert_eq!(text.matches(place).count(), 1, "src/{file} must hold `{place}` once: adapt {}", file!());
+        *text = text.replace(place, &format!("{code}\n{place}"));
+    }
+    files
+}
+
+/// The copy's binary. It has another name, so that nobody takes it for the relay.
+pub fn binary() -> PathBuf {
+    Path::new(OUTBOXD).parent().unwrap().with_file_name("debug").join("defective-relay")
+}
+
+pub fn build() {
+    let copy = Path::new(env!("CARGO_TARGET_TMPDIR")).join("defective-relay");
+    let _ = fs::remove_dir_all(&copy);
+    fs::create_dir_all(&copy).unwrap();
+    let run = |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
+    run(Command::new("cp").current_dir(ROOT).args(["-r", "src", "sql", "Cargo.lock"]).arg(&copy));
+    for (file, text) in patched() {
+        fs::write(copy.join("src").join(file), text).unwrap();
+    }
+    // Under the relay's own version, cargo would take the copy's library for the relay's.
+    let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
+    let manifest = manifest.replacen(env!("CARGO_PKG_VERSION"), "0.0.0-defective", 1);
+    let (package, _targets) = manifest.split_once("\n[[").unwrap();
+    let own = "[[bin]]\nname = \"defective-relay\"\npath = \"src/main.rs\"\n[workspace]\n";
+    fs::write(copy.join("Cargo.toml"), format!("{package}\n{own}")).unwrap();
+    let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.current_dir(&copy).args(["build", "--offline", "--bin", "defective-relay", "--target-dir"]);
+    run(cargo.arg(binary().ancestors().nth(2).unwrap()));
+}
