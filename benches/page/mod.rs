@@ -29,7 +29,8 @@ const MEASURED: &str = "**<br>";
 const GROUP_END: &str = " | | | | | |";
 
 /// The page's order; what is not in here comes last.
-const ORDER: [&str; 10] = [
+const ORDER: [&str; 11] = [
+    "versus",
     "drain",
     "curves",
     "table",
@@ -80,6 +81,10 @@ impl Page {
 
     /// The group is complete; a run that is ended later has it all the same.
     pub fn end(&mut self) {
+        // A group that could not be measured keeps its last figures.
+        if self.rows.is_empty() {
+            return;
+        }
         let measured = format!("{}, {}, on {}", machine::now(), self.versions, machine::describe());
         let group = json!({ "measured": measured, "rows": std::mem::take(&mut self.rows) });
         // Another benchmark may have put its own down meanwhile.

@@ -48,9 +48,9 @@ struct Round {
 }
 
 /// The binary as anyone would run it.
-struct Drain {
-    seconds: f64,
-    peak_rss_mib: f64,
+pub struct Drain {
+    pub seconds: f64,
+    pub peak_rss_mib: f64,
     account: Account,
 }
 
@@ -75,7 +75,7 @@ fn against_the_parts(rounds: &[Round], page: &mut Page) {
     page.add(Figure::new("the bare publisher's rate", rate(|it| it.bare), "events/s"));
     page.add(Figure::new("the rate of claim and settle alone", rate(|it| it.table), "events/s"));
     let cpu = middle(|it| it.drain.account.relay) * 1e6 / EVENTS as f64;
-    page.add(Figure::new("the relay's CPU per event", cpu, "us"));
+    page.add(Figure::new("the relay's CPU per event", cpu, "us").at_most(14.0));
     page.add(Figure::new("the relay's peak RSS", middle(|it| it.drain.peak_rss_mib), "MiB"));
 }
 
@@ -111,7 +111,7 @@ fn show(work: &str, account: &Account, page: &mut Page) {
 
 fn round(ground: &Ground) -> Round {
     ground.fill(EVENTS, PAYLOAD_BYTES);
-    let drain = drain(ground);
+    let drain = drain(ground, &ground.database.url);
     expect(ground, "drain");
     let broker = &ground.config.broker;
     let (port, body) = (ground.servers.rabbit().unwrap().port(), payload(PAYLOAD_BYTES));
@@ -133,7 +133,7 @@ fn expect(ground: &Ground, what: &str) {
     ground.renew_queue();
 }
 
-fn drain(ground: &Ground) -> Drain {
+pub fn drain(ground: &Ground, database_url: &str) -> Drain {
     let opened = Account::open(ground);
     let before = cpu::of_ended_children();
     let started = Instant::now();
@@ -141,7 +141,7 @@ fn drain(ground: &Ground) -> Drain {
         // What says where the servers' programs are is no setting of the relay.
         .env_clear()
         .args(["once", "--min-age", "0s"])
-        .env("DATABASE_URL", &ground.database.url)
+        .env("DATABASE_URL", database_url)
         .env("AMQP_URL", ground.servers.amqp_url())
         .env("RUST_LOG", "warn")
         .stdout(Stdio::null())

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use amiquip::{AmqpValue, Connection};
-use outboxd::config::{Config, Database as DatabaseConfig, Given, Origin};
+use outboxd::config::{Claim, Config, Database as DatabaseConfig, Given, Origin};
 
 use crate::harness::{
     Broker, Database, Message, Output, PostgresOptions, Proc, Proxy, RabbitOptions, Servers,
@@ -71,6 +71,11 @@ impl Ground {
             )
             .unwrap();
         client.batch_execute("vacuum analyze event_outbox").unwrap();
+    }
+
+    /// For figures that time single claims.
+    pub fn claims_of_500(&self) -> Claim {
+        Claim { batch_rows: 500, ..self.config.claim.clone() }
     }
 
     /// An empty table.

@@ -99,35 +99,29 @@ fn server_side() -> String {
         let text = fs::read_to_string(format!("{}/sql/{name}.sql", env!("CARGO_MANIFEST_DIR"))).unwrap();
         text.lines().filter(|line| !line.starts_with("--")).collect::<Vec<_>>().join("\n")
     };
-    let fill = |text: String| {
-        text.replace("{due}", &read("part/due"))
-            .replace("{size}", &read("part/size"))
-            .replace("{table}", "event_outbox")
+    // The bench has no `max_age`, so no row's state is asked for.
+    let fill = |name: &str| {
+        let parts = ["fetched", "identity", "wire", "due", "size"].iter();
+        let text = parts
+            .fold(read(name), |text, it| text.replace(&format!("{{{it}}}"), &read(&format!("part/{it}"))));
+        text.replace("{table}", "event_outbox")
             .replace("{payload_text}", "payload")
+            .replace("{state}", "'due'")
     };
-    let (walk, fetch, published) = (
-        fill(read("query/claim_walk")),
-        fill(read("query/claim_fetch")),
-        fill(read("query/settle_published")),
-    );
+    let (walk, published) = (fill("query/claim_walk_fetch"), fill("query/settle_published"));
     format!(
         "do $loop$
         declare
             ids bigint[];
             last bigint := 0;
-            events bigint;
             bytes bigint;
         begin
             loop
-                execute $sql$ select array_agg(row.id) from ({walk}) as row (id, bytes, key) $sql$
-                    into ids
+                execute $sql$ select array_agg(it.id), sum(pg_column_size(it)) from ({walk}) as it (id) $sql$
+                    into ids, bytes
                     using 0::float8, null::float8, 3, 1e6::float8, 16777216, 1048576, 500::bigint, last, '{{}}'::text[],
-                        '{{}}'::bigint[];
+                        '{{}}'::bigint[], 16384;
                 exit when ids is null;
-                execute $sql$ select count(*), sum(length(row.payload)) from ({fetch}) as row (
-                    id, event_id, event_type, key, headers_length, headers, exchange, routing_key, created_at,
-                    expires_in, over_max_age, failed, fail_count, last_error, length, payload
-                ) $sql$ into events, bytes using ids, null::float8, 16777216, 1048576;
                 execute $sql$ {published} $sql$ using ids;
                 last := ids[array_upper(ids, 1)];
                 commit;
@@ -232,7 +226,7 @@ fn millions(ground: &Ground, page: &mut Page) {
 
 /// The median of claims from the table's start, each dropped again.
 fn claim_ms(ground: &Ground) -> f64 {
-    let mut outbox = Outbox::new(ground.config.database.clone(), ground.config.claim.clone());
+    let mut outbox = Outbox::new(ground.config.database.clone(), ground.claims_of_500());
     // The first one opens a session.
     outbox.counts().unwrap();
     median((0..9).map(|_| {

@@ -179,7 +179,7 @@ fn drain(ground: &Ground, load: &Load, way: &Way, events: usize) -> Drain {
 /// The median of claims from the table's start, each given back, while all other relays hold one.
 fn claim_ms(ground: &Ground, load: &Load, way: &Way) -> f64 {
     let database = way.database();
-    let outbox = || Outbox::new(database.clone(), ground.config.claim.clone());
+    let outbox = || Outbox::new(database.clone(), ground.claims_of_500());
     let others = (1..load.relays).map(|_| {
         let mut outbox = outbox();
         let held = outbox.claim(&walk(0), Duration::from_secs(1)).unwrap();
