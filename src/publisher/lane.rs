@@ -17,7 +17,7 @@ use crate::reason::Attempt;
 use super::wire::{self, Closed};
 use super::{Job, JobId, returns};
 
-pub(super) use life::{Duty, ExitCause, LaneExit, Shared};
+pub(super) use life::{Duty, ExitCause, LaneExit, LaneShared};
 
 /// How often a waiting lane checks its deadline.
 const PATROL: Duration = Duration::from_millis(100);
@@ -35,7 +35,7 @@ struct Lane {
     returns: Receiver<Return>,
     feed: Receiver<Job>,
     feed_ended: bool,
-    shared: Arc<Shared>,
+    shared: Arc<LaneShared>,
     /// The most unconfirmed messages, and the most bytes of their bodies. A single larger message goes alone.
     window: usize,
     window_bytes: usize,

@@ -38,7 +38,7 @@ pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
 
 #[cfg(any(test, fuzzing))]
-pub(crate) use {amiquip::FieldTable, url::Address, wire::table};
+pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table};
 
 use std::time::{Duration, Instant};
 
@@ -135,20 +135,20 @@ impl Heard {
 /// # Errors
 /// What is wrong with it, without repeating any of it.
 pub fn check_url(text: &str) -> Result<(), String> {
-    url::Address::parse(text).map(|_| ())
+    url::BrokerAddress::parse(text).map(|_| ())
 }
 
 /// How long the broker keeps a connection whose client has gone silent: it closes it after two missed heartbeats,
 /// which it notices within a third ("Detecting Dead TCP Connections with Heartbeats" in its manual). None when the
 /// URL switches heartbeats off.
 pub fn cut_off(text: &str) -> Option<Duration> {
-    let heartbeat_s = url::Address::parse(text).ok()?.heartbeat_s;
+    let heartbeat_s = url::BrokerAddress::parse(text).ok()?.heartbeat_s;
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))
 }
 
 /// The user that a URL names, and whether it asks for TLS. No user when the client certificate names one.
 pub fn login(text: &str) -> (Option<String>, bool) {
-    url::Address::parse(text).map_or((None, false), |address| {
+    url::BrokerAddress::parse(text).map_or((None, false), |address| {
         let is_encrypted = address.tls.is_some();
         ((!address.external).then_some(address.user), is_encrypted)
     })
@@ -156,12 +156,12 @@ pub fn login(text: &str) -> (Option<String>, bool) {
 
 /// The virtual host that a URL names.
 pub fn vhost(text: &str) -> String {
-    url::Address::parse(text).map(|address| address.vhost).unwrap_or_default()
+    url::BrokerAddress::parse(text).map(|address| address.vhost).unwrap_or_default()
 }
 
 /// The broker that a URL names, as `host:port/vhost`.
 pub fn describe_url(text: &str) -> String {
-    url::Address::parse(text).map(|address| address.to_string()).unwrap_or_default()
+    url::BrokerAddress::parse(text).map(|address| address.to_string()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -18,12 +18,12 @@ use crate::message::FRAME_MAX;
 use super::client::Client;
 use super::desk::Desk;
 use super::guard::{Guard, Plain};
-use super::lane::{Duty, Shared, Update};
+use super::lane::{Duty, LaneShared, Update};
 use super::screen::Exchanges;
 use super::socket::{self, KillSwitch};
 #[cfg(feature = "tls")]
 use super::tls;
-use super::url::Address;
+use super::url::BrokerAddress;
 use super::wire::opening_failed;
 use super::{BrokerInfo, Session, State};
 
@@ -39,7 +39,7 @@ impl Session {
     /// # Errors
     /// Names the broker and the reason; never the URL.
     pub fn open(config: &Broker) -> Result<Self> {
-        let address = Address::parse(config.url.expose())
+        let address = BrokerAddress::parse(config.url.expose())
             .map_err(|reason| Error::new(Kind::Configuration, format!("amqp_url: {reason}")))?;
         let deadline = Instant::now() + config.open_timeout;
         let client = connect_within(&address, config.open_timeout)?;
@@ -60,7 +60,7 @@ impl Session {
             desk: Desk::new(),
             pool,
             lanes: 0,
-            shared: Arc::new(Shared::new(sender)),
+            shared: Arc::new(LaneShared::new(sender)),
             feed: Some(feed),
             fed,
             trial: None,
@@ -110,7 +110,7 @@ fn no_thread(error: impl Display) -> Error {
 }
 
 /// Connects on a thread of its own, which is left behind after `limit`: name resolution cannot be interrupted.
-fn connect_within(address: &Address, limit: Duration) -> Result<Client> {
+fn connect_within(address: &BrokerAddress, limit: Duration) -> Result<Client> {
     let (kill_sender, kill) = bounded(1);
     let (sender, connected) = bounded(1);
     let deadline = Instant::now() + limit;
@@ -132,14 +132,18 @@ fn connect_within(address: &Address, limit: Duration) -> Result<Client> {
     Err(timed_out(address, limit, phase))
 }
 
-fn timed_out(address: &Address, limit: Duration, phase: &str) -> Error {
+fn timed_out(address: &BrokerAddress, limit: Duration, phase: &str) -> Error {
     let what = format!(
         "opening a session on broker {address} waited longer than open_timeout {limit:?} for {phase}"
     );
     Error::new(Kind::Unavailable(Server::Broker), what)
 }
 
-fn connect(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSwitch>>) -> Result<Client> {
+fn connect(
+    address: &BrokerAddress,
+    deadline: Instant,
+    kill_sender: &Sender<Arc<KillSwitch>>,
+) -> Result<Client> {
     let unavailable = |reason: String| {
         let what = format!("opening a session on broker {address} failed: {reason}");
         Error::new(Kind::Unavailable(Server::Broker), what)
@@ -180,7 +184,7 @@ fn connect(address: &Address, deadline: Instant, kill_sender: &Sender<Arc<KillSw
         .map_err(|error| opening_failed(address, &error))
 }
 
-fn auth(address: &Address) -> Auth {
+fn auth(address: &BrokerAddress) -> Auth {
     if address.external {
         return Auth::External;
     }

@@ -13,7 +13,7 @@ use crossbeam_channel::{Receiver, Sender, select_biased};
 
 use super::client::Client;
 use super::desk::Desk;
-use super::lane::{Shared, Update};
+use super::lane::{LaneShared, Update};
 use super::screen::Exchanges;
 use super::{Heard, Job, News, State};
 
@@ -30,7 +30,7 @@ pub struct Session {
     pub(super) pool: rayon::ThreadPool,
     /// How many lanes are running.
     pub(super) lanes: usize,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LaneShared>,
     /// Both ends of the queue that the lanes take jobs from. Dropping the sender ends the lanes.
     pub(super) feed: Option<Sender<Job>>,
     pub(super) fed: Receiver<Job>,

@@ -25,7 +25,7 @@ pub(crate) struct TlsFiles {
 
 /// Where the broker is, and how we log in.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct BrokerAddress {
     /// None for a connection in the clear.
     pub(crate) tls: Option<TlsFiles>,
     /// Whether the client certificate says who we are, instead of user and password.
@@ -38,7 +38,7 @@ pub(crate) struct Address {
     pub(crate) heartbeat_s: u16,
 }
 
-impl std::fmt::Display for Address {
+impl std::fmt::Display for BrokerAddress {
     /// Host, port and virtual host: what an operator needs, and no credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { host, port, vhost, .. } = self;
@@ -48,7 +48,7 @@ impl std::fmt::Display for Address {
     }
 }
 
-impl Address {
+impl BrokerAddress {
     /// Reads `amqp://user:password@host:port/vhost?heartbeat=10`, each part but the host optional. The parameters have
     /// the names that RabbitMQ gives them ("URI Query Parameters" in its manual).
     ///
@@ -156,22 +156,23 @@ mod tests {
         for (text, vhost) in
             [("amqp://h/.", "."), ("amqp://h/%2E", "."), ("amqp://h/%2e.", ".."), ("amqp://h/.x", ".x")]
         {
-            assert_eq!(Address::parse(text).unwrap().vhost, vhost);
+            assert_eq!(BrokerAddress::parse(text).unwrap().vhost, vhost);
         }
     }
 
     #[test]
     fn urls_are_read_part_by_part() {
-        let address = |host: &str, port, user: &str, password: &str, vhost: &str, heartbeat_s| Address {
-            tls: None,
-            external: false,
-            host: host.into(),
-            port,
-            user: user.into(),
-            password: password.into(),
-            vhost: vhost.into(),
-            heartbeat_s,
-        };
+        let address =
+            |host: &str, port, user: &str, password: &str, vhost: &str, heartbeat_s| BrokerAddress {
+                tls: None,
+                external: false,
+                host: host.into(),
+                port,
+                user: user.into(),
+                password: password.into(),
+                vhost: vhost.into(),
+                heartbeat_s,
+            };
         let cases = [
             ("amqp://h", address("h", 5672, "guest", "guest", "/", 10)),
             ("amqp://h/", address("h", 5672, "guest", "guest", "/", 10)),
@@ -181,11 +182,11 @@ mod tests {
             ("amqp://[::1]:5673", address("::1", 5673, "guest", "guest", "/", 10)),
         ];
         for (text, expected) in cases {
-            let read = Address::parse(text);
+            let read = BrokerAddress::parse(text);
             assert!(read == Ok(expected), "{text}");
         }
         if cfg!(feature = "tls") {
-            assert!(Address::parse("amqps://h").is_ok_and(|it| it.tls.is_some() && it.port == 5671));
+            assert!(BrokerAddress::parse("amqps://h").is_ok_and(|it| it.tls.is_some() && it.port == 5671));
         }
     }
 
@@ -216,14 +217,14 @@ mod tests {
             "amqps://u:secret@h?auth_mechanism=secret",
             "amqps://u:secret@h?auth_mechanism=external",
         ] {
-            let reason = Address::parse(bad).err().unwrap_or_else(|| panic!("{bad} is accepted"));
+            let reason = BrokerAddress::parse(bad).err().unwrap_or_else(|| panic!("{bad} is accepted"));
             assert!(!reason.contains("secret"), "{bad}: {reason}");
         }
     }
 
     #[test]
     fn an_address_shows_no_credentials() {
-        let shown = |text: &str| Address::parse(text).unwrap().to_string();
+        let shown = |text: &str| BrokerAddress::parse(text).unwrap().to_string();
         assert_eq!(shown("amqp://u:secret@h:5673/v"), "h:5673/v");
         assert_eq!(shown("amqp://[::1]/"), "[::1]:5672/");
     }

@@ -8,7 +8,7 @@ use crate::error::{Error, Kind, Server};
 use crate::message::{APP_ID, Message};
 use crate::reason::Reason;
 
-use super::url::Address;
+use super::url::BrokerAddress;
 
 /// AMQP's code for a message that the broker writes to disk before it confirms it.
 const PERSISTENT: u8 = 2;
@@ -133,7 +133,7 @@ pub(super) fn in_words(error: &amiquip::Error) -> String {
 }
 
 /// Our error for a session that could not be opened.
-pub(super) fn opening_failed(address: &Address, error: &amiquip::Error) -> Error {
+pub(super) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str =
         "raise the limit, or close what is not needed; the relay needs workers + 2 channels";

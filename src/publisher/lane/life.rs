@@ -46,7 +46,7 @@ pub(crate) enum ExitCause {
 }
 
 /// What a session shares with all its lanes.
-pub(crate) struct Shared {
+pub(crate) struct LaneShared {
     pub(super) updates: Sender<Update>,
     /// While the broker blocks the connection, no confirm is overdue.
     pub(crate) blocked: AtomicBool,
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     last_confirm_ms: AtomicU64,
 }
 
-impl Shared {
+impl LaneShared {
     pub(in crate::publisher) fn new(updates: Sender<Update>) -> Self {
         Self {
             updates,
