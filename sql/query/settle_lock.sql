@@ -5,7 +5,8 @@
 select outbox.id::bigint
 from {table} as outbox
 join unnest($1, $3) as claimed (id, identity) on claimed.id = outbox.id
-where {identity} = claimed.identity
+-- 0 stands for an identity that cannot be read.
+where case claimed.identity when 0 then true else {identity} = claimed.identity end
     and status in ('WAITING', 'FAILED')
     -- An attempt that is dated ahead was made before the clock was set back. A column may hold whole seconds only.
     and not coalesce(

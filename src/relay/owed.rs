@@ -149,7 +149,9 @@ impl Owed {
     /// # Errors
     /// The database does not answer, or too much is owed to claim more.
     pub(super) fn passed_over(&mut self, table: &mut impl Table) -> Result<PassedOver> {
-        let rows = self.rows().rows;
+        let mut rows = self.rows().rows;
+        // An identity that could not be read is 0, and asking for it would fail again.
+        rows.retain(|row| self.put_off.get(row).is_none_or(|it| it.identity != 0));
         if !rows.is_empty() {
             self.forget_replaced(&table.identities(&rows)?);
         }
@@ -169,7 +171,9 @@ impl Owed {
     fn forget_replaced(&mut self, unfinished: &HashMap<i64, Identity>) {
         let now = clock::now();
         self.confirms.retain(|row, it| unfinished.get(row) == Some(&it.identity));
-        self.put_off.retain(|row, it| it.until <= now || unfinished.get(row) == Some(&it.identity));
+        self.put_off.retain(|row, it| {
+            it.until <= now || it.identity == 0 || unfinished.get(row) == Some(&it.identity)
+        });
     }
 
     /// A claim by event ids passes over nothing in the server. What is confirmed or in flight must not be sent again.

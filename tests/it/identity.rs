@@ -121,3 +121,25 @@ fn one_event_id_in_rows_that_do_not_fit_into_one_claim_does_not_hang_stage_1() {
     config.claim.batch_bytes = 3000;
     assert_eq!(Stage1::start(config).unwrap().publish_now(&["twin"], DEADLINE), [Answer::Published]);
 }
+
+#[test]
+fn events_with_one_id_and_time_are_told_apart_by_destination_and_without_a_time_by_payload() {
+    for (created_at, routing_key) in [("null", "null"), ("'2020-01-01'", "$1::text")] {
+        let mut world = World::new();
+        let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+        world
+            .client
+            .batch_execute(&format!("{REFUSE}; alter table event_outbox alter created_at drop not null"))
+            .unwrap();
+        for (payload, routing_key) in [("old", "null"), ("new", routing_key)] {
+            world.client.batch_execute("truncate event_outbox restart identity").unwrap();
+            let sql = format!(
+                "insert into event_outbox (event_id, event_type, payload, created_at, routing_key)
+                 values ('1', $1::text, '{payload}', {created_at}, {routing_key})"
+            );
+            world.client.execute(&sql, &[&queue]).unwrap();
+            relay.tick(&Stop::new());
+        }
+        assert_eq!(bodies(&world, &queue), ["old", "new"], "{created_at}");
+    }
+}

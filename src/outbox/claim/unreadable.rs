@@ -133,9 +133,11 @@ impl Ask for Careful<'_> {
         let (mut rows, failed) = self.in_halves(&rest, |asker, ids| asker.fetch(ids))?;
         bad.extend(failed.iter().map(|(id, _)| id));
         self.unreadable.extend(failed);
-        let (named, nameless) = self.in_halves(&bad, |asker, ids| remains(asker, ids, true))?;
-        let nameless: Vec<i64> = nameless.into_iter().map(|(id, _)| id).collect();
-        rows.extend(named.into_iter().chain(remains(&mut self.asker, &nameless, false)?));
+        for values in [3, 2, 1, 0] {
+            let (read, failed) = self.in_halves(&bad, |asker, ids| remains(asker, ids, values))?;
+            rows.extend(read);
+            bad = failed.into_iter().map(|(id, _)| id).collect();
+        }
         rows.sort_by_key(|it| it.event.id);
         self.asker.execute(sql!("query/settle_limits"))?;
         Ok(rows)
@@ -156,8 +158,8 @@ impl Ask for Careful<'_> {
 }
 
 /// What is needed to end and to name events whose rows cannot be fetched.
-fn remains(asker: &mut Asker<'_>, ids: &[i64], with_texts: bool) -> Result<Vec<Fetched>> {
-    asker.query(sql!("query/claim_remains"), &[(&ids, Type::INT8_ARRAY), (&with_texts, Type::BOOL)], |row| {
+fn remains(asker: &mut Asker<'_>, ids: &[i64], values: i32) -> Result<Vec<Fetched>> {
+    asker.query(sql!("query/claim_remains"), &[(&ids, Type::INT8_ARRAY), (&values, Type::INT4)], |row| {
         let event = Event {
             fail_count: u32::try_from(row.try_get::<_, i32>(2)?).unwrap_or(0),
             last_error: lossy(row, 5)?,
