@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::event::Tally;
 
 /// Most rows in flight before the table has taken an outcome. If its disk is full, each new process sends these again.
-const FIRST_ROWS: usize = 64;
+pub(super) const FIRST_ROWS: usize = 64;
 
 /// Each outcome that the table has taken allows so many rows in flight. A full disk may still have room for a few.
 const GROWTH: usize = 16;
@@ -67,11 +67,6 @@ impl Budget {
     /// Whether the run's time has been over for longer than this.
     pub(super) fn is_over_by(&self, time: Duration) -> bool {
         self.until.is_some_and(|until| clock::since(until) > time)
-    }
-
-    /// Whether the table has yet to take an outcome.
-    pub(super) fn is_unproven(&self) -> bool {
-        self.written == 0
     }
 
     /// How many rows the next claim may take.

@@ -58,9 +58,7 @@ impl<T: Table> Leases<T> {
         wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.scope)));
         let (claim, mut batch) = self.table.claim(&wanted)?;
         let Some(mut claim) = claim else { return Ok((None, batch)) };
-        if self.budget.is_unproven() {
-            T::probe(&mut claim)?;
-        }
+        self.owed.make_sure::<T>(&mut claim)?;
         self.owed.leave_out_sent(&mut batch, &wanted);
         self.budget.claimed(batch.identities.len());
         self.last_number += 1;

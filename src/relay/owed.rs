@@ -19,7 +19,7 @@ use crate::policy::{self, Settlement};
 use crate::publisher::JobId;
 use crate::{clock, last_error};
 
-use super::budget::Pace;
+use super::budget::{FIRST_ROWS, Pace};
 use super::report::Report;
 use super::servers::Table;
 use super::watch::FLIGHTS_MAX;
@@ -45,6 +45,8 @@ pub(super) struct Owed {
     last_refusal: Option<Error>,
     /// Confirms that this run first counted as unwritten, and then wrote.
     recovered: u64,
+    /// Whether a settle of this relay has ever marked a row as PUBLISHED.
+    has_published: bool,
 }
 
 #[derive(Debug)]
@@ -141,6 +143,7 @@ impl Owed {
             refused_turn: None,
             last_refusal: None,
             recovered: 0,
+            has_published: false,
         }
     }
 
@@ -156,6 +159,19 @@ impl Owed {
             self.forget_replaced(&table.identities(&rows)?);
         }
         self.within_bounds().map(|()| self.rows())
+    }
+
+    /// Until the table has taken a confirm, makes sure that it can. Or each new process would send the whole backlog again.
+    pub(super) fn make_sure<T: Table>(&self, claim: &mut T::Claim) -> Result<()> {
+        if self.has_published {
+            return Ok(());
+        }
+        match self.refused() {
+            (count, Some(why)) if count >= FIRST_ROWS as u64 / 2 && !T::takes_any_confirm(claim)? => {
+                Err(why.clone().after(&format!("{count} events are confirmed and cannot be marked")))
+            }
+            _ => T::probe(claim),
+        }
     }
 
     fn rows(&self) -> PassedOver {
@@ -212,6 +228,7 @@ impl Owed {
     /// # Errors
     /// Too much is owed to claim more.
     pub(super) fn settled(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
+        self.has_published |= settled.tally.published > 0;
         let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
         self.put_off.retain(|row, _| refused.contains(row) || !rows.identities.contains_key(row));
         for (row, receipt) in settled.confirmed {

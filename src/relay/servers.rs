@@ -17,6 +17,7 @@ pub(super) trait Table {
 
     fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
     fn probe(claim: &mut Self::Claim) -> Result<()>;
+    fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool>;
     fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()>;
     fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
     fn settled(
@@ -54,6 +55,10 @@ impl Table for Outbox {
 
     fn probe(claim: &mut Self::Claim) -> Result<()> {
         claim.probe()
+    }
+
+    fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool> {
+        claim.takes_any_confirm()
     }
 
     fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()> {

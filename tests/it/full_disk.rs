@@ -69,3 +69,20 @@ fn a_reason_is_cut_to_what_last_error_takes() {
     let row = world.row(id);
     assert!(row.status == "FAILED" && row.last_error.as_ref().unwrap().starts_with("NO_ROUTE"), "{row:?}");
 }
+
+#[test]
+fn a_run_stops_early_where_no_row_can_be_marked_and_goes_on_where_only_the_first_cannot() {
+    for (refused, code, sent) in [(300, 78, FIRST_ROWS), (150, 75, 300)] {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 300);
+        let forbid = format!("alter table event_outbox add check (status <> 'PUBLISHED' or id > {refused})");
+        world.client.batch_execute(&forbid).unwrap();
+        let output = world.once(&[], code);
+        assert_eq!(
+            (world.arrivals(&queue).len(), world.count("PUBLISHED")),
+            (sent, 300 - refused),
+            "{output:?}"
+        );
+    }
+}

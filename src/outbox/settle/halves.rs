@@ -1,9 +1,11 @@
 //! Whose fault is a refused update? Tells trouble with the whole table from a bad row, and finds that row by writing in
 //! halves.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use postgres::error::SqlState;
+use postgres::types::Type;
 
 use crate::error::{Error, Kind, Result};
 use crate::event::Tally;
@@ -126,6 +128,26 @@ impl Settle<'_> {
 }
 
 impl Claim {
+    /// Whether the table lets any of a sample of rows become PUBLISHED. Nothing of the trial stays.
+    pub(crate) fn takes_any_confirm(&mut self) -> Result<bool> {
+        let (statements, rows) =
+            (Arc::clone(&self.ready.statements), Vec::from_iter(self.identities.keys().copied()));
+        self.ready.session.call(WHAT, move |client| {
+            let mut settle = Settle { client, statements: &statements, began: Instant::now() };
+            settle.execute(concat!("savepoint sample;", sql!("query/settle_apart")))?;
+            let mut takes_one = false;
+            for id in settle.ids(sql!("query/settle_sample"), &[(&rows, Type::INT8_ARRAY)])? {
+                if !takes_one && settle.has_time() {
+                    let mark = |it: &mut Settle<'_>| {
+                        it.update(sql!("query/settle_published"), &[(&vec![id], Type::INT8_ARRAY)])
+                    };
+                    takes_one = matches!(settle.attempt(HANGING_MAX, mark)?, Ok(1));
+                }
+            }
+            settle.execute("rollback to savepoint sample; release savepoint sample").map(|()| takes_one)
+        })
+    }
+
     /// Makes sure that the table takes updates at all. If not, whatever is sent would be sent again by the next run.
     pub(crate) fn probe(&mut self) -> Result<()> {
         let what = "making sure that events can be marked";

@@ -75,6 +75,10 @@ impl<'y> Table for ModelledTable<'y> {
         claim.touch(Duration::ZERO)
     }
 
+    fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool> {
+        claim.touch(Duration::ZERO).map(|()| true)
+    }
+
     fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()> {
         claim.touch(after)
     }
