@@ -112,3 +112,12 @@ fn stage_1_says_which_event_cannot_be_read() {
         "{answers:?}"
     );
 }
+
+#[test]
+fn a_reason_with_letters_that_the_database_lacks_is_written_with_escapes() {
+    let mut world = world_in("LATIN1");
+    let id = world.insert("any", "{}");
+    world.once(&["--routing-key", "日本"], 75);
+    let row = world.row(id);
+    assert!(row.fail_count == 1 && row.last_error.as_ref().unwrap().contains("u{65e5}"), "{row:?}");
+}

@@ -53,18 +53,33 @@ impl Settle<'_> {
             arrays.backoffs_s.push(backoff.map(|it| it.as_secs_f64()));
             arrays.reasons.push(self.storable(reason));
         }
-        for (sql, arrays, written) in [
+        for (sql, mut arrays, written) in [
             (sql!("query/settle_failed"), failed, &mut tally.failed),
             (sql!("query/settle_dead"), dead, &mut tally.dead),
             (sql!("query/settle_expired"), expired, &mut tally.expired),
             (sql!("query/settle_unconfirmed"), unconfirmed, &mut tally.unconfirmed),
         ] {
             if !arrays.ids.is_empty() {
+                self.escape_if_needed(&mut arrays.reasons)?;
                 *written = self.update(sql, &arrays.parameters())?;
                 tally.gone += (arrays.ids.len() as u64).saturating_sub(*written);
             }
         }
         Ok(tally)
+    }
+
+    /// A reason may quote a routing key with letters that the database's encoding lacks.
+    fn escape_if_needed(&mut self, reasons: &mut [String]) -> Result<(), postgres::Error> {
+        if reasons.iter().all(|it| it.is_ascii())
+            || self.client.query_typed_one(sql!("query/settle_encoding"), &[])?.try_get(0)?
+        {
+            return Ok(());
+        }
+        let escaped = |c: char| if c.is_ascii() { c.to_string() } else { c.escape_unicode().to_string() };
+        for reason in reasons {
+            *reason = self.storable(&reason.chars().map(escaped).collect::<String>());
+        }
+        Ok(())
     }
 
     /// A reason as `last_error` takes it.
