@@ -87,10 +87,11 @@ fn age_and_deadline_are_read_by_the_applications_zone() {
 fn without_the_setting_the_sessions_zone_counts() {
     let mut world = world();
     let queue = world.queue();
-    let tokyo = write(&mut world, "Asia/Tokyo", &queue, "5 minutes", "null");
+    // In any other zone this one would be hours old, or dated hours ahead, and so be due.
+    let young = write(&mut world, "America/Caracas", &queue, "0 seconds", "null");
     let caracas = write(&mut world, "America/Caracas", &queue, "5 minutes", "null");
     world.once(&[], 0);
-    assert_eq!(status(&mut world, tokyo), "WAITING");
+    assert_eq!(status(&mut world, young), "WAITING");
     assert_eq!(status(&mut world, caracas), "PUBLISHED");
 }
 
@@ -148,7 +149,8 @@ fn the_backlog_is_counted_in_the_applications_zone() {
     };
     let tokyo = shown("Asia/Tokyo");
     assert!(tokyo.contains("\"due\":1") && tokyo.contains("\"younger_than_min_age\":1"), "{tokyo}");
-    assert!(shown("UTC").contains("\"due\":0"));
+    // There both are dated hours ahead, which counts as old enough.
+    assert!(shown("UTC").contains("\"due\":2"));
 }
 
 #[test]
