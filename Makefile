@@ -59,13 +59,15 @@ matrix: ## run the tests on newer servers, which it fetches (as root); PAIRS, RO
 	@sh tests/prerequisites.sh matrix
 	@sh tests/matrix.sh
 
-bench: prepare size ## measure the relay, write benches/FIGURES.md and draw benches/plots; NEWER has another RabbitMQ
+bench: prepare size ## measure the relay, write benches/FIGURES.md and draw benches/plots; NEWER has newer servers
 	$(CARGO) bench --bench relay --locked
 	@newer="$${NEWER:-$${ROOTS:-$${CARGO_TARGET_DIR:-target}/roots}/sid}"; \
 	if [ -d "$$newer/usr" ]; then \
-		OUTBOXD_TEST_RABBITMQ_ROOT="$$(cd "$$newer" && pwd)" $(CARGO) bench --bench relay --locked -- drain curves; \
+		export OUTBOXD_TEST_RABBITMQ_ROOT="$$(cd "$$newer" && pwd)"; \
+		OUTBOXD_TEST_POSTGRES_ROOT="$$OUTBOXD_TEST_RABBITMQ_ROOT" $(CARGO) bench --bench relay --locked -- versus drain && \
+		$(CARGO) bench --bench relay --locked -- curves; \
 	else \
-		echo "no other RabbitMQ in $$newer: \`make matrix\` fetches one"; \
+		echo "no newer servers in $$newer: \`make matrix\` fetches them"; \
 	fi
 
 plots: ## draw benches/plots again, of what was measured last
