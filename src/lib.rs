@@ -64,9 +64,20 @@
 //! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
 //! state is the generator that keeps event ids rising.
 
-// Reading order: `relay` is the main path. `outbox` claims rows and settles them. `message` makes a message of an event,
-// by the routes in `route`. `publisher` sends messages, and `confirm` records the broker's answers. `policy` decides what
-// an outcome does to a row. `settings/table.rs` has one row for each setting.
+// The main path, from claim to PUBLISHED, in reading order. All else stands beside it.
+//
+//   relay/drain.rs         broker first; claim, send, hear, settle, until nothing is due
+//   relay/leases.rs        the open claims, and what happens when one is lost
+//   outbox/claim/mod.rs    lock and fetch due rows: sql/query/claim_walk.sql
+//   relay/flight.rs        one claim's events: ready, sent, decided
+//   message.rs             an event becomes a message
+//   publisher/session.rs   messages go to the workers, outcomes come back
+//   publisher/lane.rs      a worker publishes, and hears acks, nacks and returns
+//   confirm.rs             only an ack makes a receipt
+//   policy.rs              what an outcome makes of a row
+//   outbox/settle/mod.rs   update and commit: sql/query/settle_published.sql
+//
+// A setting is one row in `settings/table.rs`. `outbox/claim/fetch.rs` says how to claim another column.
 //
 // Hidden modules are public only for the binary and for programs that use them already.
 

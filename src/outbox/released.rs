@@ -72,7 +72,7 @@ impl Outbox {
         settlements: Vec<(i64, Settlement)>,
     ) -> std::result::Result<Settled, LostClaim> {
         let confirmed = confirms(&settlements);
-        let mut settling = claim.settle(settlements);
+        let mut settling = claim.begin_settle(settlements);
         // The session's own deadline ends this.
         loop {
             if let Some(result) = self.settled(&mut settling, Instant::now() + Duration::from_secs(1)) {

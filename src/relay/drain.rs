@@ -41,7 +41,7 @@ pub(super) fn drain<T: Table, B: Broker>(
 
 pub(super) struct Drain<'a, T: Table, C> {
     pub(super) config: &'a Config,
-    pub(super) table: &'a mut Leases<T>,
+    pub(super) leases: &'a mut Leases<T>,
     pub(super) broker: &'a mut C,
     /// Says where to claim next: along the table, or what stage 1 was asked for.
     pub(super) source: &'a mut dyn Source,
@@ -62,7 +62,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         let next = self.source.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
         let Some(scope) = next else { return false };
         let began = clock::now();
-        match self.table.claim(Wanted::new(scope.clone(), rows_max, self.began)) {
+        match self.leases.claim(Wanted::new(scope.clone(), rows_max, self.began)) {
             Ok((claim, batch)) => {
                 self.source.saw(&scope, &batch, clock::since(began));
                 self.report.claimed(batch.events.len(), began);
@@ -107,7 +107,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
                             flight.hear(job.row, attempt, self.config);
                         }
                     }
-                    Heard::Late(job, receipt) => self.table.confirmed_late(job, receipt),
+                    Heard::Late(job, receipt) => self.leases.confirmed_late(job, receipt),
                 }
             }
             self.send();
@@ -122,11 +122,11 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
             let mut flight = self.flights.remove(place);
             let settlements = flight.settlements();
             self.report.completed(settlements.len(), flight.departed);
-            self.table.settle(flight.claim, settlements);
+            self.leases.begin_settle(flight.claim, settlements);
             self.settling.push(flight);
         }
         for flight in std::mem::take(&mut self.settling) {
-            match self.table.settled(flight.claim, until, self.report) {
+            match self.leases.settled(flight.claim, until, self.report) {
                 Some(Ok(tally)) => self.source.settled(flight.followers.left(), &tally),
                 Some(Err(error)) => self.fail(error),
                 None => self.settling.push(flight),

@@ -102,17 +102,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         leases.owed.write(&mut leases.table, report)?;
         source.begin();
         let (flights, phase, began) = (Vec::new(), Phase::FIRST, clock::now());
-        Ok(Drain {
-            config,
-            table: leases,
-            broker,
-            source,
-            report,
-            flights,
-            settling: Vec::new(),
-            phase,
-            began,
-        })
+        Ok(Drain { config, leases, broker, source, report, flights, settling: Vec::new(), phase, began })
     }
 
     /// Whether confirms are owed to the table, or may still come.

@@ -56,7 +56,7 @@ impl<T: Table> Leases<T> {
         wanted.passed_over = self.owed.passed_over(&mut self.table)?;
         // An open claim may have lost its locks without our knowing yet. Its rows must not be sent twice.
         wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.scope)));
-        let (claim, mut batch) = self.table.claim(&wanted)?;
+        let (claim, mut batch) = self.table.claim_batch(&wanted)?;
         let Some(mut claim) = claim else { return Ok((None, batch)) };
         self.owed.make_sure::<T>(&mut claim)?;
         self.owed.leave_out_sent(&mut batch, &wanted);
@@ -67,11 +67,11 @@ impl<T: Table> Leases<T> {
     }
 
     /// Begins to write a claim's settlements, and does not wait for it.
-    pub(super) fn settle(&mut self, number: u64, settlements: Vec<(i64, Settlement)>) {
+    pub(super) fn begin_settle(&mut self, number: u64, settlements: Vec<(i64, Settlement)>) {
         let Some((mut lease, mut rows)) = self.open.remove(&number) else { return };
         self.owed.settling(number, &mut rows, &settlements);
         if let Lease::Held(claim) = lease {
-            lease = Lease::Settling(T::settle(claim, settlements));
+            lease = Lease::Settling(T::begin_settle(claim, settlements));
         }
         self.open.insert(number, (lease, rows));
     }

@@ -15,11 +15,11 @@ pub(super) trait Table {
     type Claim;
     type Settling;
 
-    fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
+    fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
     fn probe(claim: &mut Self::Claim) -> Result<()>;
     fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool>;
     fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()>;
-    fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
+    fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
     fn settled(
         &mut self,
         settling: &mut Self::Settling,
@@ -49,8 +49,8 @@ impl Table for Outbox {
     type Claim = Claim;
     type Settling = Settling;
 
-    fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
-        self.claim_batch(wanted)
+    fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
+        Self::claim_batch(self, wanted)
     }
 
     fn probe(claim: &mut Self::Claim) -> Result<()> {
@@ -65,8 +65,8 @@ impl Table for Outbox {
         claim.touch(after)
     }
 
-    fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
-        claim.settle(settlements)
+    fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
+        claim.begin_settle(settlements)
     }
 
     fn settled(

@@ -65,7 +65,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         if stop.requested() {
             self.wind_down(grace / 2, None);
         }
-        if self.table.budget.is_over_by(grace / 2) {
+        if self.leases.budget.is_over_by(grace / 2) {
             self.wind_down(grace / 4, None);
         }
         self.keep_claims_alive();
@@ -93,10 +93,10 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         let Phase::Claiming { flights_max } = self.phase else { return None };
         let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
         let has_room = self.open_claims() < flights_max
-            && (self.settling.is_empty() || !self.table.budget.on_request)
+            && (self.settling.is_empty() || !self.leases.budget.on_request)
             && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX
             && clock::since(self.began) <= self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
-        Some(self.table.budget.rows()).filter(|rows| has_room && *rows > 0)
+        Some(self.leases.budget.rows()).filter(|rows| has_room && *rows > 0)
     }
 
     pub(super) fn end(&mut self, stop: &Stop) -> Result<End> {
@@ -128,7 +128,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 
     /// A lost claim has freed its rows for other relays, so nothing more of it may be sent.
     pub(super) fn keep_claims_alive(&mut self) {
-        if let Err(error) = self.table.keep_alive() {
+        if let Err(error) = self.leases.keep_alive() {
             self.fail(error);
         }
     }
@@ -176,6 +176,6 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 /// A host may catch its observer's panic and keep the relay. The rows must not stay locked then.
 impl<T: Table, C> Drop for Drain<'_, T, C> {
     fn drop(&mut self) {
-        self.table.drop_claims();
+        self.leases.drop_claims();
     }
 }

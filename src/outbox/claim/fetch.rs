@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use postgres::Row;
+use postgres::types::{FromSql, Type};
 
 use crate::event::{Event, Headers, Payload};
 
 use super::batch::Identity;
-use super::bytes::StoredBytes;
 
 pub(crate) struct Fetched {
     pub(crate) event: Event,
@@ -57,4 +57,23 @@ pub(super) fn read(row: &Row) -> Result<Fetched, postgres::Error> {
 /// A text that comes as bytes, because the server may have cut it within a character.
 pub(super) fn lossy(row: &Row, column: usize) -> Result<Option<String>, postgres::Error> {
     Ok(row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+}
+
+/// The bytes of a text, json, jsonb or bytea value: no decoding, no copy through another form.
+pub(crate) struct StoredBytes(pub(crate) Vec<u8>);
+
+impl<'a> FromSql<'a> for StoredBytes {
+    fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
+        // A jsonb value travels as a version number of one byte and the text (jsonb_send in PostgreSQL's source).
+        let bytes = match (kind, raw) {
+            (&Type::JSONB, [1, text @ ..]) => text,
+            (&Type::JSONB, _) => return Err("a jsonb value of an unknown version".into()),
+            _ => raw,
+        };
+        Ok(Self(bytes.to_vec()))
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        matches!(*kind, Type::TEXT | Type::VARCHAR | Type::BPCHAR | Type::JSON | Type::JSONB | Type::BYTEA)
+    }
 }

@@ -2,7 +2,6 @@
 
 mod ask;
 pub(super) mod batch;
-pub(super) mod bytes;
 pub(super) mod fetch;
 pub(super) mod lease;
 pub(super) mod order;

@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::event::{Event, Headers, Outcome, Payload};
 use crate::message::{self, HEADERS_TEXT_MAX};
 use crate::outbox::Outbox;
-use crate::outbox::claim::bytes::StoredBytes;
+use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::sql::{quoted_table, sql};
 
 /// Which event to show.

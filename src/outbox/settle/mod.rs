@@ -31,7 +31,7 @@ pub(crate) struct Settling {
 
 impl Claim {
     /// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
-    pub(crate) fn settle(self, settlements: Vec<(i64, Settlement)>) -> Settling {
+    pub(crate) fn begin_settle(self, settlements: Vec<(i64, Settlement)>) -> Settling {
         let Self { mut ready, claimed, identities, .. } = self;
         let statements = Arc::clone(&ready.statements);
         let result = ready.session.start(WHAT, move |client| {

@@ -221,7 +221,7 @@ pub(crate) struct Settling<'y> {
 }
 
 impl<'y> Claim<'y> {
-    pub(crate) fn settle(self, settlements: Vec<(i64, Settlement)>) -> Settling<'y> {
+    pub(crate) fn begin_settle(self, settlements: Vec<(i64, Settlement)>) -> Settling<'y> {
         Settling { todo: Some((self, settlements)), result: None }
     }
 

@@ -67,7 +67,7 @@ impl<'y> Table for ModelledTable<'y> {
     type Claim = Claim<'y>;
     type Settling = Settling<'y>;
 
-    fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
+    fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
         Self::claim(self, wanted)
     }
 
@@ -83,8 +83,8 @@ impl<'y> Table for ModelledTable<'y> {
         claim.touch(after)
     }
 
-    fn settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
-        claim.settle(settlements)
+    fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
+        claim.begin_settle(settlements)
     }
 
     fn settled(
