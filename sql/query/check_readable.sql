@@ -3,6 +3,7 @@
 select sum(
     octet_length(convert_to(concat_ws(' ', event_id, event_type, ordering_key, headers, exchange, routing_key), 'UTF8'))
     + octet_length(convert_to(concat(payload), 'UTF8'))
+    + octet_length(convert_to(concat(left(last_error, 1000)), {wire}))
 )
 from {table}
 where id = any($1) and clock_timestamp() < statement_timestamp() + make_interval(secs => $2)

@@ -9,5 +9,10 @@ left join pg_attrdef on adrelid = attrelid and adnum = attnum
 join pg_sequence on case
     when adbin is null then seqrelid = pg_get_serial_sequence($1, 'id')::regclass
     else pg_get_expr(adbin, adrelid) = 'nextval(''' || replace(seqrelid::regclass::text, '''', '''''') || '''::regclass)'
+        -- The old form, nextval('name'::text). to_regclass would fail on a schema that the role may not use.
+        or parse_ident(substring(pg_get_expr(adbin, adrelid) from '^nextval[(]+''(.+)''::text[)]::regclass[)]$'), false) in (
+            parse_ident(seqrelid::regclass::text),
+            (select parse_ident(relnamespace::regnamespace::text) || relname::text from pg_class where oid = seqrelid)
+        )
 end
 where attrelid = to_regclass($1) and attname = 'id' and seqincrement > 0

@@ -1,17 +1,25 @@
 -- The table's CHECKs and foreign keys, each as a condition on a row. A foreign key yields one for each of its columns.
+-- The CHECKs that child tables add are included.
 -- Parameters: $1 the table's quoted name.
 -- Reads the catalogue only.
+with recursive children as (
+    select inhrelid from pg_inherits where inhparent = to_regclass($1)
+    union
+    select pg_inherits.inhrelid from children join pg_inherits on inhparent = children.inhrelid
+)
 select
     quote_ident(conname) as name,
+    nullif(conrelid, to_regclass($1)::oid)::regclass::text as child,
     array(select attname::text from pg_attribute where attrelid = conrelid and attnum = any(conkey)) as columns,
     pg_get_expr(conbin, conrelid) as condition,
     null as referenced,
     cardinality(conkey) = 1 as has_one_column
 from pg_constraint
-where conrelid = to_regclass($1) and contype = 'c'
+where contype = 'c' and (conrelid = to_regclass($1) or (conrelid in (table children) and coninhcount = 0))
 union all
 select
     quote_ident(conname),
+    null,
     array[ours.attname::text],
     format(
         '%1$I is null or %1$I in (select other.%2$I from %3$s as other)',

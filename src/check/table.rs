@@ -180,15 +180,18 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
 fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<Vec<Finding>> {
     let Some(sequence) = inspector.sequence()? else { return Ok(Vec::new()) };
     let name = &sequence.name;
-    Ok(vec![match sequence.behind {
-        Some(id) => Finding::warning(
+    if let Some(Suggestion { about, what, remedy }) = sequence.suggestion(table) {
+        return Ok(vec![Finding::warning(about, what, remedy)]);
+    }
+    if sequence.is_readable {
+        return Ok(vec![Finding::ok("sequence", format!("{name} is ahead of all ids"))]);
+    }
+    Ok(vec![match inspector.overtaking_row()? {
+        Some(row) => Finding::warning(
             "sequence",
-            format!(
-                "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
-            ),
-            format!("run {}", remedy::outboxd("init", table)),
+            format!("sequence {name} may be behind: row {row} is much newer than the highest id's row"),
+            format!("as the table's owner, run {}", remedy::outboxd("init", table)),
         ),
-        None if sequence.is_readable => Finding::ok("sequence", format!("{name} is ahead of all ids")),
         None => Finding::ok(
             "sequence",
             format!(

@@ -40,6 +40,8 @@ fn a_sequence_that_is_behind_is_advanced_and_never_set_back() {
         ("select setval('event_outbox_id_seq', 900)", 500, false, 901),
         ("", -3, false, 1),
         (unowned, 505, true, 511),
+        (&unowned.replace("'ids'", "'ids'::text"), 505, true, 511),
+        (&unowned.replace("'ids'", "'public.IDS'::text"), 505, true, 511),
     ] {
         let mut world = World::new();
         let sql = format!(
@@ -51,4 +53,39 @@ fn a_sequence_that_is_behind_is_advanced_and_never_set_back() {
         assert_eq!(init(&world, 0).contains("what it lacked"), is_behind, "{sql}");
         assert_eq!(world.insert("t", "{}"), next, "{sql}");
     }
+}
+
+#[test]
+fn a_sequence_is_not_advanced_to_its_end() {
+    let narrow = "create sequence ids; alter table event_outbox alter id drop identity;
+        alter table event_outbox alter id type integer, alter id set default nextval('ids')";
+    for (setup, id) in [("", i64::MAX), ("", i64::MAX - 1000), (narrow, i32::MAX.into())] {
+        let mut world = World::new();
+        let sql = format!(
+            "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
+            values ({id}, 'last', 't', '')"
+        );
+        world.client.batch_execute(&sql).unwrap();
+        for said in [init(&world, 0), complaints(&world)] {
+            assert!(said.contains("hardly any ids"), "{id}: {said}");
+        }
+        world.client.batch_execute("select outbox_append('t', '')").unwrap();
+        assert_eq!(world.client.query_one("select lastval()", &[]).unwrap().get::<_, i64>(0), 1);
+    }
+}
+
+#[test]
+fn a_role_that_may_not_read_the_sequence_is_told_and_sees_the_symptom() {
+    let mut world = World::new();
+    let name = world.database.name.clone();
+    let sql = format!(
+        "create role {name}; grant select, update on event_outbox to {name};
+        alter database {name} set role = {name}"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    world.insert_many("t", 2);
+    assert!(init(&world, 0).contains("was not looked at"));
+    assert!(!complaints(&world).contains("sequence"));
+    world.client.batch_execute("update event_outbox set created_at = 'yesterday' where id = 2").unwrap();
+    assert!(complaints(&world).contains("may be behind: row 1 "));
 }

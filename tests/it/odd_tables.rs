@@ -17,6 +17,8 @@ const TYPES: &str = "create type three as enum ('WAITING', 'FAILED', 'PUBLISHED'
     create table states (status text primary key);
     insert into states values ('WAITING'), ('FAILED'), ('PUBLISHED');
     create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+    create function long_text() returns text language sql
+        as $$ select string_agg(md5(n::text), '') from generate_series(1, 100) as n $$;
     create function stamp() returns trigger language plpgsql as $$ begin new.sent = now(); return new; end $$";
 
 /// Makes the nine columns anew, and applies this `alter table` to them.
@@ -74,8 +76,6 @@ fn what_forbids_the_relays_writes_is_refused_untouched_with_a_statement_that_men
         ("drop status, add status text generated always as ('WAITING') stored", "generated"),
         ("add last_error text not null default ''", "last_error: it takes no null"),
         ("add last_error required default ''", "last_error: domain required"),
-        ("add sent date, add check (status <> 'PUBLISHED' or sent is not null)", "as PUBLISHED"),
-        ("add sent bool not null default false, add check (sent = (status = 'PUBLISHED'))", "as PUBLISHED"),
         ("add check (status <> 'DEAD' and payload is not null)", "as DEAD"),
     ] {
         table(&mut world, change);
@@ -98,6 +98,11 @@ fn what_init_cannot_complete_is_left_untouched() {
         ("rename to t; create view event_outbox as table t", "a view"),
         ("drop constraint event_outbox_pkey; create publication p for all tables", "replica identity"),
         ("add x int; create table event_outbox_held ()", "is not an index"),
+        (
+            "add ordering_key text; insert into event_outbox (id, status, ordering_key)
+            values (6, 'DEAD', repeat('k', 9000)), (7, 'DEAD', long_text())",
+            "ordering_key of row 7",
+        ),
     ] {
         table(&mut world, change);
         let before = objects(&mut world);
@@ -118,6 +123,14 @@ fn what_hinders_only_appends_or_rare_writes_is_a_warning() {
         ("alter expired_at set not null", "column expired_at: it takes no null"),
         ("alter last_retried_at set not null, alter last_retried_at set default now()", "retry fails"),
         ("add last_error tiny", "fewer than 64"),
+        ("add sent date, add check (status <> 'PUBLISHED' or sent is not null)", "as PUBLISHED"),
+        ("add sent bool not null default false, add check (sent = (status = 'PUBLISHED'))", "as PUBLISHED"),
+        ("add tenant text, add check (status = 'WAITING' or tenant is not null)", "or the application"),
+        (
+            "add x int; create table a () inherits (event_outbox);
+            create table b (check (status <> 'DEAD')) inherits (a)",
+            "DEAD (constraint b_status_check forbids the row in child table b)",
+        ),
         ("add check (fail_count < 3)", "some events as DEAD"),
         (
             "add sent date, add check (status <> 'PUBLISHED' or sent is not null);
@@ -186,6 +199,20 @@ fn lookups_by_event_id_get_an_index_for_every_text_type() {
 }
 
 #[test]
+fn the_optional_index_does_not_fail_init() {
+    let mut world = World::new();
+    for (harm, words) in [
+        ("insert into event_outbox (event_id) values (long_text())", "too long for an index"),
+        ("create table event_outbox_event_id ()", "drop or rename it"),
+    ] {
+        table(&mut world, &format!("drop event_id, add event_id text; {harm}"));
+        assert!(init(&world, 0).contains(words), "{harm}");
+        assert!(world.client.query("select from pg_index where not indisvalid", &[]).unwrap().is_empty());
+        assert!(init(&world, 0).contains("complete already"), "{harm}");
+    }
+}
+
+#[test]
 fn the_limits_of_the_role_do_not_end_init() {
     let mut world = World::new();
     table(&mut world, "add x int");
@@ -237,5 +264,8 @@ fn check_names_unreadable_rows_and_does_not_fail_over_them() {
             assert!(said.contains(words), "{encoding}, {words}: {said}");
         }
         assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
+        // From SQL_ASCII the relay takes last_error as it is.
+        world.client.batch_execute(r"update event_outbox set last_error = E'\x81' where id = 9").unwrap();
+        assert_eq!(complaints(&world).contains("row 9 "), encoding == "WIN1252");
     }
 }

@@ -72,6 +72,15 @@ impl Inspector {
         })
     }
 
+    /// An unfinished row that is much newer than the row with the highest id.
+    pub(crate) fn overtaking_row(&mut self) -> Result<Option<i64>> {
+        let statement = self.statements().of(sql!("query/check_overtaking"));
+        self.ask("comparing ids with times", move |client| {
+            client.batch_execute(sql!("query/walk_begin"))?;
+            client.query_typed_one(&statement, &[])?.try_get(0)
+        })
+    }
+
     /// Searches for rows that cannot be read. Later questions leave them out.
     pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
         let statements = self.statements();

@@ -8,7 +8,6 @@ use crate::error::Result;
 use crate::message::HEADERS_TEXT_MAX;
 
 use super::{Inspector, Suggestion};
-use crate::outbox::claim::take::count;
 use crate::outbox::sql::{Statements, explain, quoted, quoted_table, sql, suffixed};
 use crate::outbox::table::Queried;
 use crate::outbox::table::advice::{self, Depth, Flaw};
@@ -184,7 +183,7 @@ impl Inspector {
                     &[
                         (&claim.min_age.as_secs_f64(), Type::FLOAT8),
                         (&claim.max_age.map(|it| it.as_secs_f64()), Type::FLOAT8),
-                        (&count(claim.max_failures), Type::INT4),
+                        (&i32::try_from(claim.max_failures).unwrap_or(i32::MAX), Type::INT4),
                         (&0.0_f64, Type::FLOAT8),
                         (&payload_max, Type::INT4),
                         (&headers_max, Type::INT4),

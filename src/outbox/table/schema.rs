@@ -7,19 +7,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use postgres::Client;
+use postgres::error::SqlState;
 use postgres::types::Type;
 
 use super::advice::refuse;
 use super::function::{self, FunctionState};
 use super::index::{self, IndexState};
-use super::sequence::{self, Sequence};
+use super::sequence;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, ddl, notify};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::Opening;
-use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::sql::{filled, quoted_table, sql};
 use crate::remedy;
 
 /// How long `init` waits for another one, and for locks on a table in use.
@@ -73,6 +74,24 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     session.call_for(INIT_MAX, "init", move |client| Init { client, table: &table, notifies }.run(&begin))
 }
 
+/// Returns false if an optional index cannot hold the table's values.
+fn build_index(client: &mut Client, table: &TableName, suffix: &str) -> Queried<bool> {
+    if index::state(client, table, suffix)? == IndexState::Invalid {
+        client.batch_execute(&ddl::index_drop(table, suffix))?;
+    }
+    let is_optional = !index::partial().contains(&suffix);
+    match client.batch_execute(&ddl::index_create(table, suffix)) {
+        Err(error) if is_optional && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
+            client.batch_execute(&ddl::index_drop(table, suffix))?;
+            log::warn!(
+                "table {table} holds an event_id that is too long for an index: shorten it, or create a hash index on event_id"
+            );
+            Ok(false)
+        }
+        built => built.map(|()| true),
+    }
+}
+
 /// One run of `init`.
 struct Init<'a> {
     client: &'a mut Client,
@@ -91,6 +110,9 @@ impl Init<'_> {
             shape.try_writes(self.client, begin)?;
         }
         let indexes = self.indexes_to_build(&shape, &home)?;
+        if indexes.contains(&"keys") && shape.column("ordering_key").is_some() {
+            self.refuse_long_keys()?;
+        }
         let changes = [self.table_changes(&shape, &home)?, self.function_changes(&shape, &home)?].concat();
 
         // The statements of one batch are one transaction.
@@ -99,19 +121,20 @@ impl Init<'_> {
             return Ok(Initialised::Created);
         }
         self.patiently(|client| client.batch_execute(&ddl::validation(table)))?;
-        for suffix in &indexes {
-            self.patiently(|client| {
-                if index::state(client, &home.table, suffix)? == IndexState::Invalid {
-                    client.batch_execute(&ddl::index_drop(&home.table, suffix))?;
-                }
-                client.batch_execute(&ddl::index_create(table, suffix))
-            })?;
+        let mut is_changed = !changes.is_empty();
+        for suffix in indexes {
+            is_changed |= self.patiently(|client| build_index(client, &home.table, suffix))?;
         }
-        Ok(if changes.is_empty() && indexes.is_empty() {
-            Initialised::Unchanged
-        } else {
-            Initialised::Completed
-        })
+        Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
+    }
+
+    fn refuse_long_keys(&mut self) -> Result<()> {
+        let question = filled(sql!("query/index_long_key"), &[("table", &quoted_table(self.table))]);
+        let row: Option<i64> = self.patiently(|client| client.query_typed_one(&question, &[])?.try_get(0))?;
+        let Some(row) = row else { return Ok(()) };
+        let what = format!("table {}: the ordering_key of row {row} is too long for an index", self.table);
+        Err(Error::new(Kind::Configuration, what)
+            .with_remedy("shorten such keys to 1024 bytes, then run init again"))
     }
 
     /// Sets the session's limits, and waits for other inits.
@@ -146,6 +169,7 @@ impl Init<'_> {
             match self.patiently(|client| index::state(client, &home.table, suffix))? {
                 IndexState::Missing | IndexState::Invalid => suffixes.push(suffix),
                 IndexState::Usable | IndexState::Different => {}
+                IndexState::Foreign if !index::partial().contains(&suffix) => {}
                 IndexState::Foreign => {
                     let index = ddl::quoted_index(self.table, suffix);
                     return Err(self
@@ -165,10 +189,18 @@ impl Init<'_> {
         }
         changes.extend((!shape.is_complete()).then(|| ddl::columns(table)));
         changes.extend((!home.has_autovacuum).then(|| ddl::autovacuum(table)));
-        if let Some(Sequence { behind: Some(_), advance, .. }) =
-            self.patiently(|client| sequence::read(client, table))?
-        {
+        let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {
+            return Ok(changes);
+        };
+        if let Some(advance) = sequence.advance {
             changes.push(advance);
+        } else if let Some(suggestion) = sequence.suggestion(self.table) {
+            log::warn!("{suggestion}");
+        } else if !sequence.is_readable {
+            log::warn!(
+                "sequence {} was not looked at, as the role may not read it: if the table was moved, run init as its owner",
+                sequence.name
+            );
         }
         Ok(changes)
     }

@@ -3,7 +3,8 @@
 use postgres::Client;
 use postgres::types::Type;
 
-use super::Queried;
+use super::advice::Suggestion;
+use super::{Queried, init_command};
 use crate::config::TableName;
 use crate::outbox::sql::{filled, quoted_table, sql};
 
@@ -13,9 +14,26 @@ pub(crate) struct Sequence {
     /// Whether the role may read it. If not, nothing more is known.
     pub(crate) is_readable: bool,
     /// The table's highest id, if the sequence has not passed it.
-    pub(crate) behind: Option<i64>,
-    /// The SQL that moves it past that id.
-    pub(super) advance: String,
+    behind: Option<i64>,
+    /// The SQL that moves it past that id. `None` if it is ahead, or if that would leave hardly any ids.
+    pub(super) advance: Option<String>,
+}
+
+impl Sequence {
+    /// `None` unless it is known to be behind.
+    pub(crate) fn suggestion(&self, table: &TableName) -> Option<Suggestion> {
+        let (name, id, init) = (&self.name, self.behind?, init_command(table));
+        let what = format!(
+            "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
+        );
+        let remedy = match self.advance {
+            Some(_) => format!("run {init}"),
+            None => format!(
+                "advancing it would leave hardly any ids; renumber or delete that row, or widen the column and the sequence, then run {init}"
+            ),
+        };
+        Some(Suggestion { about: "sequence", what, remedy })
+    }
 }
 
 /// `None` if the ids come from elsewhere.
@@ -26,7 +44,8 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Seq
     let (name, is_readable): (String, bool) = (row.try_get("name")?, row.try_get("is_readable")?);
     let question = filled(sql!("query/sequence_behind"), &[("sequence", &name), ("table", &table)]);
     let answer = if is_readable { client.query_typed(&question, &[])?.pop() } else { None };
+    let has_room = answer.as_ref().map_or(Ok(false), |it| it.try_get("has_room"))?;
     let behind = answer.map(|it| it.try_get("highest")).transpose()?;
     let advance = filled(sql!("query/sequence_advance"), &[("behind", &question), ("table", &table)]);
-    Ok(Some(Sequence { name, is_readable, behind, advance }))
+    Ok(Some(Sequence { name, is_readable, behind, advance: has_room.then_some(advance) }))
 }

@@ -101,7 +101,7 @@ enum Obstacle {
     Length,
     Enum,
     Domain,
-    Constraint { name: String, widening: Option<Widening> },
+    Constraint { name: String, child: Option<String>, widening: Option<Widening> },
 }
 
 /// How a constraint on the status alone comes to take more statuses.
@@ -144,7 +144,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     let writes = writes(shape, max_failures);
     let mut objections = of_columns(client, shape, &writes)?;
     objections.extend(of_constraints(client, shape, &writes)?);
-    flaws.extend(objections.iter().filter_map(|it| it.flaw(shape, &home)));
+    flaws.extend(objections.iter().filter_map(|it| it.flaw(&home)));
     if shape.last_error_max() < LAST_ERROR_MIN {
         flaws.push(Flaw::new(
             "columns",
@@ -234,7 +234,8 @@ fn of_constraints<'a>(
             Some(referenced) => Some(Widening::Rows(referenced)),
             None => Some(Widening::Check(condition)),
         };
-        let obstacle = Obstacle::Constraint { name: row.try_get("name")?, widening };
+        let obstacle =
+            Obstacle::Constraint { name: row.try_get("name")?, child: row.try_get("child")?, widening };
         objections.push(Objection { obstacle, columns, writes: refused });
     }
     Ok(objections)
@@ -242,17 +243,19 @@ fn of_constraints<'a>(
 
 impl Objection<'_> {
     /// `None` if no write is refused.
-    fn flaw(&self, shape: &Shape, home: &Home) -> Option<Flaw> {
+    fn flaw(&self, home: &Home) -> Option<Flaw> {
         let (need, column) = (self.writes.iter().map(|it| it.need).min()?, self.columns.first()?);
         let mut statuses: Vec<_> = self.writes.iter().map(|it| it.status).collect();
         statuses.dedup();
         let list = statuses.join(", ");
         let names: Vec<_> = self.columns.iter().map(|it| it.name.as_str()).collect();
         let (cause, remedy) = self.explained(column, &statuses, &quoted_table(&home.table));
+        // A child table may be an archive, whose rows the relay never writes.
+        let is_of_child = matches!(self.obstacle, Obstacle::Constraint { child: Some(_), .. });
         if names == ["status"] {
             let only_skip = if need == Need::Skip { "; outboxd skip needs it" } else { "" };
             let what = format!("its column status does not take {list} ({cause}){only_skip}");
-            return Some(Flaw::new("status", what, remedy).fatal_if(need != Need::Skip));
+            return Some(Flaw::new("status", what, remedy).fatal_if(need != Need::Skip && !is_of_child));
         }
         let (about, effect) = match need {
             Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
@@ -264,13 +267,13 @@ impl Objection<'_> {
             Need::Retry => ("columns", "outboxd retry fails".into()),
             Need::Skip => ("columns", "outboxd skip fails".into()),
         };
-        // A trigger may supply what is missing. So may the application, on a table that a relay already works on.
+        // A trigger may supply what is missing. So may the application, in its own columns.
         let reads_others = names.iter().any(|it| !column_names().contains(it));
         let may_pass = matches!(self.obstacle, Obstacle::NotNull | Obstacle::Constraint { .. })
-            && (home.rewrites_updates || reads_others && shape.is_complete());
+            && (home.rewrites_updates || reads_others);
         let unless = if may_pass { ", unless a trigger or the application makes the row fit" } else { "" };
         let what = format!("column {}: {cause}, so {effect}{unless}", names.join(", "));
-        Some(Flaw::new(about, what, remedy).fatal_if(need == Need::Relay && !may_pass))
+        Some(Flaw::new(about, what, remedy).fatal_if(need == Need::Relay && !may_pass && !is_of_child))
     }
 
     /// The cause in words, and the remedy.
@@ -299,7 +302,9 @@ impl Objection<'_> {
             Obstacle::Domain => {
                 (format!("domain {declared} forbids the value"), alter(&format!("type {}", column.base)))
             }
-            Obstacle::Constraint { name, widening } => {
+            Obstacle::Constraint { name, child, widening } => {
+                let table = child.as_deref().unwrap_or(table);
+                let place = child.as_ref().map(|it| format!(" in child table {it}")).unwrap_or_default();
                 let drop = format!("fix it with: alter table {table} drop constraint {name}");
                 let remedy = match widening {
                     Some(Widening::Rows(of)) => {
@@ -313,7 +318,7 @@ impl Objection<'_> {
                     }
                     None => drop,
                 };
-                (format!("constraint {name} forbids the row"), remedy)
+                (format!("constraint {name} forbids the row{place}"), remedy)
             }
         }
     }
