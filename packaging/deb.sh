@@ -52,7 +52,7 @@ install -m 644 packaging/outboxd.cron "$doc/examples"
     cat LICENSE-MIT
     printf '\nThe Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0.\n'
 } >"$doc/copyright"
-printf 'outboxd (%s) unstable; urgency=medium\n\n  * See README.md, Changes.\n\n -- %s  %s\n' \
+printf 'outboxd (%s) unstable; urgency=medium\n\n  * See the history of the repository.\n\n -- %s  %s\n' \
     "$version" "$maintainer" "$(LC_ALL=C date -u -R -d "@$epoch")" | gzip -9n >"$doc/changelog.gz"
 
 # What the binary is linked with says what it needs.
