@@ -204,7 +204,9 @@ fn an_exchange_that_is_deleted_in_a_drain_costs_only_its_own_events() {
         world.insert_many(&lost, 100);
     }
     let relay = world.start(&[&RUN[..], &["--backoff-base", "1h", "--backoff-max", "2h"]].concat());
-    is_draining(&mut world);
+    wait_until("both exchanges have taken events", DEADLINE, || {
+        (world.count("PUBLISHED") > 200).then_some(())
+    });
     world.broker.delete_exchange(&lost);
     wait_until("each has its outcome", DEADLINE, || (world.count("WAITING") == 0).then_some(()));
 
