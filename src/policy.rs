@@ -86,8 +86,11 @@ pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement 
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
         Outcome::Unknown(why) => {
             let in_a_row = unconfirmed_in_a_row(before).saturating_add(1);
+            // It may be what ends the connection. However short the back-off, the others need time on a new one.
+            let least = Duration::from_secs(in_a_row.min(10).into());
             Settlement::Unconfirmed {
-                backoff: (in_a_row >= BACKOFF_AFTER).then(|| backoff(in_a_row - BACKOFF_AFTER + 1, retry)),
+                backoff: (in_a_row >= BACKOFF_AFTER)
+                    .then(|| backoff(in_a_row - BACKOFF_AFTER + 1, retry).max(least)),
                 reason: last_error::unconfirmed(in_a_row, &why),
             }
         }

@@ -126,3 +126,14 @@ fn a_missing_exchange_that_the_client_cannot_read_of_costs_its_neighbours_nothin
         });
     }
 }
+
+/// RabbitMQ 3.10 ends the connection over this routing key; later ones return the message.
+#[test]
+fn an_event_that_ends_every_connection_lets_the_others_go_however_short_the_backoff() {
+    let mut world = world();
+    let queue = world.queue();
+    world.insert_with(&queue, "{}", "created_at, routing_key", "'2020-01-01', 'amq.rabbitmq.reply-to.x.y'");
+    world.insert_many(&queue, 9);
+    let mut relay = world.start(&["--interval", "200ms", "--backoff-base", "10ms", "--backoff-max", "10ms"]);
+    wait_with(&mut relay, "the others are published", || world.count("PUBLISHED") >= 9);
+}
