@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 /// Now.
 pub(crate) fn now() -> Instant {
     #[cfg(test)]
-    if let Some(now) = crate::simulated::now() {
+    if let Some(now) = crate::testing::simulated::now() {
         return now;
     }
     Instant::now()

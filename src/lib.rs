@@ -77,7 +77,8 @@
 //   policy.rs              what an outcome makes of a row
 //   outbox/settle/mod.rs   update and commit: sql/query/settle_published.sql
 //
-// A setting is one row in `settings/table.rs`. `outbox/claim/fetch.rs` says how to claim another column.
+// The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
+// `settings/table.rs` says how to add a setting, and `outbox/claim/fetch.rs` how to claim another column.
 //
 // Hidden modules are public only for the binary and for programs that use them already.
 
@@ -105,8 +106,6 @@ pub mod relay;
 pub mod remedy;
 pub mod route;
 mod settings;
-#[cfg(test)]
-mod simulated;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod testing;

@@ -10,7 +10,7 @@ use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
 
 use super::connect::failure::failure;
-use super::connect::session::{Opening, Session};
+use super::connect::session::{DatabaseSession, Opening};
 use super::sql::{listen, quoted, quoted_table, sql};
 use super::table::{Queried, missing, notify};
 
@@ -29,7 +29,7 @@ pub struct Listener {
     writers: Database,
     /// Whether the two differ.
     has_own_url: bool,
-    session: Option<Session>,
+    session: Option<DatabaseSession>,
     channel: String,
     opening: Opening,
     testing: Opening,

@@ -64,14 +64,14 @@ pub use {
 };
 
 pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
-pub(crate) use claim::take::BARRED_MAX;
+pub(crate) use claim::search::BARRED_MAX;
 pub(crate) use settle::{Settling, apart::confirms};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;
 
 use connect::address::Address;
-use connect::session::{Opening, Session};
+use connect::session::{DatabaseSession, Opening};
 use sql::Statements;
 
 /// How long a session is reused. A smart shutdown waits for all sessions to end. And only a new session notices that the
@@ -96,7 +96,7 @@ impl std::fmt::Debug for Outbox {
 
 /// A session on a table that was looked at, with the statements that fit it.
 struct Ready {
-    session: Session,
+    session: DatabaseSession,
     statements: Arc<Statements>,
     opened: Instant,
 }

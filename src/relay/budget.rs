@@ -9,7 +9,7 @@ use crate::event::Tally;
 /// Most rows in flight before the table has taken an outcome. If its disk is full, each new process sends these again.
 pub(super) const FIRST_ROWS: usize = 64;
 
-/// Each outcome that the table has taken allows so many rows in flight. A full disk may still have room for a few.
+/// Rows in flight for each outcome that was written. A full disk may still have room for a few.
 const GROWTH: usize = 16;
 
 /// Claims do not shrink below this, nor below what fills all windows.

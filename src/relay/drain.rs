@@ -1,7 +1,8 @@
 //! The main path: broker first; then claim, send, hear, settle, until nothing is due.
 //!
 //! Several claims are in flight at once, each on its own database session. While one is settled and the next is taken, the
-//! workers publish another. When to stop, and what to do about a lost server, is in `watch.rs`.
+//! workers publish another. When to stop, and what to do about a lost server, is in `watch.rs`. The end of
+//! `lib.rs` lists the files below this one.
 
 use std::time::Instant;
 
@@ -29,7 +30,7 @@ pub(super) fn drain<T: Table, B: Broker>(
 ) -> Result<End> {
     // Broker first: nothing is claimed that could not be sent, so an outage costs no attempt.
     let mut drain = engine.connect(source)?;
-    while drain.goes_on(stop) {
+    while drain.watch(stop).is_continue() {
         while drain.claim() {
             drain.send();
         }
@@ -76,7 +77,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    /// Hands every event whose turn it is to the workers, and tells what has been decided.
+    /// Hands every event whose turn it is to the workers, and reports the new outcomes.
     fn send(&mut self) {
         self.keep_claims_alive();
         let may_send = matches!(self.phase, Phase::Claiming { .. });

@@ -20,12 +20,12 @@ pub(super) struct Followers {
 struct Key {
     name: String,
     waiting: Events,
-    rest: Rest,
+    rest: Remaining,
 }
 
 /// What is left of a key when its claim is settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rest {
+pub(super) enum Remaining {
     /// Nothing that was known at the claim.
     Nothing,
     /// Its next event may be claimed.
@@ -36,7 +36,7 @@ pub(super) enum Rest {
 
 /// What a claim leaves for later claims.
 pub(super) struct Leftover {
-    pub(super) keys: Vec<(String, Rest)>,
+    pub(super) keys: Vec<(String, Remaining)>,
     pub(super) withheld: bool,
 }
 
@@ -49,7 +49,7 @@ impl Followers {
             keys.push(Key {
                 name: key,
                 waiting: Events::new(),
-                rest: if more { Rest::Next } else { Rest::Nothing },
+                rest: if more { Remaining::Next } else { Remaining::Nothing },
             });
         }
         let mut ready = Events::with_capacity(events.len());
@@ -73,7 +73,7 @@ impl Followers {
             key.hand_back();
         }
         if !policy::frees_key_when_written(settlement, on_dead) {
-            key.rest = Rest::Held;
+            key.rest = Remaining::Held;
         }
         key.waiting.pop_front()
     }
@@ -103,7 +103,7 @@ impl Key {
     fn hand_back(&mut self) {
         if !self.waiting.is_empty() {
             self.waiting.clear();
-            self.rest = Rest::Next;
+            self.rest = Remaining::Next;
         }
     }
 }
@@ -128,13 +128,13 @@ mod tests {
         let mut all = followers();
         let next = [4, 1, 2, 3].map(|row| all.after(row, &THROUGH, OnDead::Block).map(|(event, _)| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);
-        assert_eq!(all.left().keys, [("k".into(), Rest::Nothing)]);
+        assert_eq!(all.left().keys, [("k".into(), Remaining::Nothing)]);
     }
 
     #[test]
     fn nothing_follows_a_dead_event_in_its_claim() {
         let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
-        for (on_dead, rest) in [(OnDead::Block, Rest::Held), (OnDead::Skip, Rest::Next)] {
+        for (on_dead, rest) in [(OnDead::Block, Remaining::Held), (OnDead::Skip, Remaining::Next)] {
             let mut stopped = followers();
             assert!(stopped.after(1, &dead, on_dead).is_none() && !stopped.any_waits());
             assert_eq!(stopped.left().keys, [("k".into(), rest)]);
@@ -146,6 +146,6 @@ mod tests {
         let mut all = followers();
         all.hand_back();
         assert!(all.after(1, &THROUGH, OnDead::Block).is_none());
-        assert_eq!(all.left().keys, [("k".into(), Rest::Next)]);
+        assert_eq!(all.left().keys, [("k".into(), Remaining::Next)]);
     }
 }

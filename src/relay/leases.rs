@@ -58,7 +58,7 @@ impl<T: Table> Leases<T> {
         wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.scope)));
         let (claim, mut batch) = self.table.claim_batch(&wanted)?;
         let Some(mut claim) = claim else { return Ok((None, batch)) };
-        self.owed.make_sure::<T>(&mut claim)?;
+        self.owed.check_writable::<T>(&mut claim)?;
         self.owed.leave_out_sent(&mut batch, &wanted);
         self.budget.claimed(batch.identities.len());
         self.last_number += 1;
@@ -90,12 +90,17 @@ impl<T: Table> Leases<T> {
         };
         let (_, rows) = self.open.remove(&number)?;
         self.budget.ended(rows.len(), rows.decided);
-        Some(result.inspect_err(|_| self.owed.lost(&rows)).and_then(|(settled, took)| {
-            let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
-            self.budget.written(&tally, rows.pace, took);
-            report.settled(&tally, &settled.refused, took);
-            self.owed.settled(&rows, settled).map(|()| tally)
-        }))
+        let (settled, took) = match result {
+            Ok(settled) => settled,
+            Err(error) => {
+                self.owed.keep_confirms_of_lost(&rows);
+                return Some(Err(error));
+            }
+        };
+        let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
+        self.budget.written(&tally, rows.pace, took);
+        report.settled(&tally, &settled.refused, took);
+        Some(self.owed.settled(&rows, settled).map(|()| tally))
     }
 
     /// Keeps the server from ending the open claims. Fails when it finds one lost.

@@ -28,7 +28,7 @@ use super::watch::FLIGHTS_MAX;
 /// process would send it all again.
 const OWED_MAX: usize = 1000;
 
-/// After trying confirms that were refused before, the relay rests from them so many times as long.
+/// Refused confirms are tried again only after this multiple of the time that the last try took.
 const REST: u32 = 10;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Owed {
     retry: Retry,
     /// Claims that are lost together may leave so many confirms, whose rows stay locked until the server notices.
     confirms_max: usize,
-    confirms: BTreeMap<i64, Confirm>,
+    confirms: BTreeMap<i64, OwedConfirm>,
     put_off: BTreeMap<i64, PutOff>,
     /// Events that were settled as unconfirmed. Their confirm may still come.
     expected: BTreeMap<JobId, Identity>,
@@ -50,7 +50,7 @@ pub(super) struct Owed {
 }
 
 #[derive(Debug)]
-struct Confirm {
+struct OwedConfirm {
     confirmed: Confirmed,
     identity: Identity,
     debt: Debt,
@@ -123,7 +123,7 @@ fn retry_mark(event: &Event) -> Option<&String> {
     event.last_error.as_ref().filter(|text| last_error::was_retried(Some(text)))
 }
 
-impl Confirm {
+impl OwedConfirm {
     fn is_for(&self, event: &Event, identity: Option<&Identity>) -> bool {
         identity == Some(&self.identity)
             && retry_mark(event).is_none_or(|it| Some(it) == self.confirmed.retried.as_ref())
@@ -162,7 +162,7 @@ impl Owed {
     }
 
     /// Until the table has taken a confirm, makes sure that it can. Or each new process would send the whole backlog again.
-    pub(super) fn make_sure<T: Table>(&self, claim: &mut T::Claim) -> Result<()> {
+    pub(super) fn check_writable<T: Table>(&self, claim: &mut T::Claim) -> Result<()> {
         if self.has_published {
             return Ok(());
         }
@@ -216,8 +216,7 @@ impl Owed {
         });
     }
 
-    /// Keeps the confirms of a lost claim.
-    pub(super) fn lost(&mut self, rows: &ClaimedRows) {
+    pub(super) fn keep_confirms_of_lost(&mut self, rows: &ClaimedRows) {
         for (row, receipt) in &rows.confirms {
             self.keep_of(rows, *row, receipt.clone(), Debt::ClaimEnded);
         }
@@ -262,7 +261,7 @@ impl Owed {
         if let Some(identity) = self.expected.remove(&job).or_else(|| open?.identities.get(&job.row).copied())
         {
             let confirmed = Confirmed { row: job.row, receipt, retried: None, since: clock::now() };
-            self.keep(Confirm { confirmed, identity, debt: Debt::ClaimEnded });
+            self.keep(OwedConfirm { confirmed, identity, debt: Debt::ClaimEnded });
         }
     }
 
@@ -271,10 +270,10 @@ impl Owed {
         // A refused row was locked by us until just now.
         let since = if debt >= Debt::Refused { clock::now() } else { rows.at };
         let confirmed = Confirmed { row, receipt, retried: rows.retried.get(&row).cloned(), since };
-        self.keep(Confirm { confirmed, identity, debt });
+        self.keep(OwedConfirm { confirmed, identity, debt });
     }
 
-    fn keep(&mut self, mut new: Confirm) {
+    fn keep(&mut self, mut new: OwedConfirm) {
         if let Some(old) = self.confirms.remove(&new.confirmed.row).filter(|old| old.identity == new.identity)
         {
             new.debt = new.debt.max(old.debt);

@@ -10,7 +10,7 @@ use crate::clock;
 use crate::event::Tally;
 use crate::outbox::{BARRED_MAX, Batch, Scope};
 
-use super::followers::{Leftover, Rest};
+use super::followers::{Leftover, Remaining};
 use super::source::Source;
 
 /// Before the first row. Ids may be negative.
@@ -208,14 +208,14 @@ impl Source for Walk {
         }
         for (key, rest) in left.keys {
             match rest {
-                Rest::Next if self.pass.repeat != Repeat::Never => {
+                Remaining::Next if self.pass.repeat != Repeat::Never => {
                     self.pass.barred.remove(&key);
                     if self.resumed.len() < RESUMED_MAX {
                         self.resumed.push_back(key);
                     }
                 }
-                Rest::Held => self.pass.bar(key),
-                Rest::Next | Rest::Nothing => {}
+                Remaining::Held => self.pass.bar(key),
+                Remaining::Next | Remaining::Nothing => {}
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The watch over a drain: whether there is room for a claim, when the drain ends, and how it winds down when a server is
 //! lost or a stop is requested.
 
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crate::clock;
@@ -19,7 +20,7 @@ const PATROL: Duration = Duration::from_millis(100);
 /// The same while it waits for both confirms and a commit, of which only the confirms can wake it.
 const PATROL_SETTLING: Duration = Duration::from_millis(4);
 
-/// Open claims at once, and how many of them may be wide and with the broker.
+/// The most open claims, and the most that publish at full rate.
 pub(super) const FLIGHTS_MAX: usize = 4;
 const WIDE_FLIGHTS_MAX: usize = 2;
 
@@ -58,8 +59,8 @@ pub(super) enum End {
 }
 
 impl<T: Table, C: Connection> Drain<'_, T, C> {
-    /// Looks after the stop, the claims and the broker. Returns whether there is more to do.
-    pub(super) fn goes_on(&mut self, stop: &Stop) -> bool {
+    /// Looks after the stop, the claims and the broker. Breaks when there is nothing more to do.
+    pub(super) fn watch(&mut self, stop: &Stop) -> ControlFlow<()> {
         let grace = self.config.grace;
         // Confirms get a part of the grace; settling and closing need the rest.
         if stop.requested() {
@@ -73,7 +74,8 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         for flight in self.flights.iter_mut().filter(|it| clock::since(it.departed) > FOLLOWERS_MAX) {
             flight.followers.hand_back();
         }
-        self.open_claims() > 0 || (self.room().is_some() && !self.source.is_over())
+        let has_work = self.open_claims() > 0 || (self.room().is_some() && !self.source.is_over());
+        if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
     pub(super) fn open_claims(&self) -> usize {

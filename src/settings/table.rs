@@ -8,7 +8,8 @@
 //! # Adding a setting
 //! 1. Add its row here. The forms are in `form.rs`.
 //! 2. Give it a field in `Values` (`read.rs`) and hand that out in `mod.rs`; `log_format` is the example. Hosts write
-//!    `Config` and its parts out in full, so those never gain a field.
+//!    `Config` and its parts out in full, so those never gain a field. If the relay needs the value, give `Relay` a method
+//!    that sets it, as `observed_by` does, and call that in `cli/`.
 //! 3. Add it to the README's table, which `tests/tidy.rs` compares with this one.
 //!
 //! `run`, `once` and `check` get its flag by themselves. The other commands list their flags by name.

@@ -14,7 +14,7 @@ use crate::{clock, config};
 use super::batch::{Left, Scope, Wanted};
 use super::fetch::{self, Fetched};
 use super::order::Locked;
-use super::take::{Ask, BARRED_MAX, SPAN_ROWS, count};
+use super::search::{Ask, BARRED_MAX, SPAN_ROWS, count};
 
 const WHAT: &str = "claiming events";
 

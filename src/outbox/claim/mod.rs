@@ -5,7 +5,7 @@ pub(super) mod batch;
 pub(super) mod fetch;
 pub(super) mod lease;
 pub(super) mod order;
-pub(super) mod take;
+pub(super) mod search;
 mod unreadable;
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::Outbox;
 use ask::Asker;
 use batch::{Batch, Wanted};
 use lease::Claim;
-use take::{Ask, Search};
+use search::{Ask, Search};
 
 impl Outbox {
     /// Claims due events, in a transaction on a session of their own. Without any events there is no [`Claim`].

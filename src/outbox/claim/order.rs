@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::error::Result;
 
-use super::take::Ask;
+use super::search::Ask;
 
 /// A row that the claim has locked.
 #[derive(Debug, Clone, PartialEq, Eq)]

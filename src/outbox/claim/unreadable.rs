@@ -16,7 +16,7 @@ use super::ask::{Asker, locked};
 use super::batch::{Batch, Left, Scope};
 use super::fetch::{Fetched, lossy};
 use super::order::Locked;
-use super::take::{Ask, Search};
+use super::search::{Ask, Search};
 
 /// Most rows of such a claim. Each bad row costs a few round trips, and all must fit into the time of one call.
 const ROWS_MAX: usize = 32;

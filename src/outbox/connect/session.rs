@@ -45,16 +45,16 @@ impl Opening {
     ///
     /// # Errors
     /// Names each server and its reason; never the URL.
-    pub(crate) fn open(&mut self, database: &Database) -> Result<Session> {
+    pub(crate) fn open(&mut self, database: &Database) -> Result<DatabaseSession> {
         self.open_at(&Address::of(database)?, database)
     }
 
     /// Like [`Opening::open`], with a mark that shows whether a pooler is in between.
-    pub(crate) fn open_marked(&mut self, database: &Database) -> Result<Session> {
+    pub(crate) fn open_marked(&mut self, database: &Database) -> Result<DatabaseSession> {
         self.open_at(&Address::of(database)?.marked(), database)
     }
 
-    fn open_at(&mut self, address: &Address, database: &Database) -> Result<Session> {
+    fn open_at(&mut self, address: &Address, database: &Database) -> Result<DatabaseSession> {
         let what = format!("opening a session on database {address}");
         let started = Instant::now();
         let (mut failures, mut passed_over) = (Vec::new(), Vec::new());
@@ -67,7 +67,7 @@ impl Opening {
             let named = if count == 1 { what.clone() } else { place.to_string() };
             match self.attempt(address, place, limit, &named) {
                 Ok(Some((calls, probe))) => {
-                    let session = Session::new(calls, database, probe);
+                    let session = DatabaseSession::new(calls, database, probe);
                     let Some(why) = address.target.objection(probe.access) else { return Ok(session) };
                     failures.push(unavailable(format!("{named} failed: {why}")));
                     passed_over.push((session, probe.access));
@@ -155,13 +155,13 @@ fn spawn(address: &Address, place: &Place, limit: Duration, what: &str) -> Resul
 }
 
 /// One session. Dropping it never blocks: the client is closed on the session's own thread.
-pub(crate) struct Session {
+pub(crate) struct DatabaseSession {
     /// `None` once a call took too long.
     calls: Option<Sender<Call>>,
     begin: Arc<str>,
 }
 
-impl Session {
+impl DatabaseSession {
     fn new(calls: Sender<Call>, database: &Database, probe: Probe) -> Self {
         let mut begin = limits_begin(database);
         if probe.has_transaction_timeout {
@@ -187,7 +187,7 @@ impl Session {
         self.call_for(CALL_MAX, what, work)
     }
 
-    /// Like [`Session::call`], with another deadline.
+    /// Like [`DatabaseSession::call`], with another deadline.
     pub(crate) fn call_for<T: Send + 'static>(
         &mut self,
         limit: Duration,
@@ -216,7 +216,7 @@ impl Session {
         Pending { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }
 
-    /// Like [`Session::within_limits`], and may write even if the role is read-only by default.
+    /// Like [`DatabaseSession::within_limits`], and may write even if the role is read-only by default.
     pub(crate) fn write_within_limits<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -227,7 +227,7 @@ impl Session {
         })
     }
 
-    /// Like [`Session::write_within_limits`], for work that needs a [`Transaction`] and returns our errors.
+    /// Like [`DatabaseSession::write_within_limits`], for work that needs a [`Transaction`] and returns our errors.
     pub(crate) fn transact<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -273,7 +273,7 @@ impl<T> Pending<T> {
     /// The result, or `None` if it has not come by `until`. It is returned only once.
     ///
     /// # Errors
-    /// As [`Session::call`]. Drop the session after an error.
+    /// As [`DatabaseSession::call`]. Drop the session after an error.
     pub(crate) fn wait(&self, until: Instant) -> Option<Result<T>> {
         match self.answer.recv_deadline(until.min(self.deadline)) {
             Ok(result) => Some(result),
@@ -292,7 +292,7 @@ fn unanswered(what: &str, limit: Duration, why: RecvTimeoutError) -> Error {
     }
 }
 
-/// [`Session::within_limits`] for code that already runs on the session's thread.
+/// [`DatabaseSession::within_limits`] for code that already runs on the session's thread.
 pub(crate) fn within_limits<T>(
     client: &mut Client,
     begin: &str,

@@ -11,7 +11,7 @@ use postgres::Client;
 use crate::config::{Claim, Database};
 use crate::error::Result;
 
-use super::connect::session::{Opening, Session, within_limits};
+use super::connect::session::{DatabaseSession, Opening, within_limits};
 use super::sql::Fit;
 use super::table::Queried;
 
@@ -24,7 +24,7 @@ pub struct Inspector {
     database: Database,
     claim: Claim,
     opening: Opening,
-    session: Option<Session>,
+    session: Option<DatabaseSession>,
     /// Set by `payload_type`.
     fit: Fit,
     /// The rows that `unreadable` found.
@@ -44,7 +44,7 @@ impl Inspector {
         }
     }
 
-    fn session(&mut self) -> Result<&mut Session> {
+    fn session(&mut self) -> Result<&mut DatabaseSession> {
         let session = match self.session.take() {
             Some(session) => session,
             // An unknown zone would fail every question. `zone` tests it separately.

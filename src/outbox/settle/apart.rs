@@ -9,7 +9,7 @@ use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result};
 use crate::event::Tally;
 use crate::outbox::Identity;
-use crate::outbox::claim::take::count;
+use crate::outbox::claim::search::count;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::sql;
 use crate::policy::{self, Settlement};

@@ -4,7 +4,7 @@ use postgres::types::{ToSql, Type};
 
 use crate::event::Tally;
 use crate::last_error;
-use crate::outbox::claim::take::count;
+use crate::outbox::claim::search::count;
 use crate::outbox::sql::sql;
 use crate::policy::Settlement;
 

@@ -7,7 +7,7 @@ use crate::config::{Claim as ClaimConfig, OnDead};
 use crate::error::{Error, Kind};
 use crate::event::{Event, Headers};
 use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
-use crate::simulated::Chance;
+use crate::testing::simulated::Chance;
 
 use crate::outbox::{Confirmed, Late, Unsettled};
 

@@ -9,12 +9,12 @@ use crate::config::Claim as ClaimConfig;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::policy::Settlement;
-use crate::simulated::{Pause, Wish};
+use crate::testing::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};
 use super::statements::Asker;
+use crate::outbox::claim::search::Search;
 use crate::outbox::claim::take;
-use crate::outbox::claim::take::Search;
 use crate::outbox::{Batch, Confirmed, Late, Settled, Wanted};
 
 /// The way to the database.

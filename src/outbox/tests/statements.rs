@@ -9,7 +9,7 @@ use super::rows::{Row, Rows, event_id, micros};
 use super::sessions::Wire;
 use crate::outbox::claim::fetch::Fetched;
 use crate::outbox::claim::order::Locked;
-use crate::outbox::claim::take::{Ask, SPAN_ROWS};
+use crate::outbox::claim::search::{Ask, SPAN_ROWS};
 use crate::outbox::{Left, PassedOver, Scope, Wanted};
 
 pub(super) struct Asker<'a, 'y> {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::message::Message;
-use crate::simulated::Chance;
+use crate::testing::simulated::Chance;
 
 /// The exchange that may be missing, and routing keys that mean more than a queue's name.
 pub(crate) const GONE: &str = "gone";

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::error::{Error, Kind, Result, Server};
 use crate::message::Message;
-use crate::simulated::{Pause, Wish};
+use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::Broker;
 use super::connection::Connection;

@@ -10,7 +10,7 @@ use crate::outbox::{Batch, Left, Scope};
 use crate::policy::Settlement;
 
 use super::stage1::Answer;
-use crate::relay::followers::{Leftover, Rest};
+use crate::relay::followers::{Leftover, Remaining};
 use crate::relay::source::Source;
 
 /// How long a drain takes in further requests. An event is tried once per drain, so none may go on for ever.
@@ -191,17 +191,17 @@ impl Source for Requests {
     fn settled(&mut self, left: Leftover, _: &Tally) {
         let behind = std::mem::take(&mut self.behind);
         self.look_again(behind);
-        let rests: HashMap<String, Rest> = left.keys.into_iter().collect();
+        let rests: HashMap<String, Remaining> = left.keys.into_iter().collect();
         let mut held_back = Vec::new();
         for (event_id, open) in &mut self.open {
             match open.claimed.as_ref().and_then(|key| rests.get(key)) {
-                Some(Rest::Held) => held_back.push(event_id.clone()),
+                Some(Remaining::Held) => held_back.push(event_id.clone()),
                 // The rest of a long chain goes on with another claim.
-                Some(Rest::Next) => {
+                Some(Remaining::Next) => {
                     open.claimed = None;
                     self.waiting.insert(open.number, event_id.clone());
                 }
-                Some(Rest::Nothing) | None => {}
+                Some(Remaining::Nothing) | None => {}
             }
         }
         held_back.iter().for_each(|event_id| self.answer(event_id, &Answer::HeldBack));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Payload;
-use crate::simulated::set_clock;
+use crate::testing::simulated::set_clock;
 
 const SECOND: Duration = Duration::from_secs(1);
 const MOST: i64 = OWED_MAX as i64;
@@ -51,7 +51,7 @@ fn owing(count: i64) -> Owed {
 fn lose(owed: &mut Owed, batch: &Batch) {
     let mut rows = ClaimedRows::of(batch, clock::now());
     owed.settling(1, &mut rows, &[(batch.events[0].0.id, Settlement::Published(receipt()))]);
-    owed.lost(&rows);
+    owed.keep_confirms_of_lost(&rows);
 }
 
 fn wait(time: Duration) {

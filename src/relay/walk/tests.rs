@@ -27,12 +27,12 @@ fn strings(keys: &[&str]) -> Vec<String> {
     keys.iter().map(|it| (*it).into()).collect()
 }
 
-fn next(key: &str) -> Vec<(String, Rest)> {
-    vec![(key.into(), Rest::Next)]
+fn next(key: &str) -> Vec<(String, Remaining)> {
+    vec![(key.into(), Remaining::Next)]
 }
 
-fn held(key: &str) -> Vec<(String, Rest)> {
-    vec![(key.into(), Rest::Held)]
+fn held(key: &str) -> Vec<(String, Remaining)> {
+    vec![(key.into(), Remaining::Held)]
 }
 
 /// What a look brought; `claimed` are the first row and the keys.
@@ -102,7 +102,7 @@ impl Tested {
         self.saw(sight(None, None), Duration::ZERO);
     }
 
-    fn landed(&mut self, rests: Vec<(String, Rest)>, withheld: bool) {
+    fn landed(&mut self, rests: Vec<(String, Remaining)>, withheld: bool) {
         self.walk.settled(Leftover { keys: rests, withheld }, &Tally::default());
     }
 
@@ -197,7 +197,7 @@ fn keys_are_continued_when_the_walk_is_at_its_end() {
         assert!(!walk.is_over());
         assert_eq!(walk.look_beside(&[]), keys(&["a"]));
     }
-    walk.landed(vec![("a".into(), Rest::Nothing)], false);
+    walk.landed(vec![("a".into(), Remaining::Nothing)], false);
     // New events of the key may have come in while it was passed over.
     assert!(!walk.is_over());
     assert_eq!(walk.look(), began(START, &[]));
@@ -260,7 +260,8 @@ fn it_starts_over_at_every_beat_however_long_it_is() {
 
 #[test]
 fn what_was_passed_over_is_looked_for_once_all_has_landed() {
-    for (rests, withheld) in [(vec![("a".into(), Rest::Nothing)], false), (held("a"), false), (vec![], true)]
+    for (rests, withheld) in
+        [(vec![("a".into(), Remaining::Nothing)], false), (held("a"), false), (vec![], true)]
     {
         let mut walk = Tested::new();
         walk.look();

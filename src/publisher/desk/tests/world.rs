@@ -7,7 +7,7 @@ use crate::message::Message;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
 use crate::publisher::{Job, JobId, News};
-use crate::simulated::Chance;
+use crate::testing::simulated::Chance;
 
 const WORKERS: usize = 2;
 const WINDOW: usize = 4;

@@ -1,6 +1,6 @@
 //! What goes wrong, and when.
 
-use crate::simulated::Chance;
+use crate::testing::simulated::Chance;
 
 use super::world::{SECOND, World};
 

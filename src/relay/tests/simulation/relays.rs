@@ -20,7 +20,7 @@ use crate::relay::Stop;
 use crate::relay::engine::Engine;
 use crate::relay::servers::{Broker, Connection, Table};
 use crate::relay::walk::Walk;
-use crate::simulated::{Pause, Wish};
+use crate::testing::simulated::{Pause, Wish};
 
 /// The servers that all relays share.
 #[derive(Clone)]

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use crate::outbox::tests::rows::{Row, Rows, Status};
 use crate::publisher::tests::broker;
-use crate::simulated::Chance;
+use crate::testing::simulated::Chance;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 

@@ -11,7 +11,7 @@ use crate::config::{Config, OnDead};
 use crate::outbox::tests::rows::Rows;
 use crate::publisher::tests::session::Hub;
 use crate::relay::Stop;
-use crate::simulated::{Chance, Wish, set_clock};
+use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;
 use super::faults::{self, Faults, Kind};

@@ -2,7 +2,7 @@
 //! of claims; what is tested is that the walks come to their end, and leave nothing behind that could be sent.
 
 use super::*;
-use crate::simulated::Chance;
+use crate::testing::simulated::Chance;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Status {
@@ -243,9 +243,9 @@ impl Simulation {
         }
         self.rows.iter_mut().filter(|it| it.lock == Some(flight.number)).for_each(|it| it.lock = None);
         let rest = |line: Line| match (line.stopped, line.more) {
-            (true, _) => (line.key.into(), Rest::Held),
-            (false, true) => (line.key.into(), Rest::Next),
-            (false, false) => (line.key.into(), Rest::Nothing),
+            (true, _) => (line.key.into(), Remaining::Held),
+            (false, true) => (line.key.into(), Remaining::Next),
+            (false, false) => (line.key.into(), Remaining::Nothing),
         };
         let rests = flight.chains.into_iter().map(rest).collect();
         self.relays[number]

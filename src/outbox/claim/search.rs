@@ -29,7 +29,7 @@ pub(crate) trait Ask {
     /// Locks the next due rows of the scope.
     fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>>;
     /// The first unfinished rows of each key, one more than are locked: the key's place, and the row's id.
-    fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>>;
+    fn order(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches locked rows. Both lists are in id order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>>;
     /// Why these events were not taken.
