@@ -96,6 +96,8 @@ impl<T: Table, B: Broker> Engine<T, B> {
     ) -> Result<Drain<'a, T, B::Connection>> {
         self.look_at_broker();
         let Self { config, leases, report, broker, connection } = self;
+        // A lost connection may still hold confirms.
+        connection.iter_mut().for_each(|it| hear_late(it, leases, Duration::ZERO));
         let broker = usable(connection, broker, config)?;
         report.broker_is(broker.state());
         hear_late(broker, leases, LATE_MAX);

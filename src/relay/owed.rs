@@ -38,8 +38,8 @@ pub(super) struct Owed {
     confirms_max: usize,
     confirms: BTreeMap<i64, OwedConfirm>,
     put_off: BTreeMap<i64, PutOff>,
-    /// Events that were settled as unconfirmed. Their confirm may still come.
-    expected: BTreeMap<JobId, Identity>,
+    /// Events that were settled as unconfirmed, with their retry marks. Their confirm may still come.
+    expected: BTreeMap<JobId, (Identity, Option<String>)>,
     /// When the refused confirms are tried next.
     refused_turn: Option<Instant>,
     last_refusal: Option<Error>,
@@ -103,6 +103,10 @@ impl ClaimedRows {
             decided: 0,
             confirms: Vec::new(),
         }
+    }
+
+    fn marks(&self, row: i64) -> Option<(Identity, Option<String>)> {
+        Some((*self.identities.get(&row)?, self.retried.get(&row).cloned()))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -248,7 +252,7 @@ impl Owed {
         (rows.decided, rows.confirms) = (settlements.len(), confirms(settlements));
         rows.pace.flight = clock::since(rows.at);
         for (row, _) in settlements.iter().filter(|(_, it)| matches!(it, Settlement::Unconfirmed { .. })) {
-            self.expected.extend(rows.identities.get(row).map(|it| (JobId { claim, row: *row }, *it)));
+            self.expected.extend(rows.marks(*row).map(|it| (JobId { claim, row: *row }, it)));
         }
     }
 
@@ -258,9 +262,8 @@ impl Owed {
 
     /// Keeps a confirm that came late. `open` are the rows of its claim, if that is not settled yet.
     pub(super) fn confirmed_late(&mut self, job: JobId, receipt: Receipt, open: Option<&ClaimedRows>) {
-        if let Some(identity) = self.expected.remove(&job).or_else(|| open?.identities.get(&job.row).copied())
-        {
-            let confirmed = Confirmed { row: job.row, receipt, retried: None, since: clock::now() };
+        if let Some((identity, retried)) = self.expected.remove(&job).or_else(|| open?.marks(job.row)) {
+            let confirmed = Confirmed { row: job.row, receipt, retried, since: clock::now() };
             self.keep(OwedConfirm { confirmed, identity, debt: Debt::ClaimEnded });
         }
     }

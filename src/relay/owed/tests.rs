@@ -142,10 +142,15 @@ fn a_confirm_is_good_for_one_event_and_one_retry() {
 fn a_late_confirm_is_of_the_event_that_its_own_claim_had() {
     let mut owed = owing(0);
     let unconfirmed = [(1, Settlement::Unconfirmed { backoff: None, reason: String::new() })];
-    owed.settling(1, &mut ClaimedRows::of(&batch(1, 7, None), clock::now()), &unconfirmed);
+    owed.settling(
+        1,
+        &mut ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED)), clock::now()),
+        &unconfirmed,
+    );
     owed.settling(2, &mut ClaimedRows::of(&batch(1, 8, None), clock::now()), &unconfirmed);
     owed.confirmed_late(JobId { claim: 1, row: 1 }, receipt(), None);
     assert_eq!(owed.due(false).1, [7]);
+    assert_eq!(owed.due(false).0[0].retried.as_deref(), Some(last_error::RETRIED));
 }
 
 #[test]
