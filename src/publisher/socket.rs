@@ -28,7 +28,7 @@ pub(super) fn connect(host: &str, port: u16, deadline: Instant) -> Result<TcpStr
         let left = deadline.saturating_duration_since(Instant::now());
         let share = left / u32::try_from(addresses.len() - n).unwrap_or(1);
         if share.is_zero() {
-            break;
+            return Err(if n == 0 { "open_timeout was over before it could connect".into() } else { reason });
         }
         match TcpStream::connect_timeout(address, share).and_then(|stream| tuned(&stream).map(|()| stream)) {
             Ok(stream) => return Ok(stream),
