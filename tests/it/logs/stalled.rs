@@ -38,8 +38,9 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
     let hasty = ["--publish-timeout", "1s", "--batch-rows", "2000", "--window", "2000", "-v"];
     let arguments = [&["run"], &QUICK[..], &hasty].concat();
     let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &arguments, &urls.and(&[]));
-    world.insert(&queue, "{}");
-    all_published(&mut world, &relay, 1);
+    // Enough for claims of full size.
+    world.insert_many(&queue, 300);
+    all_published(&mut world, &relay, 300);
 
     // No confirm comes: at this level that is a line per event, more than wait for a reader.
     proxy.swallow(Direction::ToClient, true);
@@ -49,7 +50,7 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
         (world.client.query_one(sent, &[]).unwrap().get::<_, i64>(0) == EVENTS).then_some(())
     });
     proxy.heal();
-    all_published(&mut world, &relay, EVENTS + 1);
+    all_published(&mut world, &relay, EVENTS + 300);
 
     let reading = thread::spawn(move || {
         let mut told = String::new();

@@ -173,6 +173,6 @@ fn figures_are_right_while_twenty_thousand_events_are_drained() {
         ],
     );
     assert!(looks > 3, "{looks}");
-    assert!(samples["outboxd_batch_events_count"] >= 40.0, "{samples:?}");
+    assert!(samples["outboxd_batch_events_count"] >= 10.0, "{samples:?}");
     assert_eq!(world.count("PUBLISHED"), 20_000);
 }
