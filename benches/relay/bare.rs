@@ -104,7 +104,8 @@ fn open(port: u16) -> Connection {
     stream.set_nonblocking(true).unwrap();
     let stream = mio::net::TcpStream::from_stream(stream).unwrap();
     let options = ConnectionOptions::<Auth>::default().heartbeat(10);
-    Connection::insecure_open_stream(stream, options, ConnectionTuning::default()).unwrap()
+    Connection::insecure_open_stream(stream, options, ConnectionTuning::default().mem_channel_bound(1024))
+        .unwrap()
 }
 
 fn publish(channel: &Channel, number: usize, body: &[u8]) {

@@ -27,6 +27,10 @@ use super::url::BrokerAddress;
 use super::wire::opening_failed;
 use super::{BrokerInfo, Session, State};
 
+/// Frames that a lane may queue for the client's I/O thread: three for each message of a window. With the client's default
+/// of 16 the two threads wake each other every five messages, which is a quarter of the relay's CPU.
+const FRAMES_QUEUED_MAX: usize = 1024;
+
 /// Channels are numbered up to this. The client would hang once the numbers ran over.
 const CHANNEL_MAX: u16 = 64;
 
@@ -178,10 +182,14 @@ fn connect(
         .frame_max(FRAME_MAX)
         // Our deadline must come first: the client would report a silent broker as a refused login.
         .connection_timeout(Some(deadline.saturating_duration_since(Instant::now()) + CLIENT_MARGIN));
-    Connection::insecure_open_stream(guard, options, ConnectionTuning::default())
-        .and_then(|connection| Client::new(connection, Arc::clone(&kill), frame_max.load(Ordering::Relaxed)))
-        .inspect_err(|_| kill.pull())
-        .map_err(|error| opening_failed(address, &error))
+    Connection::insecure_open_stream(
+        guard,
+        options,
+        ConnectionTuning::default().mem_channel_bound(FRAMES_QUEUED_MAX),
+    )
+    .and_then(|connection| Client::new(connection, Arc::clone(&kill), frame_max.load(Ordering::Relaxed)))
+    .inspect_err(|_| kill.pull())
+    .map_err(|error| opening_failed(address, &error))
 }
 
 fn auth(address: &BrokerAddress) -> Auth {
