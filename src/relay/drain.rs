@@ -86,9 +86,9 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
             }
-            for (event, settlement, reason) in flight.newly_decided() {
-                self.source.decided(event, settlement);
-                self.report.decided(event, settlement, *reason);
+            for (event, settlement, reason) in flight.decided.drain(..) {
+                self.source.decided(&event, &settlement);
+                self.report.decided(&event, &settlement, reason);
             }
         }
     }
@@ -121,7 +121,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         let mut until = if self.flights.is_empty() { self.next_patrol() } else { clock::now() };
         while let Some(place) = self.flights.iter().position(Flight::is_complete) {
             let mut flight = self.flights.remove(place);
-            let settlements = flight.settlements();
+            let settlements = std::mem::take(&mut flight.settlements);
             self.report.completed(settlements.len(), flight.departed);
             self.leases.begin_settle(flight.claim, settlements);
             self.settling.push(flight);

@@ -23,15 +23,16 @@ pub(super) struct Flight {
     ready: VecDeque<(Event, Payload)>,
     /// With the workers or the broker, by row.
     pub(super) sent: HashMap<i64, Event>,
-    decided: Vec<(Event, Settlement, Option<Reason>)>,
-    /// How many of the decided ones have been told.
-    told: usize,
+    /// Decided, and not reported yet.
+    pub(super) decided: Vec<(Event, Settlement, Option<Reason>)>,
+    /// What is to be written, by row.
+    pub(super) settlements: Vec<(i64, Settlement)>,
     unreadable: HashMap<i64, String>,
 }
 
 impl Flight {
     pub(super) fn new(claim: u64, batch: Batch) -> Self {
-        let (sent, decided) =
+        let (sent, settlements) =
             (HashMap::with_capacity(batch.events.len()), Vec::with_capacity(batch.events.len()));
         let (ready, followers) = Followers::split(batch.events, batch.chains, batch.withheld.is_some());
         Self {
@@ -40,8 +41,8 @@ impl Flight {
             followers,
             ready,
             sent,
-            decided,
-            told: 0,
+            decided: Vec::new(),
+            settlements,
             unreadable: batch.unreadable,
         }
     }
@@ -69,6 +70,7 @@ impl Flight {
                 Err(attempt) => self.decide(event, attempt, config),
             }
         }
+        self.ready.shrink_to_fit();
         jobs
     }
 
@@ -86,22 +88,11 @@ impl Flight {
 
     fn record(&mut self, event: Event, settlement: Settlement, reason: Option<Reason>, config: &Config) {
         self.ready.extend(self.followers.after(event.id, &settlement, config.claim.on_dead));
+        self.settlements.push((event.id, settlement.clone()));
         self.decided.push((event, settlement, reason));
-    }
-
-    pub(super) fn newly_decided(&mut self) -> impl Iterator<Item = &(Event, Settlement, Option<Reason>)> {
-        self.decided.iter().skip(std::mem::replace(&mut self.told, self.decided.len()))
     }
 
     pub(super) fn is_complete(&self) -> bool {
         self.ready.is_empty() && self.sent.is_empty()
-    }
-
-    /// Hands out what is to be written, by row.
-    pub(super) fn settlements(&mut self) -> Vec<(i64, Settlement)> {
-        std::mem::take(&mut self.decided)
-            .into_iter()
-            .map(|(event, settlement, _)| (event.id, settlement))
-            .collect()
     }
 }

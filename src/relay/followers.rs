@@ -52,6 +52,9 @@ impl Followers {
                 rest: if more { Remaining::Next } else { Remaining::Nothing },
             });
         }
+        if keys.is_empty() {
+            return (events.into(), Self { keys, places, withheld });
+        }
         let mut ready = Events::with_capacity(events.len());
         for (event, payload) in events {
             let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use postgres::fallible_iterator::FallibleIterator;
 use postgres::types::{ToSql, Type};
 use postgres::{Client, Row, SimpleQueryMessage};
 
@@ -75,8 +76,14 @@ impl Ask for Asker<'_> {
             let fits: bool = row.try_get(row.len() - 3)?;
             Ok((locked(row)?, fits.then(|| fetch::read(row)).transpose()?))
         })?;
-        let (locked, fetched): (_, Vec<_>) = rows.into_iter().unzip();
-        self.fetched = fetched.into_iter().flatten().collect();
+        let mut locked = Vec::with_capacity(rows.len());
+        self.fetched = rows
+            .into_iter()
+            .filter_map(|(row, fetched)| {
+                locked.push(row);
+                fetched
+            })
+            .collect();
         Ok(locked)
     }
 
@@ -196,8 +203,9 @@ impl<'a> Asker<'a> {
     }
 
     pub(super) fn query<T>(&mut self, sql: &str, parameters: &Parameters, read: Read<T>) -> Result<Vec<T>> {
-        let rows = self.client.query_typed(&self.statements.of(sql), parameters);
-        rows.and_then(|rows| rows.into_iter().map(|row| read(&row)).collect())
+        // Row by row, or all payloads would be in memory twice.
+        let rows = self.client.query_typed_raw(&self.statements.of(sql), parameters.iter().cloned());
+        rows.and_then(|rows| rows.map(|row| read(&row)).collect())
             .map_err(|error| failure(WHAT, self.failed.insert(error)))
     }
 

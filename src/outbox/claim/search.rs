@@ -13,6 +13,9 @@ use super::order::{Locked, Ours};
 /// Most keys that a walk leaves out. Rows of further keys are locked, found not to be ours, and given back.
 pub(crate) const BARRED_MAX: usize = 5000;
 
+/// Beyond this many rows, a claim aims at a third of `batch_bytes`.
+const MANY_ROWS: usize = 256;
+
 /// How often one claim tries again when it has locked only rows of keys that are held back.
 const TRIES_MAX: usize = 4;
 
@@ -79,9 +82,7 @@ impl Search {
             // One event id may name several rows, and less than one cannot be asked for.
             if fit == rows.len() || asked <= 1 {
                 rows.truncate(fit);
-                if bytes <= self.bytes_max / 2 {
-                    self.batch.rows_fitting = self.batch.rows_fitting.saturating_mul(2);
-                }
+                self.batch.rows_fitting = self.rows_fitting(fit, bytes);
                 self.batch.more_after = rows.last().map(|row| row.id).filter(|_| rows.len() >= asked);
                 return Ok(rows);
             }
@@ -90,6 +91,13 @@ impl Search {
             ask.rollback()?;
             ask.begin()?;
         }
+    }
+
+    /// How many rows of this size to ask for next. Many rows gain nothing by using all of the byte bound, and each session's
+    /// thread keeps the memory of its largest claim.
+    fn rows_fitting(&self, rows: usize, bytes: usize) -> usize {
+        let Some(fitting) = self.bytes_max.saturating_mul(rows).checked_div(bytes) else { return usize::MAX };
+        fitting.min(MANY_ROWS.max(fitting / 3)).max(1)
     }
 
     /// The batch of these events.
