@@ -23,16 +23,13 @@ pub mod inbox;
 mod inspect;
 mod listen;
 mod operate;
+mod pool;
 mod released;
 mod settle;
 mod sql;
 mod table;
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
 use crate::config::{Claim as ClaimConfig, Database, Fallback, TableName};
-use crate::error::Result;
 
 pub use append::{Writer, append, append_all};
 pub use operate::backlog::{Backlog, StatusCount, Unfinished};
@@ -71,19 +68,13 @@ pub(crate) use settle::{Settling, apart::confirms};
 pub use postgres;
 
 use connect::address::Address;
-use connect::session::{DatabaseSession, Opening};
-use sql::Statements;
-
-/// How long a session is reused. A smart shutdown waits for all sessions to end. And only a new session notices that the
-/// server has become read-only, or that its name leads elsewhere.
-const SESSION_LIFE: Duration = Duration::from_secs(30);
+use pool::{Pool, Ready};
 
 /// The outbox, with the sessions that are open on it and at rest.
 pub struct Outbox {
     database: Database,
     claim: ClaimConfig,
-    resting: Vec<Ready>,
-    opening: Opening,
+    pool: Pool,
     /// How many rows are likely to fit into `batch_bytes`, by the last claims.
     rows_fitting: usize,
 }
@@ -94,60 +85,15 @@ impl std::fmt::Debug for Outbox {
     }
 }
 
-/// A session on a table that was looked at, with the statements that fit it.
-struct Ready {
-    session: DatabaseSession,
-    statements: Arc<Statements>,
-    opened: Instant,
-}
-
 impl Outbox {
     /// An outbox without a session; each is opened when it is needed.
     pub fn new(database: Database, claim: ClaimConfig) -> Self {
-        Self { database, claim, resting: Vec::new(), opening: Opening::default(), rows_fitting: usize::MAX }
+        Self { database, claim, pool: Pool::default(), rows_fitting: usize::MAX }
     }
 
     /// The table's name.
     pub fn table(&self) -> &TableName {
         &self.database.table
-    }
-
-    /// Does `work` on a session, which then goes back to rest.
-    fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
-        let (ready, done) = self.take_session(work)?;
-        self.resting.push(ready);
-        Ok(done)
-    }
-
-    /// Does `work` on a session, and hands the session over. An error drops it, and with it any open transaction.
-    ///
-    /// A resting session may have been closed meanwhile. `work` is then done again on a new one, so it must be repeatable.
-    fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
-        self.resting.retain(|ready| ready.opened.elapsed() < SESSION_LIFE);
-        if let Some(mut ready) = self.resting.pop() {
-            match work(&mut ready) {
-                Ok(done) => return Ok((ready, done)),
-                Err(error) if !error.is_transient() => return Err(error),
-                // The others are as old, and not worth a try.
-                Err(_) => self.resting.clear(),
-            }
-        }
-        let mut ready = Ready::open(&self.database, Some(&self.claim), &mut self.opening)?;
-        work(&mut ready).map(|done| (ready, done))
-    }
-}
-
-impl Ready {
-    /// Without a claim's configuration it is not for claiming.
-    fn open(database: &Database, claim: Option<&ClaimConfig>, opening: &mut Opening) -> Result<Self> {
-        let mut session = opening.open(database)?;
-        let table = database.table.clone();
-        let begin = session.begin();
-        let fit =
-            session.call("looking at the table", move |client| table::shape::fit(client, &begin, &table))?;
-        let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
-        let statements = Arc::new(Statements::new(database, on_dead, fit));
-        Ok(Self { session, statements, opened: Instant::now() })
     }
 }
 

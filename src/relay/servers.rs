@@ -15,6 +15,7 @@ pub(super) trait Table {
     type Claim;
     type Settling;
 
+    fn has_session(&mut self) -> bool;
     fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
     fn probe(claim: &mut Self::Claim) -> Result<()>;
     fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool>;
@@ -48,6 +49,10 @@ pub(super) trait Connection {
 impl Table for Outbox {
     type Claim = Claim;
     type Settling = Settling;
+
+    fn has_session(&mut self) -> bool {
+        Self::has_session(self)
+    }
 
     fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
         Self::claim_batch(self, wanted)

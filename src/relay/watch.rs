@@ -91,11 +91,14 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
     }
 
     /// How many rows the next claim may take; none if no claim may be taken now.
-    pub(super) fn room(&self) -> Option<usize> {
+    pub(super) fn room(&mut self) -> Option<usize> {
         let Phase::Claiming { flights_max } = self.phase else { return None };
+        // A commit frees its session sooner than another could be opened, and a pooler may have no other.
+        let awaits_commit =
+            !self.settling.is_empty() && (self.leases.budget.on_request || !self.leases.table.has_session());
         let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
         let has_room = self.open_claims() < flights_max
-            && (self.settling.is_empty() || !self.leases.budget.on_request)
+            && !awaits_commit
             && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX
             && clock::since(self.began) <= self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
         Some(self.leases.budget.rows()).filter(|rows| has_room && *rows > 0)

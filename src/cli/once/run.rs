@@ -8,7 +8,7 @@ use crossbeam_channel::{Receiver, at, bounded, never, select};
 use outboxd::config::Config;
 use outboxd::error::{Kind, Result, Server};
 use outboxd::event::Tally;
-use outboxd::outbox::Backlog;
+use outboxd::outbox::{Backlog, Outbox};
 use outboxd::relay::{Happening, Relay, Stop, Trouble};
 
 use super::Once;
@@ -80,7 +80,14 @@ fn lock(run: &Mutex<Run>) -> MutexGuard<'_, Run> {
 
 fn relay(config: Config, asked: &Once, stop: &Stop, count: Option<Count>, run: &Arc<Mutex<Run>>) {
     let (wants_figures, observed) = (config.metrics.file.is_some(), Arc::clone(run));
+    let (early, advice) = bounded(1);
+    let mut adviser = Some((Outbox::new(config.database.clone(), config.claim.clone()), early));
     let mut relay = Relay::new(config).observed_by(move |happening| {
+        // Advice takes a dozen round trips. A long run asks for it meanwhile.
+        let is_long = matches!(happening, Happening::Claimed { events: 1000.., .. });
+        if let Some((mut outbox, early)) = adviser.take_if(|_| is_long) {
+            let _ = thread::Builder::new().spawn(move || outbox.advice().map(|it| early.send(it)));
+        }
         if let Happening::Settled { tally, .. } = happening {
             if let Some(count) = &count {
                 count.add(tally.claimed.saturating_sub(tally.unconfirmed + tally.released));
@@ -112,7 +119,7 @@ fn relay(config: Config, asked: &Once, stop: &Stop, count: Option<Count>, run: &
         lock(run).backlog.clone_from(&backlog);
     }
     if trouble.is_none() {
-        match relay.outbox().advice() {
+        match advice.try_recv().or_else(|_| relay.outbox().advice()) {
             Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
             Err(error) => log::debug!("{error}"),
         }

@@ -34,8 +34,11 @@ impl Outbox {
         })?;
         self.rows_fitting = batch.rows_fitting;
         if batch.events.is_empty() {
-            self.resting.push(ready);
+            self.pool.resting.push(ready);
             return Ok((None, batch));
+        }
+        if batch.more_after.is_some() {
+            self.open_spares();
         }
         Ok((Some(Claim::new(ready, &batch)), batch))
     }

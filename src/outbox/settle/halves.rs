@@ -153,9 +153,11 @@ impl Claim {
         let what = "making sure that events can be marked";
         let probe = self.ready.statements.of(sql!("query/settle_probe"));
         self.ready.session.call(what, move |client| {
-            client.batch_execute(&probe).or_else(|error| table_trouble(what, &error))?;
             let undo = "rollback to savepoint probe; release savepoint probe";
-            client.batch_execute(undo).map_err(|error| failure(what, &error))
+            client.batch_execute(&format!("{probe}; {undo}")).or_else(|error| {
+                table_trouble(what, &error)?;
+                client.batch_execute(undo).map_err(|error| failure(what, &error))
+            })
         })
     }
 }

@@ -54,7 +54,7 @@ impl Outbox {
         until: Instant,
     ) -> Option<Result<(Settled, Duration), Error>> {
         let result = settling.result.wait(until)?;
-        self.resting.extend(settling.ready.take().filter(|_| result.is_ok()));
+        self.pool.resting.extend(settling.ready.take().filter(|_| result.is_ok()));
         Some(result)
     }
 }

@@ -67,6 +67,10 @@ impl<'y> Table for ModelledTable<'y> {
     type Claim = Claim<'y>;
     type Settling = Settling<'y>;
 
+    fn has_session(&mut self) -> bool {
+        true
+    }
+
     fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
         Self::claim(self, wanted)
     }

@@ -1,0 +1,142 @@
+//! The outbox's sessions: reused while they are young, and opened ahead for a backlog.
+
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, TryRecvError, unbounded};
+
+use crate::config::{Claim as ClaimConfig, Database};
+use crate::error::Result;
+
+use super::connect::session::{DatabaseSession, Opening};
+use super::sql::Statements;
+use super::{Outbox, table};
+
+/// How long a session is reused. A smart shutdown waits for all sessions to end. And only a new session notices that the
+/// server has become read-only, or that its name leads elsewhere.
+const SESSION_LIFE: Duration = Duration::from_secs(30);
+
+/// Spares are opened up to this number of sessions: one for each open claim.
+const SESSIONS_MAX: usize = 4;
+
+#[derive(Default)]
+pub(super) struct Pool {
+    pub(super) resting: Vec<Ready>,
+    opening: Opening,
+    /// Sessions that are being opened in the background.
+    spares: Option<Receiver<Result<Ready>>>,
+    spare_failed: Option<Instant>,
+    /// Counts the sessions wherever they are: each holds a weak reference.
+    members: Arc<()>,
+}
+
+/// A session on a table that was looked at, with the statements that fit it.
+pub(super) struct Ready {
+    pub(super) session: DatabaseSession,
+    pub(super) statements: Arc<Statements>,
+    opened: Instant,
+    _member: Weak<()>,
+}
+
+impl Outbox {
+    /// Does `work` on a session, which then goes back to rest.
+    pub(super) fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
+        let (ready, done) = self.take_session(work)?;
+        self.pool.resting.push(ready);
+        Ok(done)
+    }
+
+    /// Does `work` on a session, and hands the session over. An error drops it, and with it any open transaction.
+    ///
+    /// A resting session may have been closed meanwhile. `work` is then done again on a new one, so it must be repeatable.
+    pub(super) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
+        self.pool.await_spare()?;
+        if let Some(mut ready) = self.pool.resting.pop() {
+            match work(&mut ready) {
+                Ok(done) => return Ok((ready, done)),
+                Err(error) if !error.is_transient() => return Err(error),
+                // The others are as old, and not worth a try.
+                Err(_) => self.pool.resting.clear(),
+            }
+        }
+        let mut ready = Ready::open(&self.database, Some(&self.claim), &mut self.pool.opening)?;
+        ready._member = Arc::downgrade(&self.pool.members);
+        work(&mut ready).map(|done| (ready, done))
+    }
+
+    /// Whether a claim could begin without opening a session first.
+    pub(crate) fn has_session(&mut self) -> bool {
+        self.pool.has_session()
+    }
+
+    /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
+    pub(super) fn open_spares(&mut self) {
+        let pool = &mut self.pool;
+        let is_too_soon = pool.spare_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
+        if pool.has_session() || pool.spares.is_some() || is_too_soon {
+            return;
+        }
+        let (opened, spares) = unbounded();
+        for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
+            let (database, claim, opened) = (self.database.clone(), self.claim.clone(), opened.clone());
+            let member = Arc::downgrade(&pool.members);
+            let open = move || {
+                Ready::open(&database, Some(&claim), &mut Opening::default())
+                    .map(|it| Ready { _member: member, ..it })
+            };
+            // Without a thread there is no spare, and a claim opens its session itself.
+            let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
+        }
+        pool.spares = Some(spares);
+    }
+}
+
+impl Pool {
+    fn has_session(&mut self) -> bool {
+        while let Some(received) = self.spares.as_ref().map(Receiver::try_recv) {
+            match received {
+                Ok(spare) => drop(self.add(spare)),
+                Err(TryRecvError::Disconnected) => self.spares = None,
+                Err(TryRecvError::Empty) => break,
+            }
+        }
+        self.resting.retain(|ready| ready.opened.elapsed() < SESSION_LIFE);
+        !self.resting.is_empty()
+    }
+
+    /// If no session rests, waits for the spares that are being opened, which have their own deadlines. Fails if all do.
+    fn await_spare(&mut self) -> Result<()> {
+        let mut last = Ok(());
+        while !self.has_session() {
+            let Some(Ok(spare)) = self.spares.as_ref().map(Receiver::recv) else { return last };
+            last = self.add(spare);
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, spare: Result<Ready>) -> Result<()> {
+        // At the bottom: sessions that were used last come first, and their threads have their memory already.
+        spare
+            .map(|ready| self.resting.insert(0, ready))
+            .inspect_err(|_| self.spare_failed = Some(Instant::now()))
+    }
+}
+
+impl Ready {
+    /// Without a claim's configuration it is not for claiming.
+    pub(super) fn open(
+        database: &Database,
+        claim: Option<&ClaimConfig>,
+        opening: &mut Opening,
+    ) -> Result<Self> {
+        let mut session = opening.open(database)?;
+        let table = database.table.clone();
+        let begin = session.begin();
+        let fit =
+            session.call("looking at the table", move |client| table::shape::fit(client, &begin, &table))?;
+        let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
+        let statements = Arc::new(Statements::new(database, on_dead, fit));
+        Ok(Self { session, statements, opened: Instant::now(), _member: Weak::new() })
+    }
+}
