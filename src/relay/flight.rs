@@ -21,8 +21,8 @@ pub(super) struct Flight {
     /// Events that wait for an earlier one of their key.
     pub(super) followers: Followers,
     ready: VecDeque<(Event, Payload)>,
-    /// With the workers or the broker, by row.
-    pub(super) sent: HashMap<i64, Event>,
+    /// With the workers or the broker, by row. Boxed, so that each is freed at its outcome.
+    pub(super) sent: HashMap<i64, Box<Event>>,
     /// Decided, and not reported yet.
     pub(super) decided: Vec<(Event, Settlement, Option<Reason>)>,
     /// What is to be written, by row.
@@ -65,7 +65,7 @@ impl Flight {
             match message {
                 Ok(message) => {
                     jobs.push(Job::of(self.claim, &event, message));
-                    self.sent.insert(event.id, event);
+                    self.sent.insert(event.id, Box::new(event));
                 }
                 Err(attempt) => self.decide(event, attempt, config),
             }
@@ -77,7 +77,7 @@ impl Flight {
     /// Takes in what the broker said of an event.
     pub(super) fn hear(&mut self, row: i64, attempt: Attempt, config: &Config) {
         if let Some(event) = self.sent.remove(&row) {
-            self.decide(event, attempt, config);
+            self.decide(*event, attempt, config);
         }
     }
 
