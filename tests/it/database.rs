@@ -1,6 +1,7 @@
 //! How the database is reached, and what its faults do. In all of it nothing is lost, nothing is PUBLISHED that has not
 //! arrived, no attempt is counted, and the relay goes on by itself.
 
+mod distance;
 mod environment;
 mod frozen;
 mod hosts;

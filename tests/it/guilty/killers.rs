@@ -134,6 +134,6 @@ fn an_event_that_ends_every_connection_lets_the_others_go_however_short_the_back
     let queue = world.queue();
     world.insert_with(&queue, "{}", "created_at, routing_key", "'2020-01-01', 'amq.rabbitmq.reply-to.x.y'");
     world.insert_many(&queue, 9);
-    let mut relay = world.start(&["--interval", "200ms", "--backoff-base", "10ms", "--backoff-max", "10ms"]);
-    wait_with(&mut relay, "the others are published", || world.count("PUBLISHED") >= 9);
+    let relay = world.start(&["--interval", "200ms", "--backoff-base", "10ms", "--backoff-max", "10ms"]);
+    wait_with(&relay, "the others are published", || world.count("PUBLISHED") >= 9);
 }

@@ -1,0 +1,76 @@
+//! What keeps the broker busy while the database is slow or far: settles in the background, and claims that grow.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use outboxd::config::Config;
+use outboxd::relay::{Happening, Relay, Stop};
+
+use super::{TERMINATE_CLAIMS, behind_a_proxy};
+use crate::harness::{Direction, unique, wait_until};
+use crate::world::{DEADLINE, World};
+
+#[test]
+fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 100);
+    let hang = "create function hang() returns trigger language plpgsql set lock_timeout = 0 as
+            $$ begin perform pg_advisory_xact_lock(1); return null; end $$;
+        create constraint trigger hang after update on event_outbox deferrable initially deferred
+            for each row when (old.id = 1) execute function hang();
+        select pg_advisory_lock(1)";
+    world.client.batch_execute(hang).unwrap();
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    config.claim.batch_rows = 10;
+    let (tell, told) = mpsc::channel();
+    let relay = Relay::new(config).observed_by(move |it| {
+        if let Happening::Settled { tally, .. } = it {
+            let _ = tell.send(tally.published);
+        }
+    });
+    let relay = relay.spawn().unwrap();
+    wait_until("the other claims are committed", DEADLINE, || (world.count("PUBLISHED") == 90).then_some(()));
+    assert!(told.try_iter().sum::<u64>() <= 90 && relay.status().trouble.is_none());
+    world.client.batch_execute(&format!("{TERMINATE_CLAIMS}; select pg_advisory_unlock(1)")).unwrap();
+    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 100).then_some(()));
+    assert_eq!(world.arrivals(&queue).len(), 100);
+}
+
+#[test]
+fn claims_grow_for_a_far_database_up_to_batch_rows() {
+    let (mut world, proxy) = behind_a_proxy();
+    proxy.delay(Direction::ToClient, Duration::from_millis(10));
+    // Events that end unsent, so that the broker's pace on a busy machine has no say.
+    world.insert_many("any", 5000);
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    (config.claim.batch_rows, config.claim.max_age) = (600, Some(Duration::from_secs(60)));
+    let (tell, told) = mpsc::channel();
+    let mut relay = Relay::new(config).observed_by(move |it| {
+        if let Happening::Claimed { events, .. } = it {
+            tell.send(events).unwrap();
+        }
+    });
+    assert_eq!(relay.tick(&Stop::new()).tally.expired, 5000);
+    let sizes: Vec<u64> = told.try_iter().collect();
+    assert_eq!((sizes[0], sizes.iter().max()), (64, Some(&600)), "{sizes:?}");
+}
+
+#[test]
+fn rows_over_their_share_of_a_claim_arrive_whole_and_two_sessions_are_enough() {
+    let mut world = World::new();
+    let (queue, role) = (world.queue(), unique("relay").replace('-', "_"));
+    world.insert_many(&queue, 400);
+    let sql = format!(
+        "update event_outbox set payload = repeat('x', 20000), headers = '{{\"large\": true}}' where id % 40 = 0;
+         create role {role} login password 'w' connection limit 2; grant all on event_outbox to {role}"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    let mut url = url::Url::parse(&world.database.url).unwrap();
+    url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
+    world.database.url = url.into();
+    world.once(&["--batch-rows", "50", "--batch-bytes", "64KiB"], 0);
+    let messages = world.broker.drain_ready(&queue);
+    let large = messages.iter().filter(|it| it.text().len() == 20000 && it.headers.contains_key("large"));
+    assert_eq!((messages.len(), large.count()), (400, 10));
+}
