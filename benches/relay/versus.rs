@@ -90,8 +90,9 @@ pub fn measure(ground: &Ground, page: &mut Page) {
                 .ratios(&rounds.iter().map(|it| seconds(it) / it.0.seconds).collect::<Vec<_>>())
         };
         page.add(against("the loop", |it| it.1).at_least(case.goal[newer]));
-        if let Some(goal) = case.goal_bare {
-            page.add(against("a bare publisher", |it| it.2.unwrap()).at_least(goal[newer]));
+        if case.round_trip_ms == 0 {
+            let bare = against("a bare publisher", |it| it.2.unwrap());
+            page.add(case.goal_bare.into_iter().fold(bare, |bare, goal| bare.at_least(goal[newer])));
         }
         let rss = middle(|it| it.0.peak_rss_mib);
         page.add(Figure::new(format!("{name}: the relay's peak RSS"), rss, "MiB").at_most(case.rss_max_mib));
@@ -123,7 +124,7 @@ fn round(ground: &Ground, case: &Case, url: &str, node: &mut Command, relay_firs
     let (broker, port, body) =
         (&ground.config.broker, ground.servers.rabbit().unwrap().port(), payload(case.bytes));
     let bare = Bare { port, workers: broker.workers, window: broker.window, body: body.as_bytes() };
-    let bare = case.goal_bare.map(|_| bare.publish(case.events)).inspect(|_| arrived());
+    let bare = (case.round_trip_ms == 0).then(|| bare.publish(case.events)).inspect(|_| arrived());
     println!("{}: outboxd {:.2} s, the loop {theirs:.2} s", case.name, ours.seconds);
     (ours, theirs, bare)
 }
