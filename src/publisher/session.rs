@@ -83,6 +83,9 @@ impl Session {
             if before != discriminant(&self.state) || matches!(self.state, State::Lost(_)) {
                 return None;
             }
+            if self.updates.is_empty() && self.client.alarms.is_empty() && deadline <= Instant::now() {
+                return None; // cheaper than a select that does not wait
+            }
             let stuck_at = self.stuck_at().filter(|at| *at <= deadline);
             select_biased! {
                 recv(self.updates) -> update => self.apply(update.ok()?),
