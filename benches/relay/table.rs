@@ -99,16 +99,18 @@ fn server_side() -> String {
         let text = fs::read_to_string(format!("{}/sql/{name}.sql", env!("CARGO_MANIFEST_DIR"))).unwrap();
         text.lines().filter(|line| !line.starts_with("--")).collect::<Vec<_>>().join("\n")
     };
-    // The bench has no `max_age`, so no row's state is asked for.
     let fill = |name: &str| {
         let parts = ["fetched", "identity", "wire", "due", "size"].iter();
         let text = parts
             .fold(read(name), |text, it| text.replace(&format!("{{{it}}}"), &read(&format!("part/{it}"))));
         text.replace("{table}", "event_outbox")
             .replace("{payload_text}", "payload")
-            .replace("{state}", "'due'")
+            .replace("{over_max_age}", "false")
     };
-    let (walk, published) = (fill("query/claim_walk_fetch"), fill("query/settle_published"));
+    let (walk, published) = (
+        fill("query/claim_along").replace("{lock}", &fill("query/claim_backlog")).replace("{share}", "16384"),
+        fill("query/settle_published"),
+    );
     format!(
         "do $loop$
         declare
@@ -120,7 +122,7 @@ fn server_side() -> String {
                 execute $sql$ select array_agg(it.id), sum(pg_column_size(it)) from ({walk}) as it (id) $sql$
                     into ids, bytes
                     using 0::float8, null::float8, 3, 1e6::float8, 16777216, 1048576, 500::bigint, last, '{{}}'::text[],
-                        '{{}}'::bigint[], 16384;
+                        '{{}}'::bigint[];
                 exit when ids is null;
                 execute $sql$ {published} $sql$ using ids;
                 last := ids[array_upper(ids, 1)];

@@ -20,7 +20,7 @@ case
     when isfinite(expired_at) then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
 end,
-$2 is not null and {state} = 'over_max_age',
+{over_max_age},
 status = 'FAILED',
 least(coalesce(fail_count, 0), 2147483647)::integer,
 convert_to(left(last_error, 1000), {wire}),

@@ -4,18 +4,11 @@
 -- Index: the unique one on event_id, which a varchar finds whether the column is text, varchar or char(n); a text reads all of
 -- a table with char(n). Locks: as `claim_walk`.
 select
-    outbox.id::bigint,
-    outbox.bytes,
-    outbox.ordering_key
-from unnest($7) as wanted (event_id)
-cross join lateral (
-    select
-        id,
-        {size} as bytes,
-        ordering_key::text
-    from {table}
-    where event_id = wanted.event_id::varchar
-        and status in ('WAITING', 'FAILED')
-        and {due}
-    for no key update skip locked
-) as outbox
+    id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
+    ordering_key, headers, exchange, routing_key, available_at, last_error,
+    {size} as bytes
+from {table}
+where event_id = any($7::varchar[])
+    and status in ('WAITING', 'FAILED')
+    and {due}
+for no key update skip locked

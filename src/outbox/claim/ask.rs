@@ -69,10 +69,12 @@ impl Ask for Asker<'_> {
     }
 
     fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>> {
-        if !matches!(scope, Scope::Walk { fresh: false, .. }) {
+        if matches!(scope, Scope::Walk { fresh: true, .. } | Scope::Keys(_)) {
             return self.lock_within("{lock}", scope, rows_max, locked);
         }
-        let rows = self.lock_within(sql!("query/claim_walk_fetch"), scope, rows_max, |row| {
+        let share = self.config.batch_bytes / rows_max.max(1);
+        let along = sql!("query/claim_along").replace("{share}", &share.to_string());
+        let rows = self.lock_within(&along, scope, rows_max, |row| {
             let fits: bool = row.try_get(row.len() - 3)?;
             Ok((locked(row)?, fits.then(|| fetch::read(row)).transpose()?))
         })?;
@@ -165,19 +167,17 @@ impl<'a> Asker<'a> {
         read: Read<T>,
     ) -> Result<Vec<T>> {
         let passed_over = &self.wanted.passed_over.rows;
-        let share = integer(self.config.batch_bytes / rows_max.max(1));
         let mut lock = |sql: &str, own: &Parameters| self.query_due(&outer.replace("{lock}", sql), own, read);
         match scope {
-            Scope::Walk { after, barred, .. } => {
+            Scope::Walk { after, barred, fresh } => {
                 let from = if *after == i64::MIN { *after } else { after.saturating_add(1) };
                 let own: &Parameters = &[
                     (&integer(rows_max), Type::INT4),
                     (&from, Type::INT8),
                     (barred, Type::TEXT_ARRAY),
                     (passed_over, Type::INT8_ARRAY),
-                    (&share, Type::INT4),
                 ];
-                lock(sql!("query/claim_walk"), own)
+                lock(if *fresh { sql!("query/claim_walk") } else { sql!("query/claim_backlog") }, own)
             }
             Scope::Keys(keys) => {
                 let each = integer((rows_max / keys.len().max(1)).max(1));
@@ -203,8 +203,11 @@ impl<'a> Asker<'a> {
     }
 
     pub(super) fn query<T>(&mut self, sql: &str, parameters: &Parameters, read: Read<T>) -> Result<Vec<T>> {
+        // Parsing the rule once more slows a small claim, and few set `max_age`.
+        let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
+        let sql = self.statements.with(sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
         // Row by row, or all payloads would be in memory twice.
-        let rows = self.client.query_typed_raw(&self.statements.of(sql), parameters.iter().cloned());
+        let rows = self.client.query_typed_raw(&sql, parameters.iter().cloned());
         rows.and_then(|rows| rows.map(|row| read(&row)).collect())
             .map_err(|error| failure(WHAT, self.failed.insert(error)))
     }

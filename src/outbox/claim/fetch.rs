@@ -1,6 +1,7 @@
 //! From a fetched row to an event.
 //!
-//! To claim another column: select it last in `sql/part/fetched.sql`, name it in `claim_walk_fetch.sql`, and read it here.
+//! To claim another column: select it last in `sql/part/fetched.sql`, name it in `claim_backlog.sql` and
+//! `claim_events.sql`, and read it here.
 //! `Event` is public and cannot gain a field, so carry it as `identity` is: in `Fetched`, which `unreadable.rs` also makes, and
 //! through `Search::found` into the `Batch` that `Flight::new` gets. A new column also needs a file in
 //! `sql/schema` and a line in `table/shape.rs`.
