@@ -217,7 +217,7 @@ mod tests {
         let of = |name: &str| {
             let database = Database { table: table(name), ..database(None) };
             let all: String = PARTS.iter().map(|(name, _)| format!("{{{name}}} ")).collect();
-            Statements::new(&database, OnDead::Block, Fit::default()).of(&all)
+            Statements::new(&database, OnDead::Block, Fit::default()).with(&all, &[("over_max_age", "false")])
         };
         assert!(!of("zz").contains('{') && !of("zz").contains("--"), "{}", of("zz"));
         for odd in ["{time_zone}", "{table}", "{due}{state}"] {
