@@ -1,8 +1,8 @@
 //! The main path: broker first; then claim, send, hear, settle, until nothing is due.
 //!
 //! Several claims are in flight at once, each on its own database session. While one is settled and the next is taken, the
-//! workers publish another. When to stop, and what to do about a lost server, is in `watch.rs`. The end of
-//! `lib.rs` lists the files below this one.
+//! workers publish another. When to stop, and what to do about a lost server, is in `watch.rs`.
+//! `lib.rs` lists the other files of this path.
 
 use std::time::Instant;
 

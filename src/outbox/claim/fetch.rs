@@ -1,10 +1,11 @@
 //! From a fetched row to an event.
 //!
-//! To claim another column: select it last in `sql/part/fetched.sql`, name it in `claim_backlog.sql` and
-//! `claim_events.sql`, and read it here.
-//! `Event` is public and cannot gain a field, so carry it as `identity` is: in `Fetched`, which `unreadable.rs` also makes, and
-//! through `Search::found` into the `Batch` that `Flight::new` gets. A new column also needs a file in
-//! `sql/schema` and a line in `table/shape.rs`.
+//! To claim another column:
+//! 1. Select it last in `sql/part/fetched.sql`, and name it in `claim_backlog.sql` and `claim_events.sql`.
+//! 2. Read it here into `Fetched`, which `unreadable.rs` also makes. `Event` is public and cannot gain a field.
+//! 3. Pass it on as `identity` is: through `Search::found` into the `Batch` that `Flight::new` gets.
+//!
+//! A column that the table lacks also needs a file in `sql/schema` and a line in `table/shape.rs`.
 
 use std::time::Duration;
 
