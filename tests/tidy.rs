@@ -1,5 +1,5 @@
 //! The style of the source tree, as far as a program can read it: borders, rings, SQL, printing, panics, sizes, and the
-//! README's configuration table.
+//! manual's links and table of settings.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
@@ -213,11 +213,11 @@ fn every_file_says_first_what_it_owns_and_stays_small() {
     assert_eq!(found, Vec::<String>::new());
 }
 
-/// A README that tells other defaults than the code is worse than none.
+/// A manual that tells other defaults than the code is worse than none.
 #[test]
-fn the_readme_shows_every_setting_with_its_default() {
-    let readme = fs::read_to_string(root().join("README.md")).expect("a README.md");
-    let (_, rest) = readme.split_once("<!-- settings -->").expect("<!-- settings -->");
+fn the_manual_shows_every_setting_with_its_default() {
+    let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
+    let (_, rest) = page.split_once("<!-- settings -->").expect("<!-- settings -->");
     let (table, _) = rest.split_once("<!-- /settings -->").expect("<!-- /settings -->");
     let shown: BTreeMap<String, String> = table
         .lines()
@@ -245,21 +245,32 @@ fn the_readme_shows_every_setting_with_its_default() {
 #[test]
 fn every_link_of_the_documentation_leads_somewhere() {
     let mut lost = Vec::new();
-    for page in ["README.md", "benches/README.md", "tests/chaos/README.md"] {
-        let text = fs::read_to_string(root().join(page)).expect(page);
+    let mut pages = files(&root().join("docs"), "md");
+    pages.extend(["README.md", "tests/chaos/README.md"].map(|page| root().join(page)));
+    for page in pages {
+        let text = fs::read_to_string(&page).unwrap();
         let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for target in targets.filter(|target| !target.contains("://")) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
-            let path = root().join(page).parent().expect("a folder").join(file);
-            let path = if file.is_empty() { root().join(page) } else { path };
+            let path = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
             let there = fs::read_to_string(path).unwrap_or_default();
             let mut headings = there.lines().filter(|line| line.starts_with('#')).map(anchor_of);
             if there.is_empty() || !(anchor.is_empty() || headings.any(|heading| heading == anchor)) {
-                lost.push(format!("{page}: {target}"));
+                lost.push(format!("{}: {target}", page.display()));
             }
         }
     }
     assert_eq!(lost, Vec::<String>::new());
+}
+
+#[test]
+fn the_readme_is_short_and_leads_to_every_page() {
+    let readme = fs::read_to_string(root().join("README.md")).unwrap();
+    assert!(readme.lines().count() <= 150);
+    for page in files(&root().join("docs"), "md") {
+        let link = format!("]({})", page.strip_prefix(root()).unwrap().display());
+        assert!(readme.contains(&link), "{link}");
+    }
 }
 
 /// What a heading is linked by.

@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Once: the inbox, as `outboxd init --inbox` makes it, and what the work needs: an invoice for each paid order.
     inbox::init(&config.database)?;
     client.batch_execute(
-        "create table if not exists invoices (id bigserial primary key, paid text not null)",
+        "create table if not exists example_invoices (id bigserial primary key, paid text not null)",
     )?;
 
     match env::args().nth(1) {
@@ -85,7 +85,7 @@ fn handle(client: &mut Client, delivery: &Delivery) -> Result<Handled, Box<dyn E
     let mut tx = client.transaction()?;
     // The inbox entry and the work commit together, or neither does.
     if inbox::first_time(&mut tx, CONSUMER, id)? {
-        tx.execute("insert into invoices (paid) values ($1)", &[&paid])?;
+        tx.execute("insert into example_invoices (paid) values ($1)", &[&paid])?;
         println!("{id}  handled: {paid}");
     } else {
         println!("{id}  a copy, known already");

@@ -55,7 +55,7 @@ fn embed_sends_what_is_committed_and_nothing_else() {
     let events = events(&mut world);
     let statuses: Vec<&str> = events.iter().map(|(_, status)| status.as_str()).collect();
     assert_eq!(statuses, ["PUBLISHED", "PUBLISHED"], "{output:?}");
-    let orders: i64 = world.client.query_one("select count(*) from orders", &[]).unwrap().get(0);
+    let orders: i64 = world.client.query_one("select count(*) from example_orders", &[]).unwrap().get(0);
     assert_eq!(orders, 2);
 
     let messages = arrived(&world, "order.created", &events);
@@ -98,7 +98,7 @@ fn consumer_handles_once_what_comes_twice() {
     }
     assert_eq!(lines, BTreeMap::from([("handled", 3), ("a copy,", 3)]), "{output:?}");
     // One invoice for each, and everything is acknowledged.
-    let sql = "select count(*), count(distinct paid) from invoices where paid ~ '^{\"order\":[123]}$'";
+    let sql = "select count(*), count(distinct paid) from example_invoices where paid ~ '^{\"order\":[123]}$'";
     let row = world.client.query_one(sql, &[]).unwrap();
     assert_eq!((row.get::<_, i64>(0), row.get::<_, i64>(1)), (3, 3));
     assert_eq!(arrived(&world, "order.paid", &events).len(), 0);

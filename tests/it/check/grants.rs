@@ -1,4 +1,4 @@
-//! The rights that the README gives to each role are enough for what it does, and for no more.
+//! The rights that the manual gives to each role are enough for what it does, and for no more.
 
 use std::fs;
 
@@ -8,10 +8,10 @@ use super::{Told, run};
 use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Rabbit, RabbitOptions, Servers};
 use crate::world::{World, init};
 
-/// The text between two marks of the README, without the fence around it.
+/// The text between two marks of the manual, without the fence around it.
 fn block(name: &str) -> String {
-    let readme = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
-    let (_, rest) = readme.split_once(&format!("<!-- {name} -->")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/deploy.md")).unwrap();
+    let (_, rest) = page.split_once(&format!("<!-- {name} -->")).unwrap();
     let (block, _) = rest.split_once(&format!("<!-- /{name} -->")).unwrap();
     block.lines().filter(|line| !line.starts_with("```")).collect::<Vec<_>>().join("\n")
 }
@@ -27,8 +27,10 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let url = world.database.url.clone();
-    assert_eq!(run(&["init", "--inbox"], &[("DATABASE_URL", &url)]).code, Some(0));
+    // Pasted whole, where there is no inbox.
     world.client.batch_execute(&block("database grants")).unwrap();
+    assert_eq!(run(&["init", "--inbox"], &[("DATABASE_URL", &url)]).code, Some(0));
+    world.client.batch_execute(&block("consumer grants")).unwrap();
     let url_of = |role: &str| url.replace("postgres@", &format!("{role}@"));
     let session = |role: &str| Client::connect(&url_of(role), NoTls).unwrap();
     let queue = world.queue();
@@ -120,13 +122,12 @@ fn the_relays_user_of_the_broker_may_publish_where_it_has_to_and_nothing_else() 
             &own
         }
     };
-    rabbit.ctl(&["add_vhost", "shop"]);
-    rabbit.ctl(&["set_permissions", "-p", "shop", "guest", ".*", ".*", ".*"]);
     for line in block("broker grants").lines().filter(|line| !line.trim().is_empty()) {
         let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
         assert_eq!(words[0], "rabbitmqctl", "{line}");
         rabbit.ctl(&words[1..]);
     }
+    rabbit.ctl(&["set_permissions", "-p", "shop", "guest", ".*", ".*", ".*"]);
     let admin = Broker::open(&rabbit.url().replace("%2F", "shop"));
     let url = rabbit.url().replace("guest:guest@", "outboxd:change-me@").replace("%2F", "shop");
     for exchange in ["orders", "prices", "secrets"] {
