@@ -25,8 +25,9 @@ fn main() -> Result<()> {
     let servers = common::Servers::from_environment()?;
     servers.prepare("order.created")?;
     let mut client = Client::connect(&servers.database_url, NoTls)?;
-    client
-        .batch_execute("create table if not exists example_orders (id bigserial primary key, item text not null)")?;
+    client.batch_execute(
+        "create table if not exists example_orders (id bigserial primary key, item text not null)",
+    )?;
 
     // The relay in the background is the safety net: it sends whatever stage 1 leaves, for whatever reason. It leaves
     // events alone until they are `min_age` old, so that stage 1 has its chance; the default of both times is 30 s,
@@ -77,7 +78,8 @@ fn main() -> Result<()> {
 
 /// Writes an order, and the event that tells of it, in the caller's transaction: both are committed, or neither is.
 fn place_order(tx: &mut Transaction<'_>, item: &str) -> Result<(i64, String)> {
-    let order: i64 = tx.query_one("insert into example_orders (item) values ($1) returning id", &[&item])?.get(0);
+    let order: i64 =
+        tx.query_one("insert into example_orders (item) values ($1) returning id", &[&item])?.get(0);
     let event = NewEvent::new("order.created")
         .payload(json!({ "order": order, "item": item }))
         // The events of one order leave in the order in which they were written.

@@ -105,6 +105,7 @@ pub mod relay;
 #[doc(hidden)]
 pub mod remedy;
 pub mod route;
+mod secret;
 mod settings;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]

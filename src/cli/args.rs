@@ -185,9 +185,14 @@ pub(super) fn all() -> Vec<&'static str> {
 
 /// The flags of these settings, under the headings of their groups.
 pub(super) fn settings(command: Command, names: &[&str]) -> Command {
-    // The log's flags are global.
-    let used = SETTINGS.iter().filter(|it| it.group != Group::Log && names.contains(&it.name));
-    command.args(used.map(flag))
+    // The log's flags are global. Those for a password come with its URL, and stand last.
+    let is_used =
+        |it: &&Setting| it.group != Group::Log && names.contains(&it.password_for().unwrap_or(it).name);
+    let (passwords, others): (Vec<_>, Vec<_>) =
+        SETTINGS.iter().filter(is_used).partition(|it| it.password_for().is_some());
+    let passwords =
+        passwords.into_iter().map(|it| flag(it).help_heading("Passwords that expire").next_line_help(true));
+    command.args(others.into_iter().map(flag)).args(passwords)
 }
 
 fn flag(setting: &Setting) -> Arg {
@@ -390,12 +395,12 @@ mod tests {
     }
 
     #[test]
-    fn help_fits_a_screen() {
+    fn help_is_short_and_narrow() {
         for name in
             ["init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge"]
         {
             let help = parsed(&[name, "--help"]).unwrap_err().to_string();
-            assert!(help.lines().count() <= 56, "{help}");
+            assert!(help.lines().count() <= 68, "{help}");
             assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");
             assert_eq!(help.lines().filter(|line| line.starts_with("  outboxd ")).count(), 2, "{help}");
         }

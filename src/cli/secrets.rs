@@ -2,18 +2,14 @@
 //! that the command uses, and does not check them.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use outboxd::config::{Given, Origin, Problem, SETTINGS, Setting};
+use outboxd::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
 /// Where systemd puts a service's credentials.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
-
-/// Most bytes of a secret; this also bounds `/dev/zero`.
-const SECRET_MAX: u64 = 64 * 1024;
 
 /// Where secrets may be found, by the environment.
 #[derive(Default)]
@@ -29,7 +25,7 @@ impl Secrets {
             self.credentials = (!value.is_empty()).then(|| value.into());
             return true;
         }
-        let Some(setting) = SETTINGS.iter().find(|it| it.secret && it.file_variable() == name) else {
+        let Some(setting) = SETTINGS.iter().find(|it| it.is_url() && it.file_variable() == name) else {
             return false;
         };
         if !value.is_empty() {
@@ -55,8 +51,8 @@ impl Secrets {
                 problems.push(Problem::new(&name, format!("{variable} is set, too; which one is meant?")));
                 continue;
             }
-            match read(path) {
-                Ok(value) => given.push(Given { name, value, origin: Origin::VariableFile }),
+            match read(path, &name, Origin::VariableFile) {
+                Ok(entries) => given.extend(entries),
                 Err(error) => problems.push(Problem::new(format!("{name} {}", shown(path)), why(&error))),
             }
         }
@@ -70,16 +66,14 @@ impl Secrets {
         problems: &mut Vec<Problem>,
     ) {
         let Some(folder) = &self.credentials else { return };
-        for setting in SETTINGS.iter().filter(|it| it.secret && uses(matches, it)) {
+        for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it)) {
             let names =
                 [setting.name.to_owned(), setting.flag(), setting.variable(), setting.file_variable()];
             if given.iter().any(|it| names.contains(&it.name)) {
                 continue;
             }
-            match read(&folder.join(setting.name)) {
-                Ok(value) => {
-                    given.push(Given { name: setting.name.into(), value, origin: Origin::Credential });
-                }
+            match read(&folder.join(setting.name), setting.name, Origin::Credential) {
+                Ok(entries) => given.extend(entries),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => {
                     problems.push(Problem::new(format!("the credential {}", setting.name), why(&error)));
@@ -94,30 +88,11 @@ fn uses(matches: &ArgMatches, setting: &Setting) -> bool {
     matches.try_contains_id(setting.name).is_ok()
 }
 
-/// The secret in a file, without the blanks and line ends that editors and `echo` leave around it.
-fn read(path: &Path) -> io::Result<String> {
-    let text = text_of(path, SECRET_MAX)?.trim_ascii().to_owned();
-    // What follows the first line would become part of a name that is shown.
-    if text.contains(['\r', '\n']) {
-        return Err(io::Error::other("more than one line"));
-    }
-    Ok(text)
-}
-
-/// The text of a file that has at most so many bytes.
-pub(super) fn text_of(path: &Path, bytes_max: u64) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > bytes_max {
-        return Err(io::Error::other(format!("more than {bytes_max} bytes")));
-    }
-    // UTF-16's byte order marks.
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err(io::Error::other(
-            "it is UTF-16, as PowerShell and some editors write it; save it as UTF-8",
-        ));
-    }
-    io::read_to_string(bytes.as_slice())
+/// The URL in a file, and the file's path if it can be read again. A pipe cannot.
+pub(super) fn read(path: &Path, name: &str, origin: Origin) -> io::Result<Vec<Given>> {
+    let url = Given { name: name.into(), value: Secret::from_file(path)?.expose().into(), origin };
+    let path = path.to_str().filter(|_| path.is_file()).map(|path| url.read_from(path));
+    Ok([url].into_iter().chain(path).collect())
 }
 
 /// Why a file cannot be read. These errors never quote its content.

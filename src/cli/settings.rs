@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use outboxd::config::{
     Config, Given, GivenRoute, LogFormat, Origin, Parts, Problem, Problems, SETTINGS, Setting, exposed_flags,
-    is_ignored_variable, is_libpq_variable, origins, parse_toml,
+    is_ignored_variable, is_libpq_variable, origins, parse_toml, read_text,
 };
 
 use super::logging;
-use super::secrets::{Secrets, text_of, why};
+use super::secrets::{Secrets, why};
 
 /// Collects the given values, and has one of the library's `from_given` constructors read them.
 ///
@@ -179,7 +179,7 @@ impl Gathered {
         // A URL in the wrong place may hold a password.
         let shown = if shown.contains("://") { "(hidden)".into() } else { shown };
         let unread = |error| Problem::new(format!("{given_as} {shown:?}"), why(&error));
-        let parsed = text_of(path, FILE_MAX)
+        let parsed = read_text(path, FILE_MAX)
             .map_err(|error| Problems(vec![unread(error)]))
             .and_then(|text| parse_toml(&text, &shown));
         match parsed {

@@ -6,12 +6,15 @@ mod libpq;
 mod table_name;
 
 use core::net::SocketAddr;
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::route::{Destination, Route};
 
+pub(crate) use crate::secret::Login;
+pub use crate::secret::Secret;
+#[doc(hidden)]
+pub use crate::secret::file::read_text;
 pub use crate::settings::{Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, parse_toml};
 #[doc(hidden)]
 pub use crate::settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
@@ -189,33 +192,5 @@ impl Config {
         self.listen = true;
         self.claim.min_age = Duration::ZERO;
         self
-    }
-}
-
-/// Text that is never printed: a URL with a password in it.
-#[derive(Clone, Default)]
-pub struct Secret(String);
-
-impl Secret {
-    /// Hides `text`.
-    pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
-    }
-
-    /// The text. Do not log it.
-    pub fn expose(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
-    }
-}
-
-impl fmt::Display for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
     }
 }

@@ -9,6 +9,7 @@ use postgres::types::Type;
 use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
 
+use super::connect::address::Address;
 use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, Opening};
 use super::sql::{listen, quoted, quoted_table, sql};
@@ -37,8 +38,13 @@ pub struct Listener {
 
 impl Listener {
     /// A listener without a session. It listens at `listen_url` if there is one, else where the outbox is.
+    /// A `listen_url` without a password uses the database's password command.
     pub fn new(database: &Database, listen_url: Option<&Secret>) -> Self {
-        let url = listen_url.unwrap_or(&database.url).clone();
+        let url = match listen_url.map(|url| url.clone().or_named("listen_url")) {
+            Some(url) if Address::has_password(url.expose()) => url,
+            Some(url) => url.or_command_of(&database.url),
+            None => database.url.clone(),
+        };
         Self {
             database: Database { url, ..database.clone() },
             writers: database.clone(),
@@ -66,7 +72,7 @@ impl Listener {
     /// The database cannot be reached, or refuses: a standby does. There is no such table.
     pub fn open(&mut self) -> Result<bool> {
         self.session = None;
-        let mut session = self.opening.open(&self.database).map_err(|error| self.explained(error))?;
+        let mut session = self.opening.open(&self.database)?;
         let table = self.database.table.clone();
         let (channel, is_told) =
             session.within_limits("beginning to listen", move |client| begin(client, &table))?;
@@ -78,17 +84,6 @@ impl Listener {
     /// Whether it listens where the outbox is, and not at a `listen_url` of its own.
     pub fn is_at_outbox(&self) -> bool {
         !self.has_own_url
-    }
-
-    /// Points the remedy at `listen_url`, if that is the address that failed.
-    fn explained(&self, error: Error) -> Error {
-        let remedy = error.remedy().map(|it| it.replace("DATABASE_URL", "listen_url"));
-        match (remedy, error.kind()) {
-            _ if !self.has_own_url => error,
-            (Some(remedy), _) => error.with_remedy(remedy),
-            (None, Kind::Denied(_)) => error.with_remedy("check user and password in listen_url"),
-            _ => error,
-        }
     }
 
     /// Waits up to `limit` for notifications, and returns 256 at most.

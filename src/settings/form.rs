@@ -85,6 +85,18 @@ pub(super) const AMQP_URL: Form<Secret> =
         url(text.trim_matches(' '), publisher::check_url)
     });
 
+/// Secret, because a command may hold a key. An empty one is none: unit files unset variables that way.
+pub(super) const COMMAND: Form<Option<String>> = Form {
+    placeholder: "COMMAND",
+    expected: "none, or a shell command whose first line of output is the password",
+    parse: |text, _| match text.trim() {
+        "" | "none" => Ok(None),
+        text if text.contains('\0') => Err(None),
+        text => Ok(Some(text.into())),
+    },
+    secret: true,
+};
+
 pub(super) const TABLE: Form<TableName> = Form::new(
     "TABLE",
     "[schema.]table, each 1 to 63 bytes, in double quotes where it holds a dot or a quote",

@@ -178,7 +178,7 @@ pub fn origins(given: &[Given]) -> Vec<String> {
 /// The settings whose flags hold a password: everyone on the machine can see that.
 pub fn exposed_flags(given: &[Given]) -> Vec<&'static Setting> {
     let flags = given.iter().filter(|it| it.origin == Origin::Flag && holds_password(&it.value));
-    flags.filter_map(setting_of).filter(|setting| setting.secret).collect()
+    flags.filter_map(setting_of).filter(|setting| setting.is_url()).collect()
 }
 
 /// Whether an address, even an invalid one, may hold a password.

@@ -9,6 +9,7 @@ mod given;
 mod pasted;
 mod read;
 mod setting;
+mod sources;
 mod table;
 
 use crate::config::{Config, Database, LogFormat, Operator, Parts, TableName};

@@ -1,12 +1,13 @@
 //! Reads all settings and routes into [`Values`], checks that they agree, and words the problems. A problem shows the
 //! value unless it may hold a password.
 
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, mem};
 
 use super::form::{EXCHANGE, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
 use super::given::{Given, GivenRoute, Problem, effective, holds_login, is_fallback, setting_of};
 use super::setting::{RouteKey, Setting};
+use super::sources::Password;
 use super::table::{ROUTE_KEYS, SETTINGS, read_rows};
 use crate::config::{
     Broker, Claim, Database, Fallback, LogFormat, Metrics, OnDead, Retry, Routing, Secret, TableName,
@@ -31,6 +32,10 @@ pub(super) struct Values {
     pub(super) listen_url: Section<Option<Secret>>,
     pub(super) metrics: Section<Metrics>,
     pub(super) log_format: Section<LogFormat>,
+    /// These three end up in their URLs.
+    pub(super) database_password: Section<Password>,
+    pub(super) amqp_password: Section<Password>,
+    pub(super) listen_password: Section<Password>,
 }
 
 /// A value and the problems of its settings. It is usable only if there are none.
@@ -73,6 +78,7 @@ impl Values {
         routing.routes = routes.iter().filter_map(|route| read_route(route, problems)).collect();
         read_rows(&reader, &mut values);
         values.relate(&reader);
+        values.attach_sources(&reader);
         values.problems = given.iter().filter_map(unknown_name).collect();
         values.problems.extend_from_slice(&values.log_format.problems);
         values.database.value.fallbacks = reader.fallbacks;
@@ -95,9 +101,21 @@ impl Values {
         // As with psql, PGHOST makes the URL optional.
         if !reader.is_given("database_url") && reader.fallbacks.iter().any(|it| it.keyword() == "host") {
             self.database.problems.retain(|problem| !problem.is_missing());
+            self.database.value.url = Secret::default().named("the PG* variables");
             if let Err(why) = outbox::check_url("", &reader.fallbacks) {
                 self.database.problems.push(Problem::new("PGHOST, in place of database_url", why));
             }
+        }
+    }
+
+    fn attach_sources(&mut self, reader: &Reader<'_>) {
+        let database = mem::take(&mut self.database_password).take(&mut self.database.problems);
+        let amqp = mem::take(&mut self.amqp_password).take(&mut self.broker.problems);
+        let listen = mem::take(&mut self.listen_password).take(&mut self.listen_url.problems);
+        database.attach(&mut self.database.value.url, "database", reader.given);
+        amqp.attach(&mut self.broker.value.url, "amqp", reader.given);
+        if let Some(url) = &mut self.listen_url.value {
+            listen.attach(url, "listen", reader.given);
         }
     }
 
@@ -147,6 +165,9 @@ impl Values {
             listen_url: Section::default(),
             metrics: Section::default(),
             log_format: Section::default(),
+            database_password: Section::default(),
+            amqp_password: Section::default(),
+            listen_password: Section::default(),
         }
     }
 }
@@ -239,7 +260,7 @@ fn without_login<T>(text: &str, value: T) -> Parsed<T> {
 }
 
 fn unknown_name(given: &Given) -> Option<Problem> {
-    if setting_of(given).is_some() || is_fallback(given) {
+    if setting_of(given).is_some() || is_fallback(given) || given.is_path() {
         return None;
     }
     let near = nearest(&given.name, SETTINGS.iter().map(|setting| setting.name)).and_then(Setting::named);

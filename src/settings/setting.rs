@@ -1,6 +1,6 @@
 //! What a row of the table says about its setting, and the names that follow from it.
 
-use super::form::SWITCH;
+use super::form::{DATABASE_URL, SWITCH};
 
 /// One setting, as its user knows it.
 #[derive(Debug, Clone, Copy)]
@@ -11,7 +11,7 @@ pub struct Setting {
     pub default: Option<&'static str>,
     /// What a value looks like, as the end of "expected ...".
     pub form: &'static str,
-    /// What it is for, for `--help` and the README.
+    /// What it is for, for `--help` and the manual.
     pub meaning: &'static str,
     /// What stands for its value in `--help`.
     pub placeholder: &'static str,
@@ -66,15 +66,29 @@ impl Setting {
         self.form == SWITCH.expected
     }
 
-    /// The variable that names a file with the value of a secret setting: `DATABASE_URL_FILE`.
+    /// Whether it is a server's URL, which may also come from a file of its own.
+    #[doc(hidden)]
+    pub fn is_url(&self) -> bool {
+        self.placeholder == DATABASE_URL.placeholder
+    }
+
+    /// For a setting about a password, the URL that the password is for.
+    #[doc(hidden)]
+    pub fn password_for(&self) -> Option<&'static Self> {
+        Self::named(&format!("{}_url", self.name.split_once("_password_")?.0))
+    }
+
+    /// The variable that names a file with the value of a URL: `DATABASE_URL_FILE`.
     pub fn file_variable(&self) -> String {
         format!("{}_FILE", self.variable())
     }
 
-    /// The environment variable: `OUTBOXD_BATCH_ROWS`. The two URLs have the names that every tool knows.
+    /// The environment variable: `OUTBOXD_BATCH_ROWS`. The two URLs and their password commands have no prefix.
     pub fn variable(&self) -> String {
         match self.name {
-            "database_url" | "amqp_url" => self.name.to_uppercase(),
+            "database_url" | "amqp_url" | "database_password_command" | "amqp_password_command" => {
+                self.name.to_uppercase()
+            }
             name => format!("OUTBOXD_{}", name.to_uppercase()),
         }
     }
@@ -98,7 +112,7 @@ macro_rules! settings {
     ($($group:ident {
         $($name:ident $(= $default:literal)?, $meaning:literal, $form:expr => $($part:ident $(.$field:ident)*),+;)+
     })+) => {
-        /// Every setting, in the order of `--help` and the README.
+        /// Every setting, in the order of `--help` and the manual.
         ///
         /// | name | default | meaning | form |
         /// |---|---|---|---|

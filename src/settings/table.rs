@@ -10,7 +10,7 @@
 //! 2. Give it a field in `Values` (`read.rs`) and hand that out in `mod.rs`; `log_format` is the example. Hosts write
 //!    `Config` and its parts out in full, so those never gain a field. If the relay needs the value, give `Relay` a method
 //!    that sets it, as `observed_by` does, and call that in `cli/`.
-//! 3. Add it to the README's table, which `tests/tidy.rs` compares with this one.
+//! 3. Add it to the table in `docs/configuration.md`, which `tests/tidy.rs` compares with this one.
 //!
 //! `run`, `once` and `check` get its flag by themselves. The other commands list their flags by name.
 
@@ -31,6 +31,14 @@ settings! {
             TIME_ZONE => database.time_zone;
         open_timeout = "10s", "longest wait for a usable session",
             duration!("1s" to "5m", like "10s") => database.open_timeout, broker.open_timeout;
+        database_password_command = "none", "prints the password for each database session",
+            COMMAND => database_password.command;
+        database_password_lifetime = "none", "its validity; reused for half of that",
+            duration!(none or "1s" to "30d", like "15m") => database_password.lifetime;
+        amqp_password_command = "none", "prints the password for each broker session",
+            COMMAND => amqp_password.command;
+        amqp_password_lifetime = "none", "its validity; the session is replaced in time",
+            duration!(none or "1s" to "30d", like "1h") => amqp_password.lifetime;
     }
     Pace {
         interval = "30s", "beat of the fixed rate",
@@ -45,6 +53,8 @@ settings! {
             SWITCH => listen;
         listen_url = "none", "where it listens, if not at database_url",
             LISTEN_URL => listen_url;
+        listen_password_command = "none", "prints the password for listen_url",
+            COMMAND => listen_password.command;
     }
     Claim {
         batch_rows = "2000", "most events that a claim grows to",
@@ -94,7 +104,7 @@ settings! {
     }
 }
 
-/// Every key of a `[[route]]`, in the order of the README.
+/// Every key of a `[[route]]`, in the order of the manual.
 pub const ROUTE_KEYS: &[RouteKey] = &[
     RouteKey { name: "event_type", default: None, form: PATTERN.expected },
     RouteKey { name: "exchange", default: None, form: EXCHANGE.expected },

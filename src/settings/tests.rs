@@ -75,6 +75,8 @@ fn the_limits_are_those_of_the_table() {
         ("min_age", "-1s", "0s", "30d", "2592000001ms"),
         ("max_age", "999ms", "1s", "3650d", "3651d"),
         ("retention", "999ms", "1s", "3650d", "3651d"),
+        ("database_password_lifetime", "999ms", "1s", "30d", "31d"),
+        ("amqp_password_lifetime", "999ms", "1s", "30d", "31d"),
         ("grace", "999ms", "1s", "10m", "600001ms"),
         ("open_timeout", "999ms", "1s", "5m", "300001ms"),
         ("claim_max_idle", "4999ms", "5s", "1h", "3600001ms"),

@@ -98,7 +98,8 @@ fn consumer_handles_once_what_comes_twice() {
     }
     assert_eq!(lines, BTreeMap::from([("handled", 3), ("a copy,", 3)]), "{output:?}");
     // One invoice for each, and everything is acknowledged.
-    let sql = "select count(*), count(distinct paid) from example_invoices where paid ~ '^{\"order\":[123]}$'";
+    let sql =
+        "select count(*), count(distinct paid) from example_invoices where paid ~ '^{\"order\":[123]}$'";
     let row = world.client.query_one(sql, &[]).unwrap();
     assert_eq!((row.get::<_, i64>(0), row.get::<_, i64>(1)), (3, 3));
     assert_eq!(arrived(&world, "order.paid", &events).len(), 0);

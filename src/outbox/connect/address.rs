@@ -9,7 +9,7 @@ use std::time::Duration;
 use postgres::config::SslMode;
 use postgres::{Client, NoTls};
 
-use crate::config::{Database, Fallback};
+use crate::config::{Database, Fallback, Login};
 use crate::error::{Error, Kind, Result};
 
 use super::failure::opening_failure;
@@ -81,8 +81,22 @@ impl Address {
     /// # Errors
     /// What is wrong with it.
     pub(crate) fn of(database: &Database) -> Result<Self> {
-        Self::parse(database.url.expose(), &database.fallbacks)
+        Self::parse(&database.url.current(), &database.fallbacks)
             .map_err(|reason| Error::new(Kind::Configuration, format!("database_url: {reason}")))
+    }
+
+    /// The address for one session.
+    pub(super) fn for_login(login: &Login, fallbacks: &[Fallback]) -> Result<Self> {
+        let address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
+        Ok(match login.password.clone() {
+            Some(password) => Self { password: Some(password), password_variable: None, ..address },
+            None => address,
+        })
+    }
+
+    /// Whether the URL itself has a password.
+    pub(crate) fn has_password(url: &str) -> bool {
+        parameters::parse(url).is_ok_and(|it| it.contains_key("password"))
     }
 
     /// Reads a database URL, or the `keyword=value` form; the fallbacks stand for what it leaves out.
@@ -239,6 +253,10 @@ impl Address {
     #[cfg(not(feature = "tls"))]
     fn connect_with_tls(&self, options: &postgres::Config) -> Result<Connected> {
         Ok(options.connect(NoTls))
+    }
+
+    pub(super) fn application_name(&self) -> &str {
+        self.options.get_application_name().unwrap_or_default()
     }
 
     fn database(&self) -> &str {

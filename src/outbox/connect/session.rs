@@ -46,17 +46,28 @@ impl Opening {
     /// # Errors
     /// Names each server and its reason; never the URL.
     pub(crate) fn open(&mut self, database: &Database) -> Result<DatabaseSession> {
-        self.open_at(&Address::of(database)?, database)
+        self.log_in(database, |address| address)
     }
 
     /// Like [`Opening::open`], with a mark that shows whether a pooler is in between.
     pub(crate) fn open_marked(&mut self, database: &Database) -> Result<DatabaseSession> {
-        self.open_at(&Address::of(database)?.marked(), database)
+        self.log_in(database, Address::marked)
     }
 
-    fn open_at(&mut self, address: &Address, database: &Database) -> Result<DatabaseSession> {
-        let what = format!("opening a session on database {address}");
+    fn log_in(&mut self, database: &Database, adjust: fn(Address) -> Address) -> Result<DatabaseSession> {
         let started = Instant::now();
+        let login = database.url.login(Server::Database, database.open_timeout)?;
+        let address = adjust(Address::for_login(&login, &database.fallbacks)?);
+        self.open_at(&address, database, started).map_err(|error| login.explain(error))
+    }
+
+    fn open_at(
+        &mut self,
+        address: &Address,
+        database: &Database,
+        started: Instant,
+    ) -> Result<DatabaseSession> {
+        let what = format!("opening a session on database {address}");
         let (mut failures, mut passed_over) = (Vec::new(), Vec::new());
         let count = address.places.len();
         for (n, place) in address.places.iter().enumerate() {
@@ -67,7 +78,7 @@ impl Opening {
             let named = if count == 1 { what.clone() } else { place.to_string() };
             match self.attempt(address, place, limit, &named) {
                 Ok(Some((calls, probe))) => {
-                    let session = DatabaseSession::new(calls, database, probe);
+                    let session = DatabaseSession::new(calls, address, database, probe);
                     let Some(why) = address.target.objection(probe.access) else { return Ok(session) };
                     failures.push(unavailable(format!("{named} failed: {why}")));
                     passed_over.push((session, probe.access));
@@ -159,15 +170,17 @@ pub(crate) struct DatabaseSession {
     /// `None` once a call took too long.
     calls: Option<Sender<Call>>,
     begin: Arc<str>,
+    /// The name that it was opened with.
+    pub(crate) application_name: String,
 }
 
 impl DatabaseSession {
-    fn new(calls: Sender<Call>, database: &Database, probe: Probe) -> Self {
+    fn new(calls: Sender<Call>, address: &Address, database: &Database, probe: Probe) -> Self {
         let mut begin = limits_begin(database);
         if probe.has_transaction_timeout {
             begin = format!("{begin};\n{}", sql!("query/limits_transaction"));
         }
-        Self { calls: Some(calls), begin: begin.into() }
+        Self { calls: Some(calls), begin: begin.into(), application_name: address.application_name().into() }
     }
 
     /// The SQL that opens a transaction with time limits, for [`within_limits`].

@@ -59,7 +59,7 @@ fn what_is_wrong_with_listen_url_is_said_of_listen_url() {
     let other = Servers::shared().database_from("notifying", init_notify);
     let nobody = url.replacen("postgres://postgres@", "postgres://nobody:hunter2@", 1);
     for (listen_url, expected) in [
-        (&nobody, "check user and password in listen_url; polling every 1h meanwhile"),
+        (&nobody, "check user and password in --listen-url; polling every 1h meanwhile"),
         (&other.url, "does listen_url lead to the database that database_url leads to"),
     ] {
         let mut relay = world.start(&[&WOKEN[..], &["--listen-url", listen_url]].concat());

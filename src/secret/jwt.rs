@@ -1,0 +1,47 @@
+//! When a password ends, if it is a JSON Web Token. The server verifies the token; we only read its `exp`.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde_json::Value;
+
+/// When the token expires. `None` also if that is past: a server that still takes it goes by another clock.
+pub(super) fn expires(token: &str) -> Option<Instant> {
+    let left = exp(token)?.checked_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?)?;
+    Instant::now().checked_add(left)
+}
+
+fn exp(token: &str) -> Option<Duration> {
+    let [_header, claims, _signature] = token.split('.').collect::<Vec<_>>()[..] else { return None };
+    let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok()?;
+    let claims: Value = serde_json::from_slice(&claims).ok()?;
+    Duration::try_from_secs_f64(claims.get("exp")?.as_f64()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(claims: &str) -> String {
+        format!("e30.{}.c2ln", URL_SAFE_NO_PAD.encode(claims))
+    }
+
+    #[test]
+    fn only_a_numeric_exp_counts() {
+        for (claims, expected) in [
+            (r#"{"sub":"???>>>","exp":1800000000}"#, Some(1_800_000_000)),
+            (r#"{"exp":1800000000.5}"#, Some(1_800_000_000)),
+            (r#"{"exp":"soon"}"#, None),
+            (r#"{"exp":-1}"#, None),
+            (r#"{"exp":1e300}"#, None),
+            (r#"{"inner":{"exp":1}}"#, None),
+            ("no JSON", None),
+        ] {
+            assert_eq!(exp(&token(claims)).map(|it| it.as_secs()), expected, "{claims}");
+        }
+        for password in ["", "..", "a.b.c", "hunter2", &token(r#"{"exp":1}"#), &token(r#"{"exp":1.8e19}"#)] {
+            assert_eq!(expires(password), None, "{password}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! What one session logs in with, and errors that name where it came from.
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Kind, Result, Server};
+
+use super::Secret;
+use super::command::expiry;
+
+/// The current URL and password.
+pub(crate) struct Login {
+    pub(crate) url: String,
+    /// Replaces the URL's password.
+    pub(crate) password: Option<String>,
+    /// When the password ends, if a new login can bring a newer one.
+    pub(crate) expires: Option<Instant>,
+    source: Secret,
+    server: Server,
+    /// Why the URL's file could not be read this time.
+    unread: Option<String>,
+}
+
+impl Secret {
+    /// Reads the file and runs the command, where there are any, within `limit`. Call it once for each session.
+    ///
+    /// # Errors
+    /// The command gave no password.
+    pub(crate) fn login(&self, server: Server, limit: Duration) -> Result<Login> {
+        let now = Instant::now();
+        // A file that hangs must leave time to connect with the last URL.
+        let unread =
+            self.file.as_ref().and_then(|it| it.refresh(now + limit / 2).err()).map(|it| it.to_string());
+        let url = self.current();
+        let (password, expires) = match &self.command {
+            Some(command) => {
+                let password = command.password(server, self.lifetime, now + limit)?;
+                (Some(password.text), password.expires)
+            }
+            None => {
+                let changing = password_in(&url).filter(|_| self.file.is_some());
+                (None, expiry(changing.unwrap_or_default(), now, self.lifetime))
+            }
+        };
+        Ok(Login { url, password, expires, source: self.clone(), server, unread })
+    }
+}
+
+impl Login {
+    /// The error for a URL that cannot be parsed.
+    pub(crate) fn invalid(&self, reason: impl Display) -> Error {
+        let name = self.source.name.as_deref().map_or_else(|| self.variable().to_lowercase(), Into::into);
+        // A file that has changed for the worse counts as trouble with its server.
+        let kind = if self.url == self.source.text { Kind::Configuration } else { Kind::Denied(self.server) };
+        Error::new(kind, format!("{name}: {reason}"))
+    }
+
+    /// Takes an error of opening the session, whose advice names `DATABASE_URL` or `AMQP_URL`, and puts the real source
+    /// there. The password is not used again: a pooler's refusal cannot be told from an outage.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        let variable = self.variable();
+        let name = self.source.name.as_deref().unwrap_or(variable);
+        let mut login = format!("user and password in {name}");
+        if let Some(command) = &self.source.command {
+            command.forget();
+            login = format!("the user in {name}, and the password from {}", command.name);
+        }
+        let renamed = |text: &str| {
+            let usual = format!("user and password in {variable}");
+            let parts =
+                text.split(&usual).map(|it| it.replace(&format!("in {variable}"), &format!("in {name}")));
+            parts.collect::<Vec<_>>().join(&login)
+        };
+        let mut what = renamed(error.what());
+        if let Some(why) = &self.unread {
+            what = format!("{what}; this used the last URL of {name}, which cannot be read now ({why})");
+        }
+        error.remedy().map(renamed).into_iter().fold(Error::new(error.kind(), what), Error::with_remedy)
+    }
+
+    fn variable(&self) -> &'static str {
+        match self.server {
+            Server::Database => "DATABASE_URL",
+            Server::Broker => "AMQP_URL",
+        }
+    }
+}
+
+/// The password of a URL with any number of hosts. It is not percent-decoded, which a JWT does not need.
+fn password_in(url: &str) -> Option<&str> {
+    let (login, _hosts) = url.split_once("://")?.1.split_once('@')?;
+    login.split_once(':').map(|(_user, password)| password)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{SystemTime, UNIX_EPOCH};
+
+    use base64::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_login_expires_with_its_token_or_its_lifetime_whichever_is_first() {
+        let hours = |count: u64| Duration::from_secs(count * 3600 + 1800);
+        let exp = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + hours(5)).as_secs();
+        let token = format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(format!("{{\"exp\":{exp}}}")));
+        let fixed = Secret::new(format!("amqp://:{token}@mq1:1,mq2/shop"));
+        let printing = |text: &str| fixed.clone().with_password_command(format!("echo {text}"));
+        for (secret, expected) in [
+            (fixed.clone(), None),
+            (fixed.clone().kept_in("/nonexistent".into()), Some(5)),
+            (printing(&token), Some(5)),
+            (printing(&token).with_password_lifetime(hours(2)), Some(2)),
+            (printing(&token).with_password_lifetime(hours(9)), Some(5)),
+            (printing("opaque"), None),
+            (printing("opaque").with_password_lifetime(hours(9)), Some(9)),
+            (printing("opaque").with_password_lifetime(Duration::MAX), None),
+        ] {
+            let expires = secret.login(Server::Broker, Duration::from_secs(60)).unwrap().expires;
+            assert_eq!(expires.map(|it| (it - Instant::now()).as_secs() / 3600), expected);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Tells each URL where it comes from: its name in errors, its file and its password command.
+
+use std::time::Duration;
+
+use super::given::{Given, Origin, effective};
+use crate::config::Secret;
+
+/// The settings for one URL's password.
+#[derive(Default)]
+pub(super) struct Password {
+    pub(super) command: Option<String>,
+    pub(super) lifetime: Option<Duration>,
+}
+
+impl Password {
+    /// Completes the URL whose settings begin with `prefix`, such as `amqp`.
+    pub(super) fn attach(self, url: &mut Secret, prefix: &str, given: &[Given]) {
+        let mut secret = url.clone();
+        if let Some(value) = effective(given, &format!("{prefix}_url")) {
+            secret = secret.named(&value.source(given));
+            if let Some(path) = value.path(given) {
+                secret = secret.kept_in(path.into());
+            }
+        }
+        if let Some((command, value)) =
+            self.command.zip(effective(given, &format!("{prefix}_password_command")))
+        {
+            secret = secret.with_named_command(command, value.source(given));
+        }
+        if let Some(lifetime) = self.lifetime {
+            secret = secret.with_password_lifetime(lifetime);
+        }
+        *url = secret;
+    }
+}
+
+/// Begins the name of an entry that holds the path of another entry's file. [`Origin`] is released and cannot hold it.
+const PATH_OF: &str = "path of ";
+
+impl Given {
+    /// An entry that says which file this URL was read from. Pass both, and each session reads the file again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_from(&self, path: &str) -> Self {
+        Self { name: format!("{PATH_OF}{}", self.name), value: path.into(), origin: self.origin.clone() }
+    }
+
+    pub(super) fn is_path(&self) -> bool {
+        matches!(self.origin, Origin::VariableFile | Origin::Credential) && self.name.starts_with(PATH_OF)
+    }
+
+    fn path<'a>(&self, given: &'a [Self]) -> Option<&'a str> {
+        let is_mine =
+            |it: &&Self| it.origin == self.origin && it.name.strip_prefix(PATH_OF) == Some(&self.name);
+        given.iter().filter(|it| it.is_path()).rfind(is_mine).map(|it| it.value.as_str())
+    }
+
+    /// Where it comes from, such as `AMQP_URL_FILE (/run/secrets/amqp)`.
+    pub(super) fn source(&self, given: &[Self]) -> String {
+        let place = self.origin.place(&self.name);
+        match self.path(given) {
+            Some(path) => format!("{place} ({})", path.escape_debug()),
+            None => place,
+        }
+    }
+}
