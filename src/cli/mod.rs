@@ -23,7 +23,7 @@ mod watch;
 use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use outboxd::config::{Config, Database, LogFormat, Operator, Problems, TableName};
+use outboxd::config::{Config, Database, LogFormat, Problems, TableName};
 
 use args::{Action, Args};
 use exit::Exit;
@@ -69,7 +69,6 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
     let config = || settings::read(matches, variables(), Config::from_given);
     let database = || settings::read(matches, variables(), |given, _| Database::from_given(given));
     let table = || settings::read(matches, variables(), |given, _| TableName::from_given(given));
-    let operator = || settings::read(matches, variables(), Operator::from_given);
     let done = match &args.action {
         Action::Init { print: true, inbox: true, .. } => Ok(init::print_inbox()),
         Action::Init { inbox: true, .. } => database().map(|it| init::apply_inbox(&it)),
@@ -81,7 +80,7 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
         Action::Once(asked) => config().map(|it| once::once(it, asked)),
         Action::Check { json } => Ok(check::check(settings::checked(matches, variables()), *json)),
         Action::Status { json } => config().map(|it| status::status(it, *json)),
-        Action::Operate(asked) => operator().map(|it| operate::perform(it, asked)),
+        Action::Operate(asked) => operate::perform(asked, &environment),
     };
     done.unwrap_or_else(|problems| misconfigured(&problems))
 }

@@ -9,13 +9,15 @@ mod retry;
 mod show;
 mod skip;
 
+use std::ffi::OsString;
+
 use clap::{ArgMatches, Command};
-use outboxd::config::Operator;
+use outboxd::config::{Operator, Problems};
 use outboxd::error::Kind;
 use outboxd::outbox::Outbox;
 
 use super::exit::Exit;
-use super::print;
+use super::{print, settings};
 
 pub(super) use filter::valued;
 pub(super) use report::merged;
@@ -39,7 +41,11 @@ pub(super) fn read(name: &str, matches: &ArgMatches) -> Option<Operate> {
 }
 
 /// Runs the command, and prints its result or its error.
-pub(super) fn perform(operator: Operator, Operate { name, asked }: &Operate) -> Exit {
+pub(super) fn perform(
+    Operate { name, asked }: &Operate,
+    environment: &[(OsString, OsString)],
+) -> Result<Exit, Problems> {
+    let operator = settings::read(asked, environment.iter().cloned(), Operator::from_given)?;
     let Operator { database, claim, routing, retention } = operator;
     let outbox = &mut Outbox::new(database, claim);
     let result = match name.as_str() {
@@ -49,12 +55,12 @@ pub(super) fn perform(operator: Operator, Operate { name, asked }: &Operate) -> 
         "purge" => purge::purge(outbox, retention, asked),
         _ => list::list(outbox, asked),
     };
-    result.unwrap_or_else(|error| {
+    Ok(result.unwrap_or_else(|error| {
         print::error(&error);
         match error.kind() {
             // The name that was typed fits two events.
             Kind::Invalid => Exit::Usage,
             kind => kind.into(),
         }
-    })
+    }))
 }
