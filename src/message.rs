@@ -2,6 +2,7 @@
 
 mod headers;
 mod limits;
+pub mod properties;
 
 use serde_json::{Map, Value};
 
@@ -14,6 +15,7 @@ use crate::route;
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
 pub use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
+pub(crate) use properties::Property;
 
 /// The `app_id` of every message.
 pub const APP_ID: &str = "outboxd";
@@ -40,7 +42,7 @@ pub struct Message {
     pub timestamp: Option<u64>,
     /// What is left of its life, in milliseconds: the broker drops it from a queue after that.
     pub expiration_ms: Option<u32>,
-    /// The event's headers, with their JSON types.
+    /// The event's headers, with their JSON types. Some are sent as [`properties`].
     pub headers: Map<String, Value>,
     /// The payload's exact bytes.
     pub body: Vec<u8>,

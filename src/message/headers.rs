@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use crate::event::{Headers, Outcome};
 use crate::reason::Attempt;
 
-use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX};
+use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, properties};
 
 /// The largest frame that we negotiate, in bytes; RabbitMQ's default.
 pub const FRAME_MAX: u32 = 131_072;
@@ -48,6 +48,7 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
             return Err(format!("header {name} is not an array of routing keys"));
         }
     }
+    properties::check(&headers)?;
     Ok(headers)
 }
 
