@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use serde_json::{Map, Value};
 
 use crate::event::Outcome;
-use crate::message::{EXCHANGE_MAX, FRAME_MAX, SHORT_STRING_MAX, headers_size};
+use crate::message::{EXCHANGE_MAX, FRAME_MAX, SHORT_STRING_MAX, headers_size, properties};
 
 /// The longest ordering key, in bytes; the table's own limit, for its index.
 const ORDERING_KEY_MAX: usize = 1024;
@@ -45,7 +45,9 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 pub struct NewEvent {
     pub(crate) event_type: String,
     payload: NewPayload,
+    pub(crate) is_binary: bool,
     pub(crate) ordering_key: Option<String>,
+    pub(crate) is_ordered: bool,
     pub(crate) headers: Option<Value>,
     pub(crate) exchange: Option<String>,
     pub(crate) routing_key: Option<String>,
@@ -75,7 +77,9 @@ impl NewEvent {
         Self {
             event_type: event_type.into(),
             payload: NewPayload(b"{}".to_vec()),
+            is_binary: false,
             ordering_key: None,
+            is_ordered: false,
             headers: None,
             exchange: None,
             routing_key: None,
@@ -90,6 +94,17 @@ impl NewEvent {
     /// Bytes must be UTF-8, and hold no NUL; at most 512 MiB (and `payload_max` of the relay, 16 MiB by default).
     pub fn payload(mut self, payload: impl Into<NewPayload>) -> Self {
         self.payload = payload.into();
+        self.is_binary = false;
+        self
+    }
+
+    /// A body of any bytes, such as compressed JSON or Protobuf. Replaces [`NewEvent::payload`].
+    ///
+    /// The table's `payload` column must be `bytea`, or appending fails. Tell consumers what the bytes are with
+    /// [`NewEvent::content_encoding`] or [`NewEvent::content_type`].
+    pub fn binary_payload(mut self, bytes: impl Into<Vec<u8>>) -> Self {
+        self.payload = NewPayload(bytes.into());
+        self.is_binary = true;
         self
     }
 
@@ -97,6 +112,17 @@ impl NewEvent {
     /// with that no order.
     pub fn ordering_key(mut self, key: impl Into<String>) -> Self {
         self.ordering_key = Some(key.into());
+        self
+    }
+
+    /// Locks the ordering key until the transaction ends, so that the key's events leave in the order of their commits.
+    /// Every writer of the key must do so; `outbox_append_ordered` takes the same lock in SQL. Costs one more round trip.
+    /// Does nothing without a key. Default: no lock.
+    ///
+    /// The session's `lock_timeout` bounds the wait. Transactions that lock several keys in different orders can
+    /// deadlock. To avoid that, append all events with one [`append_all`](crate::append_all), as the last step.
+    pub fn ordered(mut self) -> Self {
+        self.is_ordered = true;
         self
     }
 
@@ -112,10 +138,41 @@ impl NewEvent {
         self
     }
 
-    /// All headers at once, as a JSON object. Replaces those that were there.
+    /// All headers at once, as a JSON object. Replaces those that were there, including those that
+    /// [`NewEvent::priority`] and the other properties have set.
     pub fn headers(mut self, headers: impl Into<Value>) -> Self {
         self.headers = Some(headers.into());
         self
+    }
+
+    /// The message's priority, stored as the header `x-outboxd-priority`. It counts in the broker's queue, not in the
+    /// outbox. Default: none.
+    pub fn priority(self, priority: u8) -> Self {
+        self.header(properties::PRIORITY, priority)
+    }
+
+    /// The message's correlation id, stored as the header `x-outboxd-correlation-id`.
+    /// At most 255 bytes. Default: none.
+    pub fn correlation_id(self, id: impl Into<String>) -> Self {
+        self.header(properties::CORRELATION_ID, id.into())
+    }
+
+    /// The queue for replies, stored as the header `x-outboxd-reply-to`.
+    /// At most 255 bytes. Default: none.
+    pub fn reply_to(self, queue: impl Into<String>) -> Self {
+        self.header(properties::REPLY_TO, queue.into())
+    }
+
+    /// How you have encoded the payload, such as `gzip`, stored as the header `x-outboxd-content-encoding`.
+    /// At most 255 bytes. Default: none.
+    pub fn content_encoding(self, encoding: impl Into<String>) -> Self {
+        self.header(properties::CONTENT_ENCODING, encoding.into())
+    }
+
+    /// The payload's media type, stored as the header `x-outboxd-content-type`.
+    /// At most 255 bytes. Default: the route's.
+    pub fn content_type(self, media_type: impl Into<String>) -> Self {
+        self.header(properties::CONTENT_TYPE, media_type.into())
     }
 
     /// Where it goes, whatever its route says; at most 200 bytes. Empty is the default exchange. Default: the route's.
@@ -184,7 +241,13 @@ impl NewEvent {
         }
         self.check_headers()?;
         self.check_times()?;
-        self.payload_text().map(|_| ())
+        match self.payload.0.len() {
+            length if length > PAYLOAD_MAX => {
+                Err(format!("the payload has {length} bytes, at most {PAYLOAD_MAX} can be sent"))
+            }
+            _ if self.is_binary => Ok(()),
+            _ => self.payload_text().map(drop),
+        }
     }
 
     fn check_headers(&self) -> Result<(), String> {
@@ -227,11 +290,12 @@ impl NewEvent {
         }
     }
 
+    pub(crate) fn payload_bytes(&self) -> &[u8] {
+        &self.payload.0
+    }
+
     pub(crate) fn payload_text(&self) -> Result<&str, String> {
         let bytes = &self.payload.0;
-        if bytes.len() > PAYLOAD_MAX {
-            return Err(format!("the payload has {} bytes, at most {PAYLOAD_MAX} can be sent", bytes.len()));
-        }
         if bytes.contains(&0) {
             return Err("the payload holds a NUL, which the database does not store in text".into());
         }
@@ -303,102 +367,4 @@ impl From<&Value> for NewPayload {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn payloads_come_in_several_forms() {
-        let event =
-            |payload: NewPayload| NewEvent::new("t").payload(payload).payload_text().map(str::to_owned);
-        assert_eq!(NewEvent::new("t").payload_text(), Ok("{}"));
-        for payload in
-            ["[1]".into(), "[1]".to_owned().into(), b"[1]".into(), b"[1]"[..].into(), json!([1]).into()]
-        {
-            assert_eq!(event(payload), Ok("[1]".into()));
-        }
-        assert_eq!(event((&json!("é")).into()), Ok("\"é\"".into()));
-        assert_eq!(event(b"\xff".into()), Err("the payload is not UTF-8".into()));
-    }
-
-    #[test]
-    fn headers_add_up() {
-        let event = NewEvent::new("t").header("a", 1).header("b", "x").header("a", true);
-        assert_eq!(event.headers, Some(json!({"a": true, "b": "x"})));
-        assert_eq!(
-            event.headers(json!({"c": null})).header("d", 1).headers,
-            Some(json!({"c": null, "d": 1}))
-        );
-        // What is wrong stays wrong, and is refused.
-        assert!(NewEvent::new("t").headers(json!([])).header("a", 1).check().is_err());
-    }
-
-    #[test]
-    fn what_could_never_be_sent_is_refused_by_name() {
-        let new = || NewEvent::new("t");
-        let long = |length: usize| "x".repeat(length);
-        let day = Duration::from_secs(24 * 60 * 60);
-        let cases = [
-            (NewEvent::new(""), "the event type is empty"),
-            (NewEvent::new(long(256)), "the event type has 256 bytes, at most 255 can be sent"),
-            (new().event_id(""), "the event id is empty"),
-            (new().event_id(long(256)), "the event id has 256 bytes, at most 255 can be sent"),
-            (new().ordering_key(long(1025)), "the ordering key has 1025 bytes, at most 1024 can be sent"),
-            (new().routing_key(long(256)), "the routing key has 256 bytes, at most 255 can be sent"),
-            (new().exchange(long(201)), "the exchange has 201 bytes, at most 200 can be sent"),
-            (new().exchange("a\0b"), "the exchange holds a NUL, which the database does not store in text"),
-            (new().payload("a\0b"), "the payload holds a NUL, which the database does not store in text"),
-            (new().headers(json!([1])), "the headers are not a JSON object"),
-            (new().headers(Value::Null), "the headers are not a JSON object"),
-            (new().header(long(256), 1), "a header's name is over 255 bytes long"),
-            (new().header("x", vec![1; 2_000]), "headers hold 2001 values, at most 2000 can be sent"),
-            (new().header("CC", 1), "header CC is not an array of routing keys"),
-            (
-                new().header("x", json!(["\0"])),
-                "the headers hold a NUL, which the database does not store in text",
-            ),
-            (new().header("x", long(131_072)), "the headers take 131083 bytes, at most 129872 can be sent"),
-            (new().expires_in(Duration::ZERO), "expires_in is zero"),
-            (new().expires_in(day).available_in(day), "it would expire before it is available"),
-            (new().expires_in(36_501 * day), "expires_in is more than 36500 days"),
-            (new().available_in(Duration::MAX), "available_in is more than 36500 days"),
-            (
-                new().available_at(DateTime::<Utc>::MAX_UTC),
-                "available_at is not within the years 1970 to 9999",
-            ),
-        ];
-        for (event, reason) in cases {
-            assert_eq!(event.check(), Err(reason.into()));
-        }
-        let longest = NewEvent::new(long(255))
-            .ordering_key(long(1024))
-            .exchange(long(200))
-            .routing_key("")
-            .header(long(255), long(100_000))
-            .expires_in(36_500 * day)
-            .available_at(std::time::SystemTime::now());
-        assert_eq!(longest.check(), Ok(()));
-    }
-
-    /// What is checked here must never be refused by the encoding, however the route fills the rest.
-    #[test]
-    fn the_largest_headers_still_fit_a_frame() {
-        use crate::config::Config;
-        use crate::event::{Event, Headers, Payload};
-        use crate::message::encode;
-
-        let largest = |length: usize| NewEvent::new("t").header("x", "y".repeat(length));
-        let length = (129_800..129_900).rev().find(|length| largest(*length).check().is_ok()).unwrap();
-        assert!(length < 129_899 && largest(131_072).check().is_err());
-        let routing = Config::new("postgres://h/d", "amqp://h").unwrap().routing;
-        let event = Event {
-            headers: Headers::Json(json!({"x": "y".repeat(length)}).to_string()),
-            created_at: Some(1),
-            expires_in: Some(Duration::from_secs(3600)),
-            last_error: Some("unconfirmed".into()),
-            ..Event::new(1, "i".repeat(255), "t".repeat(255))
-        };
-        assert!(encode(&event, Payload::Stored(Vec::new()), &routing).is_ok());
-    }
-}
+mod tests;

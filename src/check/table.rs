@@ -167,7 +167,7 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     }
     for (item, text) in [
         ("status", "takes every status"),
-        ("append", "the function is there, and the table takes what it writes"),
+        ("append", "the functions are there, and the table takes what they write"),
         ("indexes", "all four are there and usable"),
     ] {
         if !findings.iter().any(|it| it.item == item) {

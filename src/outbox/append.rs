@@ -1,10 +1,11 @@
 //! Appends events to the outbox, in the caller's transaction.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use postgres::Transaction;
 use postgres::error::SqlState;
-use postgres::types::Type;
+use postgres::types::{ToSql, Type};
 
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
@@ -14,8 +15,9 @@ use super::Ready;
 use super::connect::failure::failure;
 use super::connect::session::Opening;
 use super::ids;
-use super::sql::fill_append;
-use super::table::{function, init_command};
+use super::sql::{fill_append, filled, sql};
+use super::table::function::Function;
+use super::table::init_command;
 
 /// The most events that go to the server at once.
 const ROWS_MAX: usize = 10_000;
@@ -49,14 +51,12 @@ const DEFAULT_TABLE: &str = "event_outbox";
 #[derive(Debug, Clone)]
 pub struct Writer {
     table: TableName,
-    statement: String,
 }
 
 impl Writer {
     /// A writer for this table. Without a schema the search path of each session decides.
     pub fn new(table: TableName) -> Self {
-        let statement = fill_append(&function::name(&table));
-        Self { table, statement }
+        Self { table }
     }
 
     /// Writes one event, and returns its id.
@@ -79,6 +79,7 @@ impl Writer {
                 Error::new(Kind::Invalid, format!("event{which} could never be sent: {reason}"))
             })?;
         }
+        self.lock_keys(transaction, events)?;
         let mut ids = Vec::with_capacity(events.len());
         let mut rest = events;
         while !rest.is_empty() {
@@ -89,10 +90,30 @@ impl Writer {
         Ok(ids)
     }
 
+    /// Locks all keys in one call, which sorts them. Two batches therefore cannot deadlock.
+    fn lock_keys(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<()> {
+        let ordered = events.iter().filter(|it| it.is_ordered);
+        let keys: BTreeSet<&str> = ordered.filter_map(|it| it.ordering_key.as_deref()).collect();
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let statement =
+            filled(sql!("query/append_lock"), &[("function", &Function::LockKeys.name(&self.table))]);
+        let locked = transaction.query_typed(&statement, &[(&Vec::from_iter(keys), Type::TEXT_ARRAY)]);
+        locked.map(drop).map_err(|error| refused(&self.table, Function::LockKeys, &error))
+    }
+
     fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
-        let failed = |error: postgres::Error| refused(&self.table, &error);
-        let payloads = events.iter().map(NewEvent::payload_text).collect::<std::result::Result<Vec<_>, _>>();
-        let payloads = payloads.map_err(|reason| Error::new(Kind::Invalid, reason))?;
+        let (bytes, texts);
+        let (function, payloads): (_, (&(dyn ToSql + Sync), _)) = if events.iter().any(|it| it.is_binary) {
+            bytes = column(events, NewEvent::payload_bytes);
+            (Function::AppendBytes, (&bytes, Type::BYTEA_ARRAY))
+        } else {
+            let all = events.iter().map(NewEvent::payload_text).collect::<std::result::Result<Vec<_>, _>>();
+            texts = all.map_err(|reason| Error::new(Kind::Invalid, reason))?;
+            (Function::Append, (&texts, Type::TEXT_ARRAY))
+        };
+        let failed = |error: postgres::Error| refused(&self.table, function, &error);
         let seconds = |time: Duration| time.as_secs_f64();
         let delay = |due: Due| if let Due::In(delay) = due { Some(seconds(delay)) } else { None };
         // Microseconds up to the year 9999 are not exact in a double, milliseconds are.
@@ -102,10 +123,10 @@ impl Writer {
         let ids: Vec<String> = column(events, |it| it.event_id.clone().unwrap_or_else(ids::next));
         let rows = transaction
             .query_typed(
-                &self.statement,
+                &fill_append(&function.name(&self.table)),
                 &[
                     (&column(events, |it| &it.event_type), Type::TEXT_ARRAY),
-                    (&payloads, Type::TEXT_ARRAY),
+                    payloads,
                     (&column(events, |it| &it.ordering_key), Type::TEXT_ARRAY),
                     (&column(events, |it| it.headers.as_ref().map(ToString::to_string)), Type::TEXT_ARRAY),
                     (&column(events, |it| it.expires_in.map(seconds)), Type::FLOAT8_ARRAY),
@@ -131,13 +152,22 @@ fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> V
 }
 
 /// The error of a failed append. A refused value means an invalid event.
-fn refused(table: &TableName, error: &postgres::Error) -> Error {
+fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Error {
     let error_of = failure(&format!("writing an event into {table}"), error);
     match error.code().and_then(|it| it.code().get(..2)) {
         Some("22" | "23") => error_of.of_kind(Kind::Invalid),
+        _ if function == Function::LockKeys && error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED) => error_of
+            .with_remedy("retry the transaction; to avoid this, append all its events with one append_all, as its last step"),
+        _ if function == Function::LockKeys && error.code() == Some(&SqlState::OUT_OF_MEMORY) => {
+            error_of.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
+        }
+        _ if function == Function::AppendBytes && error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => {
+            let init = init_command(table);
+            error_of.with_remedy(format!("a binary payload needs a payload column of type bytea; once it is one, run: {init}"))
+        }
         // It is the application's role here, and not the relay's.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(
-            "grant the role insert on the table and execute on its function; \"Who may do what\" in the README says what it needs",
+            "grant the role insert on the table and execute on its function; see \"Rights\" in docs/deploy.md",
         ),
         _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
             error_of.with_remedy("is the transaction read-only, or the server a standby?")

@@ -3,6 +3,8 @@
 mod columns;
 mod ids;
 mod init;
+mod ordered;
+mod properties;
 mod refused;
 mod sql;
 mod transactions;

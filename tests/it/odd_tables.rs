@@ -216,7 +216,8 @@ fn the_optional_index_does_not_fail_init() {
 fn the_limits_of_the_role_do_not_end_init() {
     let mut world = World::new();
     table(&mut world, "add x int");
-    let sql = "create function slow() returns event_trigger language plpgsql as $$ begin perform pg_sleep(1.5); end $$;
+    let sql = "create function slow() returns event_trigger language plpgsql as $$
+            begin perform pg_sleep(1.5) where to_regproc('outbox_lock_keys') is null; end $$;
         create event trigger slow on ddl_command_end when tag in ('CREATE FUNCTION') execute function slow();
         do $$ declare it text; begin
             for it in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop

@@ -1,4 +1,4 @@
-//! The append function: its name, its text, and whether the database has the current one.
+//! The functions that writers call: their names, their texts, and whether the database has the current ones.
 
 use postgres::Client;
 use postgres::types::Type;
@@ -11,76 +11,157 @@ use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
 use crate::outbox::sql::{filled, quoted_table, sql, suffixed};
 
-const CREATE: &str = sql!("schema/0004_append");
-
-/// The quotes around the function's body.
+/// The quotes around a function's body.
 const BODY: &str = "$body$";
 
-/// The types of its parameters.
-const ARGUMENTS: &str = "(text, text, text, jsonb, interval, interval, text, text, text)";
+/// The append function of the first release. It still works.
+const FIRST_APPEND: &str = sql!("schema/0004_append");
 
-/// The function's quoted name, in the table's schema.
-pub(crate) fn name(table: &TableName) -> String {
-    let name = match table.name.as_str() {
-        "event_outbox" => "outbox_append".to_owned(),
-        _ => suffixed(table, "append"),
-    };
-    quoted_table(&TableName { schema: table.schema.clone(), name })
-}
-
-/// The SQL that makes it, for a table whose payload is of this type.
-pub(crate) fn create(table: &TableName, payload: PayloadType) -> String {
-    fill(&CREATE.replace(BODY, &dollar_quote("body", table)), table, payload)
-}
-
-/// The body, as the catalogue stores it.
-fn body(table: &TableName, payload: PayloadType) -> String {
-    fill(CREATE.split(BODY).nth(1).unwrap_or_default(), table, payload)
-}
-
-fn fill(text: &str, table: &TableName, payload: PayloadType) -> String {
-    let (name, table) = (name(table), quoted_table(table));
-    filled(text, &[("append", &name), ("table", &table), ("payload_value", payload.of_text())])
+/// A function that `init` makes beside the table.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Function {
+    Append,
+    LockKeys,
+    AppendOrdered,
+    /// Only for a `bytea` payload. An overload of `Append` would make grants that name it ambiguous.
+    AppendBytes,
 }
 
 /// What bears the name of one of our functions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FunctionState {
     Current,
+    /// As an earlier release left it. Writers that use nothing newer work.
+    Earlier,
     Missing,
     Outdated,
     /// Somebody else's function.
     Foreign,
 }
 
-/// `table` must have its schema.
-pub(super) fn state(client: &mut Client, table: &TableName, payload: PayloadType) -> Queried<FunctionState> {
-    let signature = format!("{}{ARGUMENTS}", name(table));
-    let rows = client.query_typed(sql!("query/append_state"), &[(&signature, Type::TEXT)])?;
-    let Some(row) = rows.first() else { return Ok(FunctionState::Missing) };
-    let (found, has_path, is_orphan): (&str, bool, bool) =
-        (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
-    // The first release printed SQL that names the table without its schema.
-    let bare = TableName { schema: None, ..table.clone() };
-    let writes_into = |it| found.contains(&format!(" into {} (", quoted_table(it)));
-    Ok(if found == body(table, payload) || has_path && found == body(&bare, payload) {
-        FunctionState::Current
-    } else if is_orphan || writes_into(table) || writes_into(&bare) {
-        FunctionState::Outdated
-    } else {
-        FunctionState::Foreign
-    })
+impl Function {
+    /// The functions of a table whose payload is of this type.
+    pub(super) fn all(payload: PayloadType) -> impl Iterator<Item = Self> {
+        let bytes = (payload == PayloadType::Bytea).then_some(Self::AppendBytes);
+        [Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
+    }
+
+    /// Its quoted name, in the table's schema.
+    pub(crate) fn name(self, table: &TableName) -> String {
+        let (suffix, short) = match self {
+            Self::Append => ("append", "append"),
+            Self::LockKeys => ("lock_keys", "lock_keys"),
+            Self::AppendOrdered => ("append_ordered", "ordered"),
+            Self::AppendBytes => ("append_bytes", "bytes"),
+        };
+        let name = match suffixed(table, suffix) {
+            _ if table.name == "event_outbox" => format!("outbox_{suffix}"),
+            whole if whole.starts_with(&table.name) => whole,
+            // The more of a long name is cut, the more tables would share a function's name.
+            _ => suffixed(table, short),
+        };
+        quoted_table(&TableName { schema: table.schema.clone(), name })
+    }
+
+    /// The SQL that makes it.
+    pub(super) fn create(self, table: &TableName, payload: PayloadType) -> String {
+        self.fill(&self.text().replace(BODY, &dollar_quote("body", table)), table, payload)
+    }
+
+    fn text(self) -> &'static str {
+        match self {
+            Self::LockKeys => sql!("schema/0009_lock_keys"),
+            Self::AppendOrdered => sql!("schema/0012_append_ordered"),
+            Self::Append | Self::AppendBytes => sql!("schema/0013_append"),
+        }
+    }
+
+    fn parameters(self) -> &'static str {
+        match self {
+            Self::LockKeys => "text[]",
+            Self::Append | Self::AppendOrdered => {
+                "text, text, text, jsonb, interval, interval, text, text, text"
+            }
+            Self::AppendBytes => "text, bytea, text, jsonb, interval, interval, text, text, text",
+        }
+    }
+
+    fn fill(self, text: &str, table: &TableName, payload: PayloadType) -> String {
+        let quoted = quoted_table(table);
+        let (payload_type, payload_value) = match self {
+            // Fails if the column has become text, which would silently take the bytes in hex.
+            Self::AppendBytes => ("bytea", format!("coalesce(payload, (null::{quoted}).payload)")),
+            _ => ("text", payload.of_text().into()),
+        };
+        filled(
+            &text.replace("$name$", &dollar_quote("name", table)),
+            &[
+                ("function", &self.name(table)),
+                ("append", &Self::Append.name(table)),
+                ("table", &quoted),
+                ("payload_type", payload_type),
+                ("payload_value", &payload_value),
+            ],
+        )
+    }
+
+    /// `table` must have its schema.
+    pub(super) fn state(
+        self,
+        client: &mut Client,
+        table: &TableName,
+        payload: PayloadType,
+    ) -> Queried<FunctionState> {
+        let signature = format!("{}({})", self.name(table), self.parameters());
+        let rows = client.query_typed(sql!("query/append_state"), &[(&signature, Type::TEXT)])?;
+        let Some(row) = rows.first() else {
+            return Ok(if self == Self::Append { FunctionState::Missing } else { FunctionState::Earlier });
+        };
+        let (found, has_path): (&str, bool) = (row.try_get("body")?, row.try_get("has_path")?);
+        // The first release printed SQL that names the table without its schema.
+        let bare = TableName { schema: None, ..table.clone() };
+        let is_made_by = |text: &str| {
+            let body = |table| self.fill(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
+            found == body(table) || has_path && found == body(&bare)
+        };
+        let target: Option<String> = row.try_get("target")?;
+        let is_for = |it: String| found.contains(&format!(" into {it} (")) || target == Some(it);
+        Ok(if is_made_by(self.text()) {
+            FunctionState::Current
+        } else if is_made_by(FIRST_APPEND) {
+            if row.try_get("is_altered")? { FunctionState::Current } else { FunctionState::Earlier }
+        } else if row.try_get("is_orphan")? || is_for(quoted_table(table)) || is_for(quoted_table(&bare)) {
+            FunctionState::Outdated
+        } else {
+            FunctionState::Foreign
+        })
+    }
 }
 
+/// The first function that does not work; else those that an earlier release did not make.
 pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Flaw>> {
-    let (what, first) = match state(client, &home.table, shape.payload())? {
-        FunctionState::Current => return Ok(None),
-        FunctionState::Missing => ("is missing, so every append through it fails", ""),
-        FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
-        FunctionState::Foreign => ("does not append to this table", "rename it, then "),
-    };
-    let remedy = format!("{first}run {}", init_command(&shape.table));
-    Ok(Some(Flaw::new("append", format!("function {} {what}", name(&home.table)), remedy)))
+    let (init, mut earlier) = (init_command(&shape.table), Vec::new());
+    for function in Function::all(shape.payload()) {
+        let name = function.name(&home.table);
+        let (what, first) = match function.state(client, &home.table, shape.payload())? {
+            FunctionState::Current => continue,
+            FunctionState::Earlier => {
+                earlier.push(name);
+                continue;
+            }
+            FunctionState::Missing => ("is missing, so every append through it fails", ""),
+            FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
+            FunctionState::Foreign => ("does not append to this table", "rename it, then "),
+        };
+        return Ok(Some(Flaw::new(
+            "append",
+            format!("function {name} {what}"),
+            format!("{first}run {init}"),
+        )));
+    }
+    let what =
+        format!("plain appends work, but this version's {} must still be installed", earlier.join(", "));
+    Ok((!earlier.is_empty()).then(|| Flaw::new("append", what, format!("as the table's owner, run {init}"))))
 }
 
 #[cfg(test)]
@@ -99,20 +180,26 @@ mod tests {
             ("app.Events", r#""app"."Events_append""#),
             (r#""a.b"."it""s""#, r#""a.b"."it""s_append""#),
         ] {
-            assert_eq!(name(&table(of)), expected);
+            assert_eq!(Function::Append.name(&table(of)), expected);
         }
-        assert_eq!(name(&table(&"é".repeat(31))).len(), 2 + 63);
+        assert_eq!(Function::Append.name(&table(&"é".repeat(31))).len(), 2 + 63);
+    }
+
+    /// The indexes tell tables apart by the first 52 bytes of their names.
+    #[test]
+    fn long_tables_that_can_share_a_schema_share_no_function() {
+        let [a, b] = ["a", "b"].map(|last| table(&("x".repeat(51) + last)));
+        assert!(Function::all(PayloadType::Bytea).all(|it| it.name(&a) != it.name(&b)));
     }
 
     #[test]
     fn every_placeholder_is_filled() {
-        for payload in [PayloadType::Text, PayloadType::Json, PayloadType::Jsonb, PayloadType::Bytea] {
-            let text = create(&table("app.t"), payload);
+        for function in Function::all(PayloadType::Bytea) {
+            let text = function.create(&table("app.t"), PayloadType::Bytea);
             assert!(
-                !text.contains("{append") && !text.contains("{table") && !text.contains("{payload"),
+                !["{function", "{append", "{table", "{payload"].iter().any(|it| text.contains(it)),
                 "{text}"
             );
-            assert!(text.contains(&body(&table("app.t"), payload)) && text.contains(payload.of_text()));
         }
     }
 }

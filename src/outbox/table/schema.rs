@@ -1,4 +1,4 @@
-//! `init`: creates the table and its append function, or adds what an existing table lacks.
+//! `init`: creates the table and its functions, or adds what an existing table lacks.
 //!
 //! It first asks everything that could make it refuse. Then it makes the quick changes in one transaction, and the slow
 //! ones without blocking writers. Only one `init` works on a table at a time. If it dies, the next one goes on from there.
@@ -11,7 +11,7 @@ use postgres::error::SqlState;
 use postgres::types::Type;
 
 use super::advice::refuse;
-use super::function::{self, FunctionState};
+use super::function::{Function, FunctionState};
 use super::index::{self, IndexState};
 use super::sequence;
 use super::shape::{Home, PayloadType, Shape};
@@ -45,8 +45,11 @@ pub enum Initialised {
 
 /// The SQL that `init` would apply to a database without the table.
 pub fn schema_sql(table: &TableName) -> String {
-    let function = ddl::in_schema(table, |table| function::create(table, PayloadType::Text));
-    [ddl::schema_create(table), ddl::create(table), function].join("\n")
+    let payload = PayloadType::Text;
+    let functions = ddl::in_schema(table, |table| {
+        Function::all(payload).map(|it| it.create(table, payload)).collect::<Vec<_>>().join("\n")
+    });
+    [ddl::schema_create(table), ddl::create(table), functions].join("\n")
 }
 
 /// Creates the table, or completes it.
@@ -92,6 +95,15 @@ fn build_index(client: &mut Client, table: &TableName, suffix: &str) -> Queried<
     }
 }
 
+/// Returns whether it changed anything. Applications call `init` at their start, also with roles that may change nothing.
+/// That must go on working on the table of an earlier release.
+fn upgrade(client: &mut Client, statements: &[String]) -> Queried<bool> {
+    match client.batch_execute(&statements.join("\n")) {
+        Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(false),
+        done => done.map(|()| !statements.is_empty()),
+    }
+}
+
 /// One run of `init`.
 struct Init<'a> {
     client: &'a mut Client,
@@ -113,15 +125,17 @@ impl Init<'_> {
         if indexes.contains(&"keys") && shape.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let changes = [self.table_changes(&shape, &home)?, self.function_changes(&shape, &home)?].concat();
+        let (functions, upgrades) = self.function_changes(&shape, &home)?;
+        let changes = [self.table_changes(&shape, &home)?, functions].concat();
 
         // The statements of one batch are one transaction.
         self.patiently(|client| client.batch_execute(&changes.join("\n")))?;
+        let is_upgraded = self.patiently(|client| upgrade(client, &upgrades))?;
         if !shape.exists() {
             return Ok(Initialised::Created);
         }
         self.patiently(|client| client.batch_execute(&ddl::validation(table)))?;
-        let mut is_changed = !changes.is_empty();
+        let mut is_changed = is_upgraded || !changes.is_empty();
         for suffix in indexes {
             is_changed |= self.patiently(|client| build_index(client, &home.table, suffix))?;
         }
@@ -205,24 +219,29 @@ impl Init<'_> {
         Ok(changes)
     }
 
-    fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<Vec<String>> {
-        let (table, mut changes) = (&home.table, Vec::new());
-        match self.patiently(|client| function::state(client, table, shape.payload()))? {
-            FunctionState::Current => {}
-            FunctionState::Missing | FunctionState::Outdated => {
-                changes.push(function::create(table, shape.payload()))
-            }
-            FunctionState::Foreign => {
-                let name = function::name(table);
-                return Err(self.name_taken(format!(
-                    "function {name} exists and does not append to table {}",
-                    self.table
-                )));
+    /// The statements that are needed, and those that only add to what an earlier release made.
+    fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<(Vec<String>, Vec<String>)> {
+        let (table, payload) = (&home.table, shape.payload());
+        let (mut changes, mut upgrades) = (Vec::new(), Vec::new());
+        for function in Function::all(payload) {
+            match self.patiently(|client| function.state(client, table, payload))? {
+                FunctionState::Current => {}
+                FunctionState::Earlier => upgrades.push(function.create(table, payload)),
+                FunctionState::Missing | FunctionState::Outdated => {
+                    changes.push(function.create(table, payload))
+                }
+                FunctionState::Foreign => {
+                    let name = function.name(table);
+                    return Err(self.name_taken(format!(
+                        "function {name} exists and does not append to table {}",
+                        self.table
+                    )));
+                }
             }
         }
         if self.notifies {
             match self.patiently(|client| notify::state(client, table))? {
-                FunctionState::Current => {}
+                FunctionState::Current | FunctionState::Earlier => {}
                 FunctionState::Missing | FunctionState::Outdated => changes.push(notify::notify_sql(table)),
                 FunctionState::Foreign => {
                     let name = notify::signature(table);
@@ -232,7 +251,7 @@ impl Init<'_> {
                 }
             }
         }
-        Ok(changes)
+        Ok((changes, upgrades))
     }
 
     fn name_taken(&self, what: String) -> Error {

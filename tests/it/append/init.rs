@@ -1,8 +1,10 @@
 //! `init` and the function: it makes it, brings it up to date, and leaves alone what is not its own.
 
+use outboxd::{NewEvent, append};
 use postgres::Client;
 
 use crate::harness::{Proc, Servers};
+use crate::odd_tables::{complaints, init};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 const SIGNATURE: &str = "outbox_append(text, text, text, jsonb, interval, interval, text, text, text)";
@@ -59,4 +61,59 @@ fn somebody_elses_function_of_that_name_is_left_alone() {
     assert!(refused.stderr.contains("does not append to table outbox"), "{refused:?}");
     world.client.execute("select outbox_append('t', '{}')", &[]).unwrap();
     assert_eq!(world.count("WAITING"), 1);
+}
+
+/// The table and the function of the first release, without rows.
+fn first_release() -> World {
+    let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    let sql = include_str!("../../released/0.1.0/table-v1.sql");
+    world.database.connect().batch_execute(&format!("{sql}; truncate public.event_outbox")).unwrap();
+    world
+}
+
+#[test]
+fn an_earlier_install_works_with_a_warning_until_its_owner_runs_init() {
+    let mut world = first_release();
+    let said = complaints(&world);
+    assert!(
+        said.starts_with("warning append plain appends work") && said.contains("outbox_append_ordered"),
+        "{said}"
+    );
+    assert_eq!(world.outboxd(&["check"]).code, Some(0));
+    let event = NewEvent::new("t").ordering_key("k");
+    super::append_one(&mut world.client, &event);
+    let refused = append(&mut world.client.transaction().unwrap(), &event.clone().ordered()).unwrap_err();
+    assert!(refused.to_string().contains("outboxd init"), "{refused}");
+
+    let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
+    let tried = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &reader)], DEADLINE);
+    assert!(tried.code == Some(0) && tried.stderr.contains("as the table's owner"), "{tried:?}");
+
+    assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");
+    assert_eq!(complaints(&world), "");
+    assert!(definition(&mut world.client).contains("x-outboxd-priority"));
+    super::append_one(&mut world.client, &event.ordered());
+}
+
+#[test]
+fn an_upgrade_keeps_a_function_that_was_made_security_definer() {
+    let mut world = first_release();
+    world.client.batch_execute("alter function outbox_append security definer").unwrap();
+    init(&world, 0);
+    world
+        .client
+        .batch_execute("set role pg_read_all_data; select outbox_append_ordered('t', '{}', 'k')")
+        .unwrap();
+}
+
+#[test]
+fn every_function_follows_a_renamed_schema() {
+    let mut world = World::new();
+    world.client.batch_execute("alter schema public rename to app").unwrap();
+    let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
+    assert_eq!((made.code, made.stderr.as_str()), (Some(0), ""));
+    world
+        .client
+        .batch_execute("select app.outbox_lock_keys('{k}'), app.outbox_append_ordered('t', '{}', 'k')")
+        .unwrap();
 }
