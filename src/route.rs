@@ -62,6 +62,21 @@ pub fn find<'a>(routes: &'a [Route], fallback: &'a Destination, event_type: &str
         .map_or(fallback, |route| &route.destination)
 }
 
+/// A warning and its remedy for each route that uses `#` as a RabbitMQ binding would. Here it is an ordinary character.
+pub(crate) fn false_wildcards(routes: &[Route]) -> impl Iterator<Item = (String, String)> {
+    routes.iter().zip(1..).filter_map(|(route, number)| {
+        let pattern = &route.event_type.0;
+        let words: Vec<_> = pattern.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
+        let meant = words.join(".");
+        (meant != *pattern).then(|| {
+            (
+                format!("route {number}, {pattern}, matches only event types with a literal #"),
+                format!("write {meant}; the wildcard of routes is *, and it matches dots too"),
+            )
+        })
+    })
+}
+
 /// An exact event type, or one with `*` for any run of characters, the empty one and dots included.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern(String);

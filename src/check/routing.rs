@@ -5,7 +5,7 @@ use crate::error::{Kind, Server};
 use crate::event::{Event, Outcome, Payload};
 use crate::message::encode;
 use crate::outbox::EventKind;
-use crate::route::{Destination, Route, Unroutable};
+use crate::route::{Destination, Route, Unroutable, false_wildcards};
 
 use super::{Finding, State};
 
@@ -228,9 +228,11 @@ pub(super) fn delayed(routing: &Routing, kinds: &[EventKind]) -> Vec<Finding> {
         .collect()
 }
 
-/// Warns of routes that never match, because an earlier route matches all their types.
+/// Warns of routes that never match: they take `#` for a wildcard, or an earlier route matches all their types.
 pub(super) fn unreachable(routing: &Routing) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mut findings: Vec<_> = false_wildcards(&routing.routes)
+        .map(|(what, remedy)| Finding::warning("routes", what, remedy))
+        .collect();
     for (at, route) in routing.routes.iter().enumerate() {
         let pattern = route.event_type.to_string();
         // A pattern that matches this one as a text matches every type that this one does.

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::Told;
 use crate::harness::{ExchangeType, unique};
-use crate::world::World;
+use crate::world::{DEADLINE, World};
 
 #[test]
 fn types_in_the_table_and_in_routes_are_shown_with_where_they_go() {
@@ -123,4 +123,16 @@ fn events_with_an_x_delay_header_are_warned_of() {
     Told::of(&world, &[]).ends(0).is("route", "warning", &["x-delayed-message", "unroutable = \"accept\""]);
     world.configure(&format!("{route}unroutable = \"accept\""));
     Told::of(&world, &[]).ends(0).lacks("route");
+}
+
+#[test]
+fn a_hash_that_is_meant_as_a_wildcard_is_accepted_with_a_warning() {
+    let world = World::new();
+    let route = |pattern| format!("[[route]]\nevent_type = '{pattern}'\nexchange = 'amq.topic'\n");
+    world.configure(&["Order#paid", "order.#"].map(route).concat());
+    let words = ["route 2, order.#", "literal #", "write order.*"];
+    Told::of(&world, &[]).ends(0).is("routes", "warning", &words);
+    let logged = world.once(&[], 0).stderr;
+    assert!(words.iter().all(|it| logged.matches(it).count() == 1), "{logged}");
+    world.start(&[]).wait_for_line("write order.*", DEADLINE);
 }
