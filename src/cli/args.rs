@@ -101,7 +101,7 @@ fn action(name: &str, matches: &ArgMatches) -> Option<Action> {
 }
 
 /// The whole command line.
-fn command() -> Command {
+pub(crate) fn command() -> Command {
     let verbose = Arg::new("verbose").short('v').long("verbose").action(ArgAction::Count).global(true);
     Command::new("outboxd")
         .version(env!("CARGO_PKG_VERSION"))
@@ -245,7 +245,7 @@ mod tests {
 
     #[test]
     fn commands_say_what_to_do() {
-        let cases: [(&[&str], Action); 10] = [
+        let cases: [(&[&str], Action); 8] = [
             (&["init"], Action::Init { print: false, inbox: false, notify: false }),
             (&["init", "--print", "--notify"], Action::Init { print: true, inbox: false, notify: true }),
             (&["run"], Action::Run),
@@ -262,47 +262,6 @@ mod tests {
             ),
             (&["check", "--json"], Action::Check { json: true }),
             (&["status", "--json"], Action::Status { json: true }),
-            (
-                &["enqueue", "order.paid"],
-                Action::Enqueue(Enqueue {
-                    event_type: "order.paid".into(),
-                    payload: "{}".into(),
-                    ordering_key: None,
-                    headers: None,
-                    exchange: None,
-                    routing_key: None,
-                    expires_in: None,
-                    delay: None,
-                }),
-            ),
-            (
-                &[
-                    "enqueue",
-                    "t",
-                    "-5",
-                    "--ordering-key",
-                    "-k",
-                    "--headers",
-                    "{\"a\": 1}",
-                    "--exchange",
-                    "",
-                    "--routing-key=r",
-                    "--expires-in",
-                    "1h 30m",
-                    "--delay",
-                    "0s",
-                ],
-                Action::Enqueue(Enqueue {
-                    event_type: "t".into(),
-                    payload: "-5".into(),
-                    ordering_key: Some("-k".into()),
-                    headers: Some("{\"a\": 1}".into()),
-                    exchange: Some(String::new()),
-                    routing_key: Some("r".into()),
-                    expires_in: Some(Duration::from_secs(5400)),
-                    delay: Some(Duration::ZERO),
-                }),
-            ),
         ];
         for (line, expected) in cases {
             assert_eq!(parsed(line).unwrap().action, expected, "{line:?}");

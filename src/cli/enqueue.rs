@@ -1,20 +1,33 @@
 //! `outboxd enqueue`: appends one event, for trying things out and for scripts.
 
-use std::io::{Read, stdin};
+mod payload;
+
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command};
-use outboxd::config::{Database, parse_duration};
+use clap::{Arg, ArgMatches, Command, value_parser};
+use outboxd::config::{Database, Given, GivenRoute, Parts, Problems, Routing, parse_duration};
 use outboxd::event::NewEvent;
-use outboxd::outbox;
-use serde_json::Value;
+use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
+use outboxd::{outbox, route};
+use serde_json::{Value, json};
 
-use super::args::{examples, settings};
+use super::args::{examples, settings, switch};
 use super::exit::Exit;
 use super::print;
+use payload::Payload;
 
-/// The longest payload that is read from standard input, in bytes: RabbitMQ's own limit.
-const STDIN_MAX: u64 = 512 << 20;
+/// The settings that `enqueue` uses.
+pub(crate) struct Target {
+    database: Database,
+    /// Tells the content type. None if it is invalid, which does not keep an event from being written.
+    routing: Option<Routing>,
+}
+
+impl Target {
+    pub(super) fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
+        Ok(Self { database: Database::from_given(given)?, routing: Parts::from_given(given, routes).routing })
+    }
+}
 
 /// The event that `enqueue` appends, as it was given.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +35,13 @@ pub(crate) struct Enqueue {
     pub(crate) event_type: String,
     /// `-` is standard input. Default: `{}`.
     pub(crate) payload: String,
+    /// Whether the payload may be anything, whatever its content type says.
+    pub(crate) raw: bool,
     pub(crate) ordering_key: Option<String>,
+    /// Whether the key is locked first.
+    pub(crate) ordered: bool,
+    /// The reserved headers that flags set.
+    pub(crate) properties: Vec<(&'static str, Value)>,
     /// The text of a JSON object.
     pub(crate) headers: Option<String>,
     pub(crate) exchange: Option<String>,
@@ -66,15 +85,33 @@ pub(super) fn command() -> Command {
                 .help("the message's body; - is standard input [{}]"),
         )
         .next_help_heading("Event")
+        .arg(switch("raw", "take the payload as it is, even if it is not JSON"))
         .arg(
             text("event_ordering_key", "ordering-key", "KEY")
                 .help("events with one key leave in order; routing keys can name it"),
+        )
+        .arg(
+            switch("ordered", "wait for the key's lock, as outbox_append_ordered does")
+                .requires("event_ordering_key"),
         )
         .arg(text("event_headers", "headers", "JSON").help("an object: the message's headers"))
         .arg(text("event_exchange", "exchange", "NAME").help("where it goes, whatever the routes say"))
         .arg(text("event_routing_key", "routing-key", "KEY").help("its routing key, whatever the routes say"))
         .arg(time("event_expires_in", "expires-in").help("it expires if it is not sent by then"))
         .arg(time("event_delay", "delay").help("it is not due before then"))
+        .next_help_heading("Message")
+        .arg(text(CONTENT_TYPE, "content-type", "TYPE").help("its media type, whatever the routes say"))
+        .arg(
+            text(CONTENT_ENCODING, "content-encoding", "NAME")
+                .help("how you have encoded the payload, such as gzip"),
+        )
+        .arg(
+            text(PRIORITY, "priority", "N")
+                .value_parser(value_parser!(u8))
+                .help("its priority in the queue, 0 to 255"),
+        )
+        .arg(text(CORRELATION_ID, "correlation-id", "ID").help("the request that it belongs to"))
+        .arg(text(REPLY_TO, "reply-to", "QUEUE").help("where replies go"))
         .after_help(examples(
             "outboxd enqueue order.paid '{\"order\": 7}' --ordering-key order-7",
             "outboxd enqueue report.ready - --delay 5m < report.json",
@@ -85,10 +122,16 @@ pub(super) fn command() -> Command {
 pub(super) fn read(matches: &ArgMatches) -> Option<Enqueue> {
     let text = |id: &str| matches.get_one::<String>(id).cloned();
     let time = |id: &str| matches.get_one::<Duration>(id).copied();
+    let texts =
+        [CONTENT_TYPE, CONTENT_ENCODING, CORRELATION_ID, REPLY_TO].map(|it| Some((it, text(it)?.into())));
+    let priority = matches.get_one::<u8>(PRIORITY).map(|it| (PRIORITY, Value::from(*it)));
     Some(Enqueue {
         event_type: text("event_type")?,
         payload: text("payload")?,
+        raw: matches.get_flag("raw"),
         ordering_key: text("event_ordering_key"),
+        ordered: matches.get_flag("ordered"),
+        properties: texts.into_iter().flatten().chain(priority).collect(),
         headers: text("event_headers"),
         exchange: text("event_exchange"),
         routing_key: text("event_routing_key"),
@@ -98,21 +141,47 @@ pub(super) fn read(matches: &ArgMatches) -> Option<Enqueue> {
 }
 
 /// Appends the event and prints its id.
-pub(crate) fn enqueue(database: &Database, asked: Enqueue) -> Exit {
-    let payload = match asked.payload.as_str() {
-        "-" => match read_stdin() {
-            Ok(payload) => payload,
-            Err(reason) => {
-                print::error(format_args!("payload from standard input: {reason}"));
-                return Exit::Usage;
-            }
-        },
-        _ => asked.payload,
+pub(crate) fn enqueue(target: &Target, asked: Enqueue) -> Exit {
+    let (event, warning) = match event(asked, target.routing.as_ref()) {
+        Ok(it) => it,
+        Err(reason) => {
+            print::error(reason);
+            return Exit::Usage;
+        }
     };
-    let mut event = NewEvent::new(asked.event_type).payload(payload);
+    match outbox::enqueue(&target.database, &event) {
+        Ok(id) => {
+            warning.iter().for_each(|it| log::warn!("the event is written, but {it}"));
+            print::line(id);
+            Exit::Done
+        }
+        Err(error) => {
+            print::error(&error);
+            error.kind().into()
+        }
+    }
+}
+
+/// The event and a warning about its payload, or why it is refused.
+fn event(asked: Enqueue, routing: Option<&Routing>) -> Result<(NewEvent, Option<String>), String> {
     // Invalid JSON becomes null, which `check` refuses as not an object.
-    if let Some(headers) = asked.headers {
-        event = event.headers(serde_json::from_str(&headers).unwrap_or(Value::Null));
+    let mut headers = asked.headers.map(|it| serde_json::from_str(&it).unwrap_or(Value::Null));
+    for (name, value) in asked.properties {
+        if let Value::Object(headers) = headers.get_or_insert_with(|| json!({})) {
+            headers.insert(name.into(), value);
+        }
+    }
+    let payload = Payload::read(asked.payload)?;
+    let routed =
+        routing.map(|it| route::find(&it.routes, &it.fallback, &asked.event_type).content_type.as_str());
+    let warning = if asked.raw { None } else { payload.check(headers.as_ref(), routed)? };
+
+    let mut event = payload.put_into(NewEvent::new(asked.event_type));
+    if let Some(headers) = headers {
+        event = event.headers(headers);
+    }
+    if asked.ordered {
+        event = event.ordered();
     }
     if let Some(key) = asked.ordering_key {
         event = event.ordering_key(key);
@@ -129,27 +198,6 @@ pub(crate) fn enqueue(database: &Database, asked: Enqueue) -> Exit {
     if let Some(delay) = asked.delay {
         event = event.available_in(delay);
     }
-    if let Err(reason) = event.check() {
-        print::error(format_args!("the event could never be sent: {reason}"));
-        return Exit::Usage;
-    }
-    match outbox::enqueue(database, &event) {
-        Ok(id) => {
-            print::line(id);
-            Exit::Done
-        }
-        Err(error) => {
-            print::error(&error);
-            error.kind().into()
-        }
-    }
-}
-
-fn read_stdin() -> Result<String, String> {
-    let mut text = String::new();
-    let length = stdin().take(STDIN_MAX + 1).read_to_string(&mut text).map_err(|error| error.to_string())?;
-    if u64::try_from(length).is_ok_and(|length| length > STDIN_MAX) {
-        return Err(format!("over {STDIN_MAX} bytes"));
-    }
-    Ok(text)
+    event.check().map_err(|reason| format!("the event could never be sent: {reason}"))?;
+    Ok((event, warning))
 }

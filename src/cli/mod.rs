@@ -1,6 +1,6 @@
 //! From arguments and environment to a command, and from its end to an exit code. Knows no SQL and no AMQP.
 
-mod args;
+pub(crate) mod args;
 mod check;
 mod enqueue;
 mod exit;
@@ -74,7 +74,8 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
         Action::Init { inbox: true, .. } => database().map(|it| init::apply_inbox(&it)),
         Action::Init { print: true, notify, .. } => table().map(|it| init::print(&it, *notify)),
         Action::Init { notify, .. } => database().map(|it| init::apply(&it, *notify)),
-        Action::Enqueue(event) => database().map(|it| enqueue::enqueue(&it, event.clone())),
+        Action::Enqueue(event) => settings::read(matches, variables(), enqueue::Target::from_given)
+            .map(|it| enqueue::enqueue(&it, event.clone())),
         Action::Run => config().map(|it| relay::run(it, Manager::of(&environment, std::process::id()))),
         Action::Once(asked) if asked.dry_run => config().map(|it| preview::preview(&it)),
         Action::Once(asked) => config().map(|it| once::once(it, asked)),

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::ends;
-use crate::harness::Proc;
+use crate::harness::{Output, Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 #[test]
@@ -104,4 +104,104 @@ fn a_payload_that_is_not_text_is_refused() {
     assert_eq!(refused.code, Some(64), "{refused:?}");
     assert!(refused.stderr.contains("payload from standard input"), "{refused:?}");
     assert_eq!(world.count("WAITING"), 0);
+}
+
+/// Runs a shell command in which `$OUTBOXD` is the binary.
+fn shell(world: &World, script: &str) -> Output {
+    let environment =
+        [("DATABASE_URL", world.database.url.as_str()), ("OUTBOXD", OUTBOXD), ("SHELL", "/bin/sh")];
+    Proc::run("sh", &["-c", script], &environment, DEADLINE)
+}
+
+#[test]
+fn a_script_is_warned_of_a_payload_that_is_not_json_and_goes_on() {
+    let mut world = World::new();
+    world
+        .configure("workers = 0\n[[route]]\nevent_type = 'text'\nexchange = ''\ncontent_type = 'text/plain'");
+    let deep = "[".repeat(500) + &"]".repeat(500);
+    let cases = [
+        (&["t", "{secret: 7}"][..], "is not JSON (key must be a string at line 1 column 2)"),
+        (&["t", "Cargo.toml"], "send a file with - < FILE"),
+        (&["t", ""], "--raw"),
+        (&["t", "{secret: 7}", "--raw"], ""),
+        (&["t", "a,b", "--content-type", "text/csv"], ""),
+        (&["t", "a,b", "--headers", r#"{"x-outboxd-content-type": "text/csv"}"#], ""),
+        (&["text", "hello"], ""),
+        (&["t", "-5", "--ordering-key", "-k", "--exchange", "", "--delay", "0s"], ""),
+        (&["t", &deep], ""),
+    ];
+    for (arguments, warning) in cases {
+        let it = world.outboxd(&[&["enqueue", "--config", world.config_path()], arguments].concat());
+        assert_eq!((it.code, it.stderr.is_empty()), (Some(0), warning.is_empty()), "{it:?}");
+        assert!(it.stderr.contains(warning) && !it.stderr.contains("secret"), "{it:?}");
+        let stored = world
+            .client
+            .query_one("select payload from event_outbox where event_id = $1", &[&it.stdout.trim_end()]);
+        assert_eq!(stored.unwrap().get::<_, &str>(0), arguments[1]);
+    }
+}
+
+#[test]
+fn a_payload_that_is_not_json_is_refused_at_a_prompt_or_if_it_is_declared_to_be() {
+    let mut world = World::new();
+    // All on a terminal. `set -m` is the job control of an interactive shell.
+    for (line, code) in [
+        ("set -m; $OUTBOXD enqueue t {order:7}; exit", 64),
+        ("set -m; echo hello | $OUTBOXD enqueue t -; exit", 0),
+        ("$OUTBOXD enqueue t {order:7}; exit", 0),
+        ("exec $OUTBOXD enqueue t {order:7}", 0),
+        ("$OUTBOXD enqueue t {order:7} --content-type \"application/x+JSON; v=1\"", 64),
+    ] {
+        let it = shell(&world, &format!("script -qec '{line}' /dev/null"));
+        assert!(it.code == Some(code) && it.stdout.contains("is not JSON"), "{line}: {it:?}");
+    }
+    assert_eq!(world.count("WAITING"), 3);
+}
+
+#[test]
+fn a_compressed_payload_arrives_from_a_bytea_table_with_its_properties() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let script = format!(
+        "gzip -n < Cargo.toml | $OUTBOXD enqueue {queue} - --content-encoding gzip --priority 3 --correlation-id c \
+         --reply-to r --headers '{{\"a\": 1, \"x-outboxd-priority\": 9}}'"
+    );
+    let refused = shell(&world, &script);
+    assert!(refused.code == Some(78) && refused.stderr.contains("of type bytea"), "{refused:?}");
+    world
+        .client
+        .batch_execute("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')")
+        .unwrap();
+    world.outboxd(&["init"]);
+    assert_eq!(shell(&world, &script).stderr, "");
+    world.once(&["--min-age", "0s"], 0);
+    let it = world.broker.drain_ready(&queue).remove(0);
+    assert_eq!(
+        it.body,
+        std::process::Command::new("gzip").args(["-nc", "Cargo.toml"]).output().unwrap().stdout
+    );
+    assert_eq!(
+        json!([
+            it.content_type,
+            it.content_encoding,
+            it.priority,
+            it.correlation_id,
+            it.reply_to,
+            it.headers.len()
+        ]),
+        json!(["application/json", "gzip", 3, "c", "r", 1])
+    );
+}
+
+#[test]
+fn ordered_waits_for_the_lock_of_its_key() {
+    let world = World::new();
+    let mut holder = world.database.connect();
+    holder.batch_execute("begin; select outbox_lock_keys('{k}')").unwrap();
+    let arguments = ["enqueue", "t", "--ordering-key", "k", "--ordered"];
+    let waiting = Proc::spawn(OUTBOXD, &arguments, &[("DATABASE_URL", &world.database.url)]);
+    let blocked = "select from pg_locks where not granted and pg_backend_pid() = any (pg_blocking_pids(pid))";
+    wait_until("it waits", DEADLINE, || holder.query_opt(blocked, &[]).unwrap());
+    holder.batch_execute("commit").unwrap();
+    assert_eq!(waiting.wait(DEADLINE).code, Some(0));
 }

@@ -1,0 +1,93 @@
+//! The payload of `enqueue`: reads it, and catches one that is not JSON although its content type says so.
+
+use std::fs;
+use std::io::{IsTerminal, Read, stdin, stdout};
+use std::path::Path;
+
+use outboxd::NewEvent;
+use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+/// The longest payload that is read from standard input, in bytes: RabbitMQ's own limit.
+const STDIN_MAX: u64 = 512 << 20;
+
+pub(super) enum Payload {
+    Argument(String),
+    Piped(String),
+    /// From standard input, and nothing that a text column could hold.
+    Binary(Vec<u8>),
+}
+
+impl Payload {
+    /// The argument itself, or standard input for `-`.
+    pub(super) fn read(argument: String) -> Result<Self, String> {
+        if argument != "-" {
+            return Ok(Self::Argument(argument));
+        }
+        let (mut input, mut bytes) = (stdin().take(STDIN_MAX + 1), Vec::new());
+        input.read_to_end(&mut bytes).map_err(|error| format!("payload from standard input: {error}"))?;
+        if input.limit() == 0 {
+            return Err(format!("payload from standard input: over {STDIN_MAX} bytes"));
+        }
+        if bytes.contains(&0) {
+            return Ok(Self::Binary(bytes));
+        }
+        Ok(String::from_utf8(bytes).map_or_else(|error| Self::Binary(error.into_bytes()), Self::Piped))
+    }
+
+    /// Refuses a payload that should be JSON and is not. Returns a warning instead where a script may rely on the event
+    /// being written. `routed` is the route's content type.
+    pub(super) fn check(
+        &self,
+        headers: Option<&Value>,
+        routed: Option<&str>,
+    ) -> Result<Option<String>, String> {
+        let header = |name: &str| headers?.get(name)?.as_str();
+        let content_type = header(CONTENT_TYPE).or(routed).filter(|it| is_json(it));
+        let (Some(content_type), None) = (content_type, header(CONTENT_ENCODING)) else { return Ok(None) };
+        let (Self::Argument(text) | Self::Piped(text)) = self else {
+            return Err(format!(
+                "the payload from standard input is binary, and its content type is {content_type}: \
+                 give --content-encoding, --content-type or --raw"
+            ));
+        };
+        let Err(error) = serde_json::from_str::<IgnoredAny>(text) else { return Ok(None) };
+        let is_argument = matches!(self, Self::Argument(_));
+        let fix =
+            if is_argument && Path::new(text).is_file() { "send a file with - < FILE" } else { "correct it" };
+        let reason = format!(
+            "the payload is not JSON ({error}), and its content type is {content_type}: {fix}, or give --content-type or --raw"
+        );
+        if header(CONTENT_TYPE).is_some() || is_argument && is_typed_at_a_prompt() {
+            Err(reason)
+        } else {
+            Ok(Some(reason))
+        }
+    }
+
+    pub(super) fn put_into(self, event: NewEvent) -> NewEvent {
+        match self {
+            Self::Argument(text) | Self::Piped(text) => event.payload(text),
+            Self::Binary(bytes) => event.binary_payload(bytes),
+        }
+    }
+}
+
+/// True for `application/json`, `application/cloudevents+json; charset=utf-8` and the like.
+fn is_json(content_type: &str) -> bool {
+    let essence = content_type.split(';').next().unwrap_or_default().trim();
+    essence.rsplit(['/', '+']).next().is_some_and(|it| it.eq_ignore_ascii_case("json"))
+}
+
+/// A script may have a terminal too. But only an interactive shell gives each command a process group of its own, within
+/// the shell's session. False where there is no `/proc`.
+fn is_typed_at_a_prompt() -> bool {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    let [_state, _parent, group, session, ..] = fields[..] else { return false };
+    stdin().is_terminal()
+        && stdout().is_terminal()
+        && group == std::process::id().to_string()
+        && group != session
+}
