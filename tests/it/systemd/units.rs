@@ -7,7 +7,15 @@ use std::{env, fs};
 use crate::harness::{Proxy, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-const UNITS: [&str; 3] = ["outboxd.service", "outboxd-once.service", "outboxd.timer"];
+/// The services come first.
+const UNITS: [&str; 6] = [
+    "outboxd.service",
+    "outboxd-once.service",
+    "outboxd@.service",
+    "outboxd-once@.service",
+    "outboxd.timer",
+    "outboxd@.timer",
+];
 
 fn analyze(arguments: &[&str]) -> String {
     let output = Command::new("systemd-analyze")
@@ -29,11 +37,11 @@ pub fn verify(units: &Path, binary: &Path) {
         let path = folder.join(name);
         // Where the package puts it there may be none.
         fs::write(&path, unit.replace("/usr/bin/outboxd", binary.to_str().unwrap())).unwrap();
-        path.to_str().unwrap().to_owned()
+        path.to_str().unwrap().replace("@.", "@shop.")
     });
-    let said = analyze(&["verify", "--man=no", &paths[0], &paths[1], &paths[2]]);
+    let said = analyze(&[&["verify", "--man=no"][..], &paths.each_ref().map(String::as_str)].concat());
     assert!(!said.contains("outboxd"), "{said}");
-    for service in &paths[..2] {
+    for service in &paths[..4] {
         // In tenths.
         let said = analyze(&["security", "--offline=true", "--threshold=13", service]);
         assert!(said.contains("exposure level"), "{said}");
@@ -44,6 +52,25 @@ pub fn verify(units: &Path, binary: &Path) {
 #[test]
 fn the_units_are_sound_and_leave_the_relay_little_to_do_harm_with() {
     verify(Path::new("packaging"), Path::new(OUTBOXD));
+}
+
+#[test]
+fn a_template_differs_from_its_unit_only_in_having_its_own_files_and_user() {
+    let read = |name: &str| {
+        let text = fs::read_to_string(format!("packaging/{name}")).unwrap();
+        text.split_inclusive('\n')
+            .filter(|it| !it.starts_with('#') && !it.starts_with("Description="))
+            .collect::<String>()
+    };
+    for template in UNITS.iter().filter(|it| it.contains('@')) {
+        let expected = read(&template.replace('@', ""))
+            .replace("/etc/outboxd/outboxd.toml", "/etc/outboxd/%i.toml")
+            .replace(":outboxd.", ":outboxd.%i.")
+            .replace("/etc/default/outboxd", "/etc/default/outboxd-%i")
+            .replace("outboxd-once.service", "outboxd-once@%i.service")
+            .replace("DynamicUser=yes\n", "DynamicUser=yes\nUser=outboxd-%i\n");
+        assert_eq!(read(template), expected);
+    }
 }
 
 /// What systemd starts must be a command line that the binary knows.
