@@ -2,6 +2,7 @@
 # Builds the Debian package, and prints its path. Run it in the repository's folder.
 #
 #   BINARY       what to pack (target/release/outboxd)
+#   MANUAL       packaging/manual.rs, if it is built already (else cargo builds it)
 #   OUT          the folder where the package goes (target)
 #   COMPRESSION  xz, gzip, zstd or none (xz)
 #   MAINTAINER   the control file's Maintainer
@@ -33,18 +34,31 @@ doc=$root/usr/share/doc/outboxd
 install -d "$root/DEBIAN" "$root/usr/bin" "$root/usr/lib/systemd/system" "$doc/examples"
 install -d -m 750 "$root/etc/outboxd"
 install -m 755 "$binary" "$root/usr/bin/outboxd"
-install -m 644 packaging/outboxd.service packaging/outboxd-once.service packaging/outboxd.timer \
-    "$root/usr/lib/systemd/system"
+install -m 644 packaging/*.service packaging/*.timer "$root/usr/lib/systemd/system"
 # It may come to hold passwords.
 install -m 640 packaging/outboxd.toml "$root/etc/outboxd/outboxd.toml"
-install -m 644 README.md "$doc"
-# Where its links lead.
-install -d "$doc/packaging" "$doc/benches/plots" "$doc/tests/chaos"
-install -m 644 packaging/alerts.yml packaging/grafana-dashboard.json "$doc/packaging"
-install -m 644 benches/README.md benches/FIGURES.md "$doc/benches"
-install -m 644 tests/chaos/README.md "$doc/tests/chaos"
-install -m 644 benches/plots/*.svg "$doc/benches/plots"
 install -m 644 packaging/outboxd.cron "$doc/examples"
+
+# Installs a file of the manual, and whatever it links to.
+install_linked() {
+    [ ! -e "$doc/$1" ] || return 0
+    install -D -m 644 "$1" "$doc/$1"
+    case $1 in *.md) ;; *) return 0 ;; esac
+    for link in $(grep -o ']([^)#]*' "$1" | cut -c 3- | grep -v :); do
+        install_linked "$(realpath -m -s --relative-to=. "$(dirname "$1")/$link")"
+    done
+}
+for page in README.md docs/*.md; do
+    install_linked "$page"
+done
+
+# Man pages and shell completions.
+if [ -n "${MANUAL:-}" ]; then
+    "$MANUAL" "$root/usr/share"
+else
+    "${CARGO:-cargo}" run --locked --example manual -- "$root/usr/share"
+fi
+gzip -9n "$root"/usr/share/man/man*/*
 
 # The Apache licence is on every Debian system.
 {

@@ -1,5 +1,7 @@
 //! The Debian package: what is in it, that it installs into a scratch root, and that what it installs works.
 
+mod manual;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -11,29 +13,21 @@ use crate::world::{OUTBOXD, World};
 
 const CONFIGURATION: &str = "/etc/outboxd/outboxd.toml";
 
-/// What it installs, with the modes.
-const FILES: [(&str, &str); 22] = [
+/// What it installs, with the modes. The rest is the manual.
+const FILES: [(&str, &str); 14] = [
     ("-rw-r-----", CONFIGURATION),
     ("-rwxr-xr-x", "/usr/bin/outboxd"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd-once.service"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd.service"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd.timer"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/README.md"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/FIGURES.md"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/README.md"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/backlog.svg"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/broker-round-trip.svg"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/database-round-trip.svg"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/payload.svg"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/relays.svg"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/window.svg"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/benches/plots/workers.svg"),
+    ("-rw-r--r--", "/usr/lib/systemd/system/outboxd-once@.service"),
+    ("-rw-r--r--", "/usr/lib/systemd/system/outboxd@.service"),
+    ("-rw-r--r--", "/usr/lib/systemd/system/outboxd@.timer"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/changelog.gz"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/copyright"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/examples/outboxd.cron"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/packaging/alerts.yml"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/packaging/grafana-dashboard.json"),
-    ("-rw-r--r--", "/usr/share/doc/outboxd/tests/chaos/README.md"),
     ("drwxr-x---", "/etc/outboxd/"),
 ];
 
@@ -50,10 +44,13 @@ impl Package {
         let binary = folder.join("outboxd");
         // The debugging information would be nearly all of it.
         succeeds(Command::new("strip").args([OUTBOXD, "-o"]).arg(&binary));
+        let manual = Path::new(OUTBOXD).with_file_name("examples").join("manual");
+        assert!(manual.is_file(), "{} is not built; run: cargo build --examples", manual.display());
         let said = succeeds(
             Command::new("sh")
                 .arg("packaging/deb.sh")
                 .env("BINARY", &binary)
+                .env("MANUAL", manual)
                 .env("OUT", &folder)
                 .env("COMPRESSION", "none"),
         );
@@ -126,6 +123,7 @@ fn the_package_holds_what_it_should_as_it_should() {
         assert_eq!(files.get(path), Some(&mode), "{path} in\n{contents}");
     }
     let others = files.iter().filter(|(path, _)| !FILES.iter().any(|it| it.1 == **path));
+    let others = others.filter(|(path, mode)| !(path.starts_with("/usr/share/") && **mode == "-rw-r--r--"));
     let others: Vec<_> = others.filter(|(_, mode)| **mode != "drwxr-xr-x").collect();
     assert!(others.is_empty(), "{others:?}");
 
@@ -145,6 +143,12 @@ fn the_package_holds_what_it_should_as_it_should() {
             && doc("copyright").contains(" MERCHANTABILITY")
     );
     assert_eq!(doc("README.md"), fs::read_to_string("README.md").unwrap());
+    manual::verify(&root.join("usr/share"));
+    let (stops, restarts) = (read("DEBIAN/prerm"), read("DEBIAN/postinst"));
+    for unit in files.keys().filter_map(|it| it.strip_prefix("/usr/lib/systemd/system/")) {
+        assert!(stops.contains(&unit.replace('@', "@*")), "{unit} would outlive the binary");
+    }
+    assert!(restarts.contains("try-restart outboxd.service 'outboxd@*.service'"), "{restarts}");
     says_its_version(&root.join("usr/bin/outboxd"));
     verify(&root.join("usr/lib/systemd/system"), &root.join("usr/bin/outboxd"));
 }

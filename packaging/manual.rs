@@ -1,0 +1,115 @@
+//! Writes the man pages and the shell completions, from the same definitions as `--help`.
+//!
+//! `cargo run --example manual -- FOLDER` lays them out as in `/usr/share`. `deb.sh` does that for the package.
+
+// Only the definition of the command line is used.
+#[allow(dead_code)]
+#[path = "../src/cli/mod.rs"]
+mod cli;
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Command;
+use clap_complete::Shell;
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, bold, italic, roman};
+use outboxd::config::{ROUTE_KEYS, SETTINGS};
+
+const SOURCE: &str = concat!("outboxd ", env!("CARGO_PKG_VERSION"));
+
+/// An empty argument in roff. The pages have no date, so that the package is reproducible.
+const NO_DATE: &str = "\"\"";
+
+fn main() -> io::Result<()> {
+    let share = PathBuf::from(std::env::args_os().nth(1).ok_or(io::Error::other("usage: manual FOLDER"))?);
+    for (shell, path) in [
+        (Shell::Bash, "bash-completion/completions/outboxd"),
+        (Shell::Zsh, "zsh/vendor-completions/_outboxd"),
+        (Shell::Fish, "fish/vendor_completions.d/outboxd.fish"),
+    ] {
+        clap_complete::generate(shell, &mut cli::args::command(), "outboxd", &mut create(&share.join(path))?);
+    }
+    let mut program = cli::args::command().disable_help_subcommand(true);
+    program.build();
+    for command in program.get_subcommands().chain([&program]) {
+        command_page(command, &share.join("man/man1"))?;
+    }
+    configuration_page().to_writer(&mut create(&share.join("man/man5/outboxd.toml.5"))?)
+}
+
+fn create(path: &Path) -> io::Result<File> {
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::create(path)
+}
+
+/// `outboxd.1`, or `outboxd-run.1` and the like.
+fn command_page(command: &Command, folder: &Path) -> io::Result<()> {
+    // The generator's own synopsis lists every flag, and none of their values.
+    let usage = command.clone().render_usage().to_string().replace("Usage: ", "");
+    let man =
+        Man::new(command.clone().override_usage(usage).after_help(None::<&str>)).date(NO_DATE).source(SOURCE);
+    let mut file = create(&folder.join(man.get_filename()))?;
+    man.render(&mut file)?;
+    let mut page = Roff::new();
+    let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    verbatim(&mut page, "EXAMPLES", after_help.trim_start_matches("Examples:\n"));
+    see_also(&mut page, "outboxd.toml(5)", "Exit codes and JSON fields", "commands.md");
+    page.to_writer(&mut file)
+}
+
+fn configuration_page() -> Roff {
+    let mut page = Roff::new();
+    page.control("TH", ["outboxd.toml", "5", NO_DATE, SOURCE]);
+    page.control("SH", ["NAME"]).text([roman("outboxd.toml - the settings and routes of outboxd")]);
+    page.control("SH", ["SYNOPSIS"]).text([italic("/etc/outboxd/outboxd.toml")]);
+    page.control("SH", ["DESCRIPTION"]).text([roman(
+        "A TOML file, named by --config or OUTBOXD_CONFIG. A flag wins over an environment variable, and that over \
+         the file. Settings must stand above the first [[route]].",
+    )]);
+    page.control("SH", ["SETTINGS"]);
+    let mut group = None;
+    for it in SETTINGS {
+        if group.replace(it.group) != Some(it.group) {
+            page.control("SS", [it.group.title()]);
+        }
+        page.control("TP", []).text([bold(it.name), roman(format!(" ({}, {})", it.flag(), it.variable()))]);
+        page.text([roman(it.meaning)]).control("br", []).text([roman(values(it.form, it.default))]);
+    }
+    page.control("SH", ["ROUTES"]).text([roman(
+        "An event takes the first [[route]] whose event_type matches. If none does, the settings exchange and \
+         routing_key apply.",
+    )]);
+    for it in ROUTE_KEYS {
+        page.control("TP", []).text([bold(it.name)]).text([roman(values(it.form, it.default))]);
+    }
+    verbatim(&mut page, "EXAMPLE", include_str!("outboxd.toml"));
+    see_also(&mut page, "outboxd(1), outboxd-check(1)", "More on settings and routes", "configuration.md");
+    page
+}
+
+fn values(form: &str, default: Option<&str>) -> String {
+    match default {
+        Some(default) => format!("Takes {form}. Default: {default:?}."),
+        None => format!("Takes {form}. Required."),
+    }
+}
+
+/// A section whose lines are not joined.
+fn verbatim(page: &mut Roff, heading: &str, text: &str) {
+    page.control("SH", [heading]).control("nf", []);
+    for line in text.lines() {
+        page.text([roman(line.trim_start())]);
+    }
+    page.control("fi", []);
+}
+
+fn see_also(page: &mut Roff, pages: &str, topic: &str, file: &str) {
+    let folder = "/usr/share/doc/outboxd";
+    verbatim(
+        page,
+        "SEE ALSO",
+        &format!("{pages}\nGetting started: {folder}/README.md\n{topic}: {folder}/docs/{file}"),
+    );
+}
