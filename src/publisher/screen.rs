@@ -146,6 +146,19 @@ impl Session {
         self.find_queue(queue).map(Presence::into_result)
     }
 
+    /// Like [`Session::check_queue`], with the number of messages that are ready, if the broker tells it.
+    ///
+    /// # Errors
+    /// The connection is lost.
+    pub fn queue_depth(&mut self, queue: &str) -> Result<Result<Option<u32>, String>, Error> {
+        let mut depth = None;
+        let presence = self.ask(|channel| {
+            depth = channel.queue_declare_passive(queue)?.declared_message_count();
+            Ok(())
+        })?;
+        Ok(presence.into_result().map(|()| depth))
+    }
+
     /// Makes the next check of a missing exchange ask again.
     pub fn forget_missing(&mut self) {
         self.exchanges.forget_unusable();

@@ -13,7 +13,7 @@ const READ_MAX: u64 = 256 * 1024;
 ///
 /// # Errors
 /// Names the file and the reason.
-pub(super) fn write(path: &Path, text: &str) -> Result<(), String> {
+pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     // The collector ignores this suffix, and no other process has the same one.
     let beside = path.with_file_name(format!("{name}.{}", std::process::id()));

@@ -3,7 +3,7 @@
 //! The numbers come from the relay's observer and from a separate session. The relay waits only for the lock while they
 //! are copied.
 
-mod file;
+pub(super) mod file;
 mod gather;
 mod health;
 mod histogram;
