@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::{Broker, Parts};
 use crate::error::{Kind, Result};
-use crate::publisher::{self, Alarms, BrokerInfo, Presence, Session};
+use crate::publisher::{self, Alarms, BrokerInfo, Presence, Session, Survey};
 use crate::remedy;
 
 use super::routing::{Routed, There};
@@ -43,11 +43,14 @@ pub(super) fn short_claim(parts: &Parts) -> Option<Finding> {
 pub(super) fn look(config: &Broker, routes: &mut [Routed], without_default: State) -> Vec<Finding> {
     let (asked, url) = (Instant::now(), config.url.expose());
     // With all workers, so that a channel limit shows.
-    let mut session = match Session::open(config) {
-        Ok(session) => session,
+    let survey = match Session::survey(config) {
+        Ok(survey) => survey,
         Err(error) => return vec![Finding::of("broker", &error)],
     };
-    let mut findings = vec![reached(url, asked.elapsed()), version(&session.broker())];
+    let mut findings = vec![reached(url, asked.elapsed())];
+    findings.extend(nodes(&survey));
+    let mut session = survey.session;
+    findings.push(version(&session.broker()));
     // Before the probe: during an alarm the broker stops answering a connection that has published.
     match targets(&mut session, routes) {
         Ok(seen) => {
@@ -61,6 +64,23 @@ pub(super) fn look(config: &Broker, routes: &mut [Routed], without_default: Stat
         Err(error) => findings.push(Finding::of("exchange", &error)),
     }
     session.close(CLOSE_MAX);
+    findings
+}
+
+/// A finding for each node, if there are several. One that is down is no error: the relay takes another.
+fn nodes(Survey { usable, failed, .. }: &Survey) -> Vec<Finding> {
+    if usable.len() + failed.len() < 2 {
+        return Vec::new();
+    }
+    let good = usable
+        .iter()
+        .map(|it| Finding::ok("broker_node", format!("{} lets us in, cluster {:?}", it.node, it.cluster)));
+    let bad = failed.iter().map(|(node, error)| {
+        let remedy = error.remedy().unwrap_or("see that node's log; the relay uses the others meanwhile");
+        Finding::warning("broker_node", format!("{node} {}", error.what()), remedy)
+    });
+    let mut findings: Vec<_> = good.chain(bad).collect();
+    findings.sort_by(|a, b| a.text.cmp(&b.text));
     findings
 }
 

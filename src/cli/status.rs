@@ -28,6 +28,8 @@ struct Overview {
 
 struct BrokerView {
     info: BrokerInfo,
+    /// The node that answered, if there are several.
+    node: Option<String>,
     /// An error when it blocks publishers.
     alarms: Result<Alarms>,
 }
@@ -66,7 +68,7 @@ fn look(config: Config) -> Overview {
         Ok(DatabaseView { server, counts, backlog, trouble: trouble::look(outbox) })
     };
     let seen = Session::open(&config.broker).map(|mut session| {
-        let seen = BrokerView { info: session.broker(), alarms: session.probe() };
+        let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen
     });
@@ -141,13 +143,17 @@ impl Overview {
     fn print_broker(&self) {
         let (broker, seen) = &self.broker;
         match seen {
-            Ok(BrokerView { info, alarms }) => {
+            Ok(BrokerView { info, node, alarms }) => {
                 let state = match alarms {
                     Ok(Alarms::None) => "reachable, takes messages".into(),
                     Ok(Alarms::NotKnown) => "reachable, alarms not known".into(),
                     Err(error) => error.to_string(),
                 };
-                print::line(format_args!("broker    {broker} {state}, {} {}", info.product, info.version));
+                let node = node.as_ref().map_or(String::new(), |it| format!(", on node {it}"));
+                print::line(format_args!(
+                    "broker    {broker} {state}, {} {}{node}",
+                    info.product, info.version
+                ));
             }
             Err(error) => print::line(format_args!("broker    UNUSABLE: {error}")),
         }
@@ -163,13 +169,14 @@ impl Overview {
             Err(error) => failed(error),
         };
         let broker = match &self.broker.1 {
-            Ok(BrokerView { info, alarms }) => {
+            Ok(BrokerView { info, node, alarms }) => {
                 let (state, alarms) = match alarms {
                     Ok(Alarms::None) => ("reachable", "none".into()),
                     Ok(Alarms::NotKnown) => ("reachable", "not known".into()),
                     Err(error) => ("blocked", error.to_string()),
                 };
-                json!({ "state": state, "alarms": alarms, "product": info.product, "version": info.version })
+                let BrokerInfo { product, version } = info;
+                json!({ "state": state, "alarms": alarms, "product": product, "version": version, "node": node })
             }
             Err(error) => failed(error),
         };

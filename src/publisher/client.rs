@@ -48,13 +48,12 @@ impl Client {
         Ok(Self { connection: Some(connection), alarms, frame_max, switch, watchdog })
     }
 
-    pub(super) fn broker(&self) -> BrokerInfo {
-        let text = |name: &str| match self.connection.as_ref().and_then(|it| it.server_properties().get(name))
-        {
-            Some(AmqpValue::LongString(text)) => text.clone(),
-            _ => "unknown".into(),
-        };
-        BrokerInfo { product: text("product"), version: text("version") }
+    /// What the broker has said of itself under this name.
+    pub(super) fn property(&self, name: &str) -> Option<String> {
+        match self.connection.as_ref()?.server_properties().get(name)? {
+            AmqpValue::LongString(text) => Some(text.clone()),
+            _ => None,
+        }
     }
 
     /// Opens a channel and makes `call` on it, both within `limit`.

@@ -8,7 +8,7 @@
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use mio::net::TcpStream;
 use mio::{Evented, Poll, PollOpt, Ready, Token};
@@ -57,6 +57,20 @@ pub(super) trait Plain: Read + Write + Send + 'static {}
 
 impl<T: Read + Write + Send + 'static> Plain for T {}
 
+/// What the broker has said in the handshake so far.
+pub(super) struct Greeting {
+    /// It has asked for our login, and not accepted it yet.
+    pub(super) checks_login: AtomicBool,
+    /// The largest frame that both sides take.
+    pub(super) frame_max: AtomicU32,
+}
+
+impl Greeting {
+    pub(super) fn new() -> Self {
+        Self { checks_login: AtomicBool::new(false), frame_max: AtomicU32::new(FRAME_MAX) }
+    }
+}
+
 pub(super) struct Guard {
     stream: Box<dyn Plain>,
     /// The socket under `stream`, for the client to poll.
@@ -68,14 +82,14 @@ pub(super) struct Guard {
 }
 
 impl Guard {
-    /// `frame_max` is lowered to the broker's during the handshake. `heartbeat_s` counts if the broker proposes none.
+    /// `greeting` is filled in during the handshake. `heartbeat_s` counts if the broker proposes none.
     pub(super) fn new(
         stream: Box<dyn Plain>,
         socket: TcpStream,
         heartbeat_s: u16,
-        frame_max: Arc<AtomicU32>,
+        greeting: Arc<Greeting>,
     ) -> Self {
-        let incoming = Incoming { left: 0, heartbeat_s, frame_max };
+        let incoming = Incoming { left: 0, heartbeat_s, greeting };
         Self { stream, socket, incoming, kept: Vec::new(), outgoing: Contents::default() }
     }
 }
@@ -85,7 +99,7 @@ struct Incoming {
     /// The bytes still to come of a frame that is handed on in parts.
     left: usize,
     heartbeat_s: u16,
-    frame_max: Arc<AtomicU32>,
+    greeting: Arc<Greeting>,
 }
 
 impl Incoming {
@@ -101,6 +115,10 @@ impl Incoming {
             let Some((head, _)) = Head::read(rest) else { break };
             if head.size > FRAME_MAX {
                 return refused("a frame is larger than was agreed on");
+            }
+            // connection.start, which may be too long to be kept until it is complete.
+            if let [METHOD, _, _, _, _, _, _, 0, 10, 0, 10, ..] = rest {
+                self.greeting.checks_login.store(true, Ordering::Relaxed);
             }
             let length = head.frame_length();
             match rest.get_mut(Head::LENGTH..length) {
@@ -122,9 +140,10 @@ impl Incoming {
         match method {
             // connection.tune: the limits of channels and frames, and the heartbeat.
             [0, 10, 0, 30, _, _, a, b, c, d, heartbeat @ .., _] => {
+                self.greeting.checks_login.store(false, Ordering::Relaxed);
                 let offered = u32::from_be_bytes([*a, *b, *c, *d]);
                 if (1..FRAME_MAX).contains(&offered) {
-                    self.frame_max.store(offered, Ordering::Relaxed);
+                    self.greeting.frame_max.store(offered, Ordering::Relaxed);
                 }
                 // The broker's own clients take the larger value when one of them is 0.
                 if heartbeat == [0, 0] {

@@ -11,7 +11,8 @@
 //! | `returns.rs` | which message the broker returned, and what to do about it |
 //! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
 //! | `state.rs` | open, blocked by an alarm, or lost |
-//! | `open.rs`, `url.rs`, `tls.rs`, `socket.rs` | opening and closing a session |
+//! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a session |
+//! | `nodes.rs` | which node of a cluster gets it |
 //! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |
 //! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
 
@@ -19,7 +20,9 @@ mod client;
 mod content;
 mod desk;
 mod guard;
+mod handshake;
 mod lane;
+mod nodes;
 mod open;
 mod recover;
 mod returns;
@@ -33,6 +36,8 @@ mod url;
 mod wire;
 
 pub use client::BrokerInfo;
+pub(crate) use nodes::Order;
+pub(crate) use open::{Site, Survey};
 pub(crate) use screen::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
@@ -159,7 +164,7 @@ pub fn vhost(text: &str) -> String {
     url::BrokerAddress::parse(text).map(|address| address.vhost).unwrap_or_default()
 }
 
-/// The broker that a URL names, as `host:port/vhost`.
+/// The broker that a URL names, as `host:port/vhost` or `host:port,host:port/vhost`.
 pub fn describe_url(text: &str) -> String {
     url::BrokerAddress::parse(text).map(|address| address.to_string()).unwrap_or_default()
 }

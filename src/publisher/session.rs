@@ -15,7 +15,7 @@ use super::client::Client;
 use super::desk::Desk;
 use super::lane::{LaneShared, Update};
 use super::screen::Exchanges;
-use super::{Heard, Job, News, State};
+use super::{Heard, Job, News, Site, State};
 
 /// How many confirm times are kept until [`Session::answers`] takes them.
 const ANSWERS_MAX: usize = 20_000;
@@ -23,6 +23,7 @@ const ANSWERS_MAX: usize = 20_000;
 /// A connection to the broker with its lanes: workers that have a channel each.
 pub struct Session {
     pub(super) config: crate::config::Broker,
+    pub(crate) site: Site,
     pub(super) state: State,
     pub(super) client: Client,
     pub(super) exchanges: Exchanges,

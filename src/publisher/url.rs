@@ -3,6 +3,12 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
+const FORM: &str = "expected amqp://user:password@host:port/vhost";
+const LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";
+
+/// They share `open_timeout`, so more would leave each too little of it.
+const HOSTS_MAX: usize = 32;
+
 const ENCODE: &str =
     "a password with @, /, : or # in it must be percent-encoded (@ is %40, / is %2F, : is %3A, # is %23)";
 
@@ -23,6 +29,20 @@ pub(crate) struct TlsFiles {
     pub(crate) server_name: Option<String>,
 }
 
+/// A name or an IP address, and a port.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) port: u16,
+}
+
+impl std::fmt::Display for Host {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { name, port } = self;
+        if name.contains(':') { write!(f, "[{name}]:{port}") } else { write!(f, "{name}:{port}") }
+    }
+}
+
 /// Where the broker is, and how we log in.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct BrokerAddress {
@@ -30,8 +50,8 @@ pub(crate) struct BrokerAddress {
     pub(crate) tls: Option<TlsFiles>,
     /// Whether the client certificate says who we are, instead of user and password.
     pub(crate) external: bool,
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    /// At least one, and none twice.
+    pub(crate) hosts: Vec<Host>,
     pub(crate) user: String,
     pub(crate) password: String,
     pub(crate) vhost: String,
@@ -39,23 +59,24 @@ pub(crate) struct BrokerAddress {
 }
 
 impl std::fmt::Display for BrokerAddress {
-    /// Host, port and virtual host: what an operator needs, and no credentials.
+    /// Hosts, ports and virtual host: what an operator needs, and no credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { host, port, vhost, .. } = self;
-        let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
+        let (hosts, vhost) = (Vec::from_iter(self.hosts.iter().map(Host::to_string)).join(","), &self.vhost);
         let slash = if vhost.starts_with('/') { "" } else { "/" };
-        write!(f, "{host}:{port}{slash}{vhost}")
+        write!(f, "{hosts}{slash}{vhost}")
     }
 }
 
 impl BrokerAddress {
-    /// Reads `amqp://user:password@host:port/vhost?heartbeat=10`, each part but the host optional. The parameters have
-    /// the names that RabbitMQ gives them ("URI Query Parameters" in its manual).
+    /// Reads `amqp://user:password@host:port,host:port/vhost?heartbeat=10`, each part but one host optional. The
+    /// parameters have the names that RabbitMQ gives them ("URI Query Parameters" in its manual).
     ///
     /// # Errors
     /// What is wrong with it, without repeating any of it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        const FORM: &str = "expected amqp://user:password@host:port/vhost";
+        if text.split('?').next().is_some_and(|it| it.contains(',') && it.matches("://").count() > 1) {
+            return Err(format!("holds several URLs: {LIST}"));
+        }
         // A password with @, / or # would be split there, and its rest shown as the host.
         let place =
             text.split_once("://").map_or(text, |(_, rest)| rest).split('?').next().unwrap_or_default();
@@ -71,7 +92,8 @@ impl BrokerAddress {
         if path.contains('/') {
             return Err("has a / in its virtual host: write it as %2F".into());
         }
-        let url = Url::parse(text).map_err(|error| format!("{FORM} ({error})"))?;
+        let urls = url_per_host(text)?;
+        let url = urls.first().ok_or(FORM)?;
         let mut tls = match url.scheme() {
             "amqp" => None,
             "amqps" if cfg!(feature = "tls") => Some(TlsFiles::default()),
@@ -80,10 +102,15 @@ impl BrokerAddress {
             }
             _ => return Err(format!("{FORM}, or amqps://")),
         };
-        let host = match url.host_str() {
-            Some(host) if !host.is_empty() => decoded("host", host.trim_matches(['[', ']']))?,
-            _ => return Err(format!("names no host: {FORM}")),
-        };
+        let mut hosts = Vec::new();
+        for url in &urls {
+            let name = url.host_str().filter(|it| !it.is_empty()).ok_or(format!("names no host: {FORM}"))?;
+            let port = url.port().unwrap_or(if tls.is_some() { PORT_TLS } else { PORT });
+            let host = Host { name: decoded("host", name.trim_matches(['[', ']']))?, port };
+            if !hosts.contains(&host) {
+                hosts.push(host);
+            }
+        }
         // The URL parser removes `.` and `..`, but a virtual host may have such a name.
         let dotted = path.to_ascii_lowercase().replace("%2e", ".");
         let vhost = match url.path() {
@@ -135,9 +162,24 @@ impl BrokerAddress {
         }
         let user = if url.username().is_empty() { "guest".into() } else { decoded("user", url.username())? };
         let password = url.password().map_or(Ok("guest".into()), |it| decoded("password", it))?;
-        let port = url.port().unwrap_or(if tls.is_some() { PORT_TLS } else { PORT });
-        Ok(Self { tls, external, host, port, user, password, vhost, heartbeat_s })
+        Ok(Self { tls, external, hosts, user, password, vhost, heartbeat_s })
     }
+}
+
+/// The URL once for each of its hosts, because the URL parser knows no lists.
+fn url_per_host(text: &str) -> Result<Vec<Url>, String> {
+    let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
+    let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+    let (login, list) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+    let hosts: Vec<_> = list.split(',').collect();
+    if hosts.len() > HOSTS_MAX {
+        return Err(format!("names more than {HOSTS_MAX} hosts"));
+    }
+    if hosts.len() > 1 && (hosts.contains(&"") || list.contains(' ')) {
+        return Err(format!("has a space or an empty entry among its hosts: {LIST}"));
+    }
+    let parse = |host| Url::parse(&format!("{scheme}{login}{host}{tail}"));
+    hosts.into_iter().map(|host| parse(host).map_err(|error| format!("{FORM} ({error})"))).collect()
 }
 
 fn decoded(part: &str, text: &str) -> Result<String, String> {
@@ -166,8 +208,7 @@ mod tests {
             |host: &str, port, user: &str, password: &str, vhost: &str, heartbeat_s| BrokerAddress {
                 tls: None,
                 external: false,
-                host: host.into(),
-                port,
+                hosts: vec![Host { name: host.into(), port }],
                 user: user.into(),
                 password: password.into(),
                 vhost: vhost.into(),
@@ -186,7 +227,28 @@ mod tests {
             assert!(read == Ok(expected), "{text}");
         }
         if cfg!(feature = "tls") {
-            assert!(BrokerAddress::parse("amqps://h").is_ok_and(|it| it.tls.is_some() && it.port == 5671));
+            assert!(
+                BrokerAddress::parse("amqps://h")
+                    .is_ok_and(|it| it.tls.is_some() && it.hosts[0].port == 5671)
+            );
+        }
+    }
+
+    #[test]
+    fn hosts_are_split_behind_the_login() {
+        let address = BrokerAddress::parse("amqp://u,v:p,q@a:1,[::1]:2,c,a:1/x,y?heartbeat=3").unwrap();
+        assert_eq!(address.to_string(), "a:1,[::1]:2,c:5672/x,y");
+        assert_eq!((&*address.user, &*address.password, address.heartbeat_s), ("u,v", "p,q", 3));
+        for (hosts, words) in [
+            ("a,", "empty entry"),
+            (",a", "empty entry"),
+            ("a, b", "a space"),
+            ("a,b:secret", "invalid port"),
+            ("a/v,amqp://u:secret@b/v", "several URLs"),
+            (&["a"; 33].join(","), "more than 32"),
+        ] {
+            let reason = BrokerAddress::parse(&format!("amqp://u:secret@{hosts}")).err().unwrap();
+            assert!(reason.contains(words) && !reason.contains("secret"), "{hosts}: {reason}");
         }
     }
 

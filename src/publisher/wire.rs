@@ -132,14 +132,13 @@ pub(super) fn in_words(error: &amiquip::Error) -> String {
     }
 }
 
-/// Our error for a session that could not be opened.
+/// Our error for a node that gave no session. `nodes.rs` puts the broker in front of it.
 pub(super) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str =
         "raise the limit, or close what is not needed; the relay needs workers + 2 channels";
     let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
-    let failed =
-        |kind, why: &str| Error::new(kind, format!("opening a session on broker {address} failed: {why}"));
+    let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
     let vhost = &address.vhost;
     match error {
         // The client also says this when the broker ends the connection during the login.

@@ -1,12 +1,14 @@
 //! What a relay and stage 1 keep from drain to drain: the sessions on both servers, what is owed, and the report.
 
+mod link;
+
 use std::time::Duration;
 
 use crate::clock;
 use crate::config::Config;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::publisher::{Heard, State, blocked};
+use crate::publisher::{Heard, State};
 
 use super::drain::{Drain, drain};
 use super::leases::Leases;
@@ -15,6 +17,7 @@ use super::servers::{Broker, Connection, Rabbit, Table};
 use super::source::Source;
 use super::watch::{End, Phase};
 use super::{Stop, Tick, Trouble};
+use link::Link;
 
 /// The longest wait for the broker's goodbye.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -33,8 +36,7 @@ pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
     pub(super) config: Config,
     pub(super) leases: Leases<T>,
     pub(super) report: Report,
-    broker: B,
-    connection: Option<B::Connection>,
+    link: Link<B>,
 }
 
 impl Engine {
@@ -45,7 +47,7 @@ impl Engine {
 
     /// See [`Relay::probe_broker`](super::Relay::probe_broker).
     pub(super) fn probe_broker(&mut self) -> Option<Trouble> {
-        let probed = usable(&mut self.connection, &self.broker, &self.config).and_then(|it| it.probe());
+        let probed = self.link.usable(&self.config.broker).and_then(|it| it.probe());
         self.report.tried(probed.err());
         self.report.health.trouble().cloned()
     }
@@ -53,7 +55,7 @@ impl Engine {
     /// Closes the broker's connection in order. The database's sessions need no goodbye.
     pub(super) fn close(mut self) {
         self.report.close();
-        if let Some(connection) = self.connection.take() {
+        if let Some(connection) = self.link.connection.take() {
             connection.close(CLOSE_MAX.min(self.config.grace / 5));
         }
     }
@@ -63,7 +65,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
     pub(super) fn on(table: T, broker: B, mut config: Config) -> Self {
         config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let leases = Leases::new(table, &config);
-        Self { config, leases, report: Report::default(), broker, connection: None }
+        Self { config, leases, report: Report::default(), link: Link::to(broker) }
     }
 
     /// One drain, and another on a new connection if the broker's was lost under way.
@@ -71,7 +73,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         let began = clock::now();
         let mut end = drain(self, source, stop);
         for _ in 0..RECONNECTS {
-            match self.connection.as_mut().map(Connection::state) {
+            match self.link.connection.as_mut().map(Connection::state) {
                 Some(State::Lost(reason)) if end.is_err() && !stop.requested() => {
                     self.leases.budget.refund(self.report.reconnecting(reason));
                 }
@@ -85,7 +87,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         self.look_at_broker();
         let (stopped, more) = (end == Ok(End::Stopped), end == Ok(End::TimeUp));
         let tally =
-            self.report.ticked(end.err(), self.connection.is_some(), self.leases.owed.refused(), began);
+            self.report.ticked(end.err(), self.link.connection.is_some(), self.leases.owed.refused(), began);
         Tick { tally, stopped, more, trouble: self.report.health.trouble().cloned() }
     }
 
@@ -95,10 +97,11 @@ impl<T: Table, B: Broker> Engine<T, B> {
         source: &'a mut dyn Source,
     ) -> Result<Drain<'a, T, B::Connection>> {
         self.look_at_broker();
-        let Self { config, leases, report, broker, connection } = self;
+        let Self { config, leases, report, link } = self;
         // A lost connection may still hold confirms.
-        connection.iter_mut().for_each(|it| hear_late(it, leases, Duration::ZERO));
-        let broker = usable(connection, broker, config)?;
+        link.connection.iter_mut().for_each(|it| hear_late(it, leases, Duration::ZERO));
+        let broker = link.usable(&config.broker)?;
+        report.session_is_at(broker.site());
         report.broker_is(broker.state());
         hear_late(broker, leases, LATE_MAX);
         leases.owed.write(&mut leases.table, report)?;
@@ -109,12 +112,12 @@ impl<T: Table, B: Broker> Engine<T, B> {
 
     /// Whether confirms are owed to the table, or may still come.
     pub(super) fn owes_confirms(&self) -> bool {
-        self.leases.owed.has_confirms() || self.connection.as_ref().is_some_and(Connection::awaits_late)
+        self.leases.owed.has_confirms() || self.link.connection.as_ref().is_some_and(Connection::awaits_late)
     }
 
     /// Writes the confirms that are owed by now.
     pub(super) fn write_owed(&mut self) -> Result<()> {
-        if let Some(connection) = &mut self.connection {
+        if let Some(connection) = &mut self.link.connection {
             hear_late(connection, &mut self.leases, Duration::ZERO);
         }
         self.leases.owed.write(&mut self.leases.table, &mut self.report)
@@ -122,28 +125,8 @@ impl<T: Table, B: Broker> Engine<T, B> {
 
     /// Reports the state of the broker's connection. Returns whether it has just been lost.
     pub(super) fn look_at_broker(&mut self) -> bool {
-        let Some(state) = self.connection.as_mut().map(Connection::state) else { return false };
+        let Some(state) = self.link.connection.as_mut().map(Connection::state) else { return false };
         self.report.broker_is(state) && matches!(state, State::Lost(_))
-    }
-}
-
-/// The live connection, or a new one. A blocked one is kept, to hear when the alarm ends.
-fn usable<'a, B: Broker>(
-    slot: &'a mut Option<B::Connection>,
-    broker: &B,
-    config: &Config,
-) -> Result<&'a mut B::Connection> {
-    match slot.as_mut().map(Connection::state) {
-        Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
-        Some(State::Lost(reason)) => {
-            log::debug!("the broker's connection was lost: {reason}");
-            *slot = None;
-        }
-        Some(State::Open) | None => {}
-    }
-    match slot {
-        Some(connection) => Ok(connection),
-        None => Ok(slot.insert(broker.open(&config.broker)?)),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::config;
 use crate::error::Result;
 use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, Outbox, Settled, Settling, Wanted};
 use crate::policy::Settlement;
-use crate::publisher::{Heard, Job, Session, State};
+use crate::publisher::{Heard, Job, Order, Session, Site, State};
 
 pub(super) trait Table {
     /// Dropped, it frees its rows.
@@ -34,6 +34,11 @@ pub(super) trait Broker {
     type Connection: Connection;
 
     fn open(&self, config: &config::Broker) -> Result<Self::Connection>;
+
+    /// A model has one node.
+    fn open_in(&self, config: &config::Broker, _order: Order) -> Result<Self::Connection> {
+        self.open(config)
+    }
 }
 
 pub(super) trait Connection {
@@ -44,6 +49,10 @@ pub(super) trait Connection {
     fn recall(&mut self);
     fn forsake(&mut self, reason: &str);
     fn awaits_late(&self) -> bool;
+
+    fn site(&self) -> Option<&Site> {
+        None
+    }
 }
 
 impl Table for Outbox {
@@ -101,6 +110,10 @@ impl Broker for Rabbit {
     fn open(&self, config: &config::Broker) -> Result<Session> {
         Session::open(config)
     }
+
+    fn open_in(&self, config: &config::Broker, order: Order) -> Result<Session> {
+        Session::open_in(config, order)
+    }
 }
 
 impl Connection for Session {
@@ -130,5 +143,9 @@ impl Connection for Session {
 
     fn awaits_late(&self) -> bool {
         Self::awaits_late(self)
+    }
+
+    fn site(&self) -> Option<&Site> {
+        Some(&self.site)
     }
 }

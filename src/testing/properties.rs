@@ -96,7 +96,8 @@ pub fn amqp_url_of_parts(user: &str, password: &str, port: u16, vhost: &str, hea
     assert_eq!(address.user, or(user, "guest"), "{url}");
     assert_eq!(address.password, or(password, "guest"), "{url}");
     assert_eq!(address.vhost, or(vhost, "/"), "{url}");
-    assert_eq!((address.port, address.heartbeat_s, address.host.as_str()), (port, heartbeat_s, "broker"));
+    assert_eq!(address.heartbeat_s, heartbeat_s);
+    assert_eq!(Vec::from_iter(address.hosts.iter().map(ToString::to_string)), [format!("broker:{port}")]);
 }
 
 /// Any text as a database's URL.

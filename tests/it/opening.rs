@@ -2,6 +2,7 @@
 //! done, no event pays for it, and a relay that runs recovers by itself.
 
 mod addresses;
+mod hosts;
 mod refusals;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -45,6 +46,12 @@ fn changed(url: &str, change: impl FnOnce(&mut Url)) -> String {
 /// The URL with another port.
 fn with_port(url: &str, port: u16) -> String {
     changed(url, |url| url.set_port(Some(port)).unwrap())
+}
+
+/// The URL with a host on loopback for each of these ports.
+fn with_ports(url: &str, ports: &[u16]) -> String {
+    let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    changed(&with_port(url, 1), |url| url.set_host(Some("list")).unwrap()).replace("list:1", &hosts.join(","))
 }
 
 /// Where the broker of this URL listens.

@@ -146,6 +146,19 @@ fn events_go_to_a_broker_whose_certificate_an_own_ca_has_signed() {
     }
 }
 
+/// `127.1` is the same address under a name that the certificate does not have.
+#[test]
+fn each_host_of_a_list_is_verified_under_its_own_name() {
+    let (mut world, port) = (world(), listeners().tls);
+    world.amqp_url =
+        url("amqps", &format!("127.1:{port},localhost"), port, &trusting(Certificates::make().ca()));
+    let told = world.outboxd(&["check"]);
+    let nodes: Vec<_> = told.stdout.lines().filter(|it| it.contains("broker_node")).collect();
+    assert_eq!((told.code, nodes.len()), (Some(0), 2), "{told:?}");
+    assert!(nodes[0].contains(" 127.1:") && nodes[0].contains("certificate verify failed"), "{told:?}");
+    assert!(nodes[1].contains(" localhost:") && nodes[1].contains("lets us in"), "{told:?}");
+}
+
 #[test]
 fn a_certificate_for_another_name_is_taken_when_the_url_says_so() {
     let parameters = trusting(Certificates::make().ca()) + "&server_name_indication=elsewhere.example";

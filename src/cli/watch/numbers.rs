@@ -92,6 +92,8 @@ pub(super) struct Numbers {
     pub(super) settle: Histogram,
     pub(super) confirm: Histogram,
     pub(super) broker: ServerRecord,
+    /// The node that the last session was on, if the broker has several.
+    pub(super) node: Option<String>,
     pub(super) database: ServerRecord,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
@@ -130,6 +132,7 @@ impl Numbers {
             confirm: answer(),
             broker: ServerRecord::default(),
             database: ServerRecord::default(),
+            node: None,
             wakeups: 0,
             last_success: None,
             last_tick: None,
@@ -174,6 +177,7 @@ impl Numbers {
             Happening::Ticked { took, trouble, .. } => self.record_tick(took, trouble),
             Happening::Contact { server: Server::Broker, contact } => self.broker.update(contact),
             Happening::Contact { server: Server::Database, contact } => self.database.update(contact),
+            Happening::BrokerNode(node) => self.node = Some(node.into()),
             Happening::Woken => self.wakeups += 1,
             _ => {}
         }

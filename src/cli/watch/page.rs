@@ -116,13 +116,13 @@ impl Page<'_> {
         ]);
         format!(
             "<div class=\"cards\">{}{}<section class=\"card\"><h3>Relay</h3>{list}</section>{}</div>",
-            self.server("Broker", &self.deployment.broker, broker),
-            self.server("Database", &self.deployment.database, database),
+            self.server("Broker", &self.deployment.broker, self.numbers.node.as_deref(), broker),
+            self.server("Database", &self.deployment.database, None, database),
             self.outcomes(),
         )
     }
 
-    fn server(&self, name: &str, place: &str, record: &ServerRecord) -> String {
+    fn server(&self, name: &str, place: &str, node: Option<&str>, record: &ServerRecord) -> String {
         let (class, state) = match record.condition {
             Condition::Blocked(_) => ("bad", "blocked"),
             Condition::Usable => ("good", "usable"),
@@ -132,6 +132,8 @@ impl Page<'_> {
         let since = record.since.map_or(String::new(), |at| {
             format!("for {}, since {} UTC", ago(at, self.now), clock(at, self.now))
         });
+        let node = node.filter(|_| !record.is_down());
+        let node = node.map_or(String::new(), |it| format!("<p>on node <code>{}</code></p>", escape(it)));
         let again = match record.reconnects {
             0 => String::new(),
             1 => "; back once".into(),
@@ -139,7 +141,7 @@ impl Page<'_> {
         };
         format!(
             "<section class=\"card\"><h3>{name}<span class=\"pill {class}\">{state}</span></h3>\
-             <p><code>{}</code></p><p class=\"faint\">{since}{again}</p></section>",
+             <p><code>{}</code></p>{node}<p class=\"faint\">{since}{again}</p></section>",
             escape(place),
         )
     }

@@ -32,13 +32,13 @@ impl Write for Pieces {
 fn read(sent: &[u8], piece: usize) -> io::Result<(Vec<u8>, u32)> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let socket = TcpStream::from_stream(std::net::TcpStream::connect(listener.local_addr()?)?)?;
-    let frame_max = Arc::new(AtomicU32::new(FRAME_MAX));
+    let greeting = Arc::new(Greeting::new());
     let stream = Box::new(Pieces(sent.to_vec(), piece));
-    let mut guard = Guard::new(stream, socket, 300, Arc::clone(&frame_max));
+    let mut guard = Guard::new(stream, socket, 300, Arc::clone(&greeting));
     let (mut heard, mut buffer) = (Vec::new(), vec![0; 4_096]);
     loop {
         match guard.read(&mut buffer)? {
-            0 => return Ok((heard, frame_max.load(Ordering::Relaxed))),
+            0 => return Ok((heard, greeting.frame_max.load(Ordering::Relaxed))),
             count => heard.extend(&buffer[..count]),
         }
     }

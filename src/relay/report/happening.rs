@@ -84,6 +84,8 @@ pub enum Happening<'a> {
         /// Why.
         reason: Reason,
     },
+    /// The broker's session is on this node now, as `host:port`. Said only if the URL leads to several.
+    BrokerNode(&'a str),
 }
 
 /// What became of the connection to a server.

@@ -11,13 +11,15 @@ mod trouble;
 
 use std::time::{Duration, Instant};
 
+use log::Level;
+
 use crate::clock;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 use crate::problem::Condition;
-use crate::publisher::State;
+use crate::publisher::{Site, State};
 use crate::reason::Reason;
 
 use digest::Digest;
@@ -36,6 +38,7 @@ pub(super) struct Report {
     digest: Digest,
     broker: Condition,
     database: Condition,
+    site: Option<Site>,
     /// Of the present tick.
     tally: Tally,
     /// How many of its unconfirmed events back off.
@@ -91,6 +94,24 @@ impl Report {
     pub(super) fn idle(&mut self) {
         self.tell(Happening::Alive);
         self.digest.tell_due();
+    }
+
+    /// Tells which of several nodes the broker's session is on, when that changes.
+    pub(super) fn session_is_at(&mut self, site: Option<&Site>) {
+        if self.site.as_ref() == site {
+            return;
+        }
+        let before = std::mem::replace(&mut self.site, site.cloned()).and_then(|it| it.choice());
+        // A URL that is read anew may have only one host now.
+        let Some(site) = site.filter(|it| it.choice() != before) else { return };
+        let node = site.node.to_string();
+        self.tell(Happening::BrokerNode(&node));
+        // A cron job that succeeds stays quiet.
+        let level = if self.logs >= Logs::Trouble { Level::Info } else { Level::Debug };
+        Line::new(level, "connected to the broker")
+            .with("node", node)
+            .with("cluster", site.cluster.as_str())
+            .log();
     }
 
     /// Returns whether this state is new.

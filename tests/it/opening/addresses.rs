@@ -121,6 +121,21 @@ fn a_host_whose_first_address_swallows_everything_is_reached_at_its_second() {
 }
 
 #[test]
+fn each_address_of_a_name_is_a_node() {
+    let (world, port) = (World::new(), free_port());
+    for last in [2, 3] {
+        hand_on(SocketAddr::from(([127, 0, 0, last], port)), address_of(&world.amqp_url));
+    }
+    let names = Names::new("::1 mq\n127.0.0.2 mq\n127.0.0.3 mq\n127.0.0.4 mq\n", "");
+    let url = changed(&super::with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
+    let told = names.run(&[OUTBOXD, "check"], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
+    for words in ["(127.0.0.2) lets us in", "(127.0.0.3) lets us in", "(127.0.0.4) failed"] {
+        assert!(told.stdout.contains(&format!("mq:{port} {words}")), "{told:?}");
+    }
+    assert!(!told.stdout.contains("(::1)"), "a broker need not listen on IPv6: {told:?}");
+}
+
+#[test]
 fn a_name_that_does_not_resolve_ends_in_time_and_is_named() {
     let mut world = World::new();
     let id = world.insert("x", "{}");

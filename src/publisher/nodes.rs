@@ -1,0 +1,222 @@
+//! Which node of a cluster gets the session. Every address of every host in the URL is a node.
+//!
+//! Nodes are tried one after the other in random order, which spreads relays over them. Each gets an equal share of the
+//! time that is left, so a silent one leaves time for the rest.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::bounded;
+
+use crate::error::{Error, Kind, Result, Server};
+
+use super::socket;
+use super::url::{BrokerAddress, Host};
+
+const IS_IT_RUNNING: &str = "is it running? check host and port in AMQP_URL";
+
+/// A host at one of its addresses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Node {
+    pub(super) host: Host,
+    /// None until the name is resolved.
+    address: Option<SocketAddr>,
+    /// Whether the host has other addresses too.
+    pub(super) has_siblings: bool,
+}
+
+impl fmt::Display for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address.filter(|_| self.has_siblings) {
+            Some(address) => write!(f, "{} ({})", self.host, address.ip()),
+            None => self.host.fmt(f),
+        }
+    }
+}
+
+/// What the last session means for the order of the nodes.
+#[derive(Debug, Clone, Default)]
+pub(crate) enum Order {
+    #[default]
+    Random,
+    /// This node works.
+    First(Node),
+    /// This node was lost. It may hang, or take connections and confirm nothing.
+    Last(Node),
+}
+
+/// The time that one node has.
+#[derive(Clone, Copy)]
+pub(super) struct Share {
+    pub(super) until: Instant,
+    /// The end for all nodes together.
+    pub(super) deadline: Instant,
+    open_timeout: Duration,
+    is_only_node: bool,
+}
+
+impl Share {
+    pub(super) fn left(self) -> Duration {
+        self.until.saturating_duration_since(Instant::now())
+    }
+
+    pub(super) fn timed_out(self, phase: &str) -> Error {
+        let part = if self.is_only_node { "" } else { "its share of " };
+        unavailable(format!("waited longer than {part}open_timeout {:?} for {phase}", self.open_timeout))
+    }
+}
+
+/// A node's error. Its text continues "opening a session on the broker".
+pub(super) fn unavailable(what: String) -> Error {
+    Error::new(Kind::Unavailable(Server::Broker), what)
+}
+
+pub(super) fn no_thread(error: impl fmt::Display) -> Error {
+    Error::new(Kind::Internal, format!("failed: no thread could be started: {error}"))
+}
+
+/// One pass over the nodes.
+pub(super) struct Nodes {
+    untried: VecDeque<Node>,
+    order: Order,
+    deadline: Instant,
+    open_timeout: Duration,
+    /// Those that took a TCP connection.
+    reached: Vec<Node>,
+    failed: Vec<(Node, Error)>,
+}
+
+impl Nodes {
+    pub(super) fn new(hosts: &[Host], order: Order, began: Instant, open_timeout: Duration) -> Self {
+        let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
+        let is_first = |host: &Host| matches!(&order, Order::First(it) if it.host == *host);
+        hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
+        let untried =
+            hosts.into_iter().map(|host| Node { host, address: None, has_siblings: false }).collect();
+        Self {
+            untried,
+            order,
+            deadline: began + open_timeout,
+            open_timeout,
+            reached: Vec::new(),
+            failed: Vec::new(),
+        }
+    }
+
+    /// Goes on to the next node on which `open` succeeds.
+    pub(super) fn next<T>(&mut self, open: impl Fn(&Node, TcpStream, Share) -> Result<T>) -> Option<T> {
+        while let Some(node) = self.untried.pop_front() {
+            let share = self.share();
+            let tried = match node.address {
+                None => resolve(&node.host, share).map(|found| self.add(&node.host, found)).map(|()| None),
+                Some(address) => reach(address, share).and_then(|socket| {
+                    self.reached.push(node.clone());
+                    open(&node, socket, share).map(Some)
+                }),
+            };
+            match tried {
+                Ok(None) => {}
+                Ok(opened) => return opened,
+                Err(error) => {
+                    // All nodes have the same users, and repeated attempts can lock an account.
+                    if matches!(error.kind(), Kind::Denied(_)) {
+                        self.untried.clear();
+                    }
+                    self.failed.push((node, error));
+                }
+            }
+        }
+        None
+    }
+
+    fn share(&self) -> Share {
+        let (now, count) = (Instant::now(), u32::try_from(self.untried.len() + 1).unwrap_or(u32::MAX));
+        let until = now + self.deadline.saturating_duration_since(now) / count;
+        let is_only_node = count == 1 && self.failed.is_empty() && self.reached.is_empty();
+        Share { until, deadline: self.deadline, open_timeout: self.open_timeout, is_only_node }
+    }
+
+    /// Queues a host's addresses. The family that the resolver prefers stays in front.
+    fn add(&mut self, host: &Host, mut addresses: Vec<SocketAddr>) {
+        let (random, family) = (RandomState::new(), addresses.first().map(SocketAddr::is_ipv4));
+        let is_first = |at: &SocketAddr| matches!(&self.order, Order::First(it) if it.address == Some(*at));
+        addresses.sort_by_key(|it| (!is_first(it), Some(it.is_ipv4()) != family, random.hash_one(it)));
+        addresses.dedup();
+        for address in addresses.iter().rev() {
+            let node =
+                Node { host: host.clone(), address: Some(*address), has_siblings: addresses.len() > 1 };
+            match &self.order {
+                Order::Last(lost) if lost.address == node.address => self.untried.push_back(node),
+                // Its other addresses may lead to the same machine, so other hosts go before them.
+                Order::Last(lost) if lost.host == *host => {
+                    let place = self.untried.iter().take_while(|it| it.host != *host).count();
+                    self.untried.insert(place, node);
+                }
+                _ => self.untried.push_front(node),
+            }
+        }
+    }
+
+    /// The nodes that failed, sorted, so that one outage has one text. A host need not listen on both IPv4 and IPv6.
+    pub(super) fn failures(mut self) -> Vec<(Node, Error)> {
+        let family = |node: &Node| node.address.map(|it| it.is_ipv4());
+        self.failed.retain(|(node, _)| {
+            let families: Vec<_> =
+                self.reached.iter().filter(|it| it.host == node.host).map(family).collect();
+            families.is_empty() || families.contains(&family(node))
+        });
+        self.failed.sort_by_key(|(node, _)| node.to_string());
+        self.failed
+    }
+
+    /// One error for all nodes. A refused login decides its kind; otherwise it is transient if any node's is.
+    pub(super) fn error(self, broker: &BrokerAddress) -> Error {
+        let mut failures = self.failures();
+        let is_denied = |(_, error): &(Node, Error)| matches!(error.kind(), Kind::Denied(_));
+        if failures.iter().any(is_denied) {
+            failures.retain(is_denied);
+        }
+        let what = match failures.as_slice() {
+            [(_, only)] => only.what().into(),
+            all => {
+                let each: Vec<_> =
+                    all.iter().map(|(node, error)| format!("{node} {}", error.what())).collect();
+                format!("failed: {}", each.join("; "))
+            }
+        };
+        let decisive = failures.iter().map(|(_, error)| error).min_by_key(|it| !it.is_transient());
+        let kind = decisive.map_or(Kind::Internal, Error::kind);
+        let error = Error::new(kind, format!("opening a session on broker {broker} {what}"));
+        decisive.and_then(Error::remedy).into_iter().fold(error, Error::with_remedy)
+    }
+}
+
+/// Asks on a thread of its own, which is left behind when the time is over: the resolver cannot be interrupted.
+fn resolve(host: &Host, share: Share) -> Result<Vec<SocketAddr>> {
+    if let Ok(address) = host.name.parse() {
+        return Ok(vec![SocketAddr::new(address, host.port)]);
+    }
+    let (name, (sender, resolved)) = ((host.name.clone(), host.port), bounded(1));
+    thread::Builder::new()
+        .name("outboxd-broker-open".into())
+        .spawn(move || drop(sender.send(name.to_socket_addrs().map(Vec::from_iter))))
+        .map_err(no_thread)?;
+    let why = match resolved.recv_deadline(share.until) {
+        Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
+        Ok(Ok(_)) => "its name resolves to no address".into(),
+        Ok(Err(error)) => format!("its name does not resolve: {error}"),
+        Err(_) => return Err(share.timed_out("its address to answer")),
+    };
+    Err(unavailable(format!("failed: {why}")).with_remedy(IS_IT_RUNNING))
+}
+
+fn reach(address: SocketAddr, share: Share) -> Result<TcpStream> {
+    socket::connect(address, share.left()).map_err(|error| match share.left().is_zero() {
+        true => share.timed_out("its address to answer"),
+        false => unavailable(format!("failed: {address}: {error}")).with_remedy(IS_IT_RUNNING),
+    })
+}
