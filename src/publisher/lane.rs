@@ -1,5 +1,5 @@
 //! A lane is a worker with one channel in confirm mode. It publishes jobs while its window has room, and turns the
-//! broker's confirms into outcomes. How it starts, stalls and exits is in `lane/life.rs`.
+//! broker's confirms into verdicts. How it starts, stalls and exits is in `lane/life.rs`.
 
 mod life;
 
@@ -15,7 +15,7 @@ use crate::last_error;
 use crate::reason::Attempt;
 
 use super::wire::{self, Closed};
-use super::{Job, JobId, returns};
+use super::{Job, returns};
 
 pub(super) use life::{Duty, ExitCause, LaneExit, LaneShared};
 
@@ -24,12 +24,13 @@ const PATROL: Duration = Duration::from_millis(100);
 
 /// What a lane tells its session.
 pub(super) enum Update {
-    /// Outcomes, and how long the broker took for each.
-    Answered(Vec<(JobId, Attempt)>, Vec<Duration>),
+    /// The lane's number, the broker's verdicts, and how long it took for each.
+    Answered(u64, Vec<(Job, Verdict)>, Vec<Duration>),
     Exited(Box<LaneExit>),
 }
 
 struct Lane {
+    number: u64,
     channel: Channel,
     confirms: Receiver<Confirm>,
     returns: Receiver<Return>,
@@ -108,9 +109,9 @@ impl Lane {
         !self.feed_ended && self.held.is_none() && self.ledger.len() < self.window
     }
 
-    /// Turns this confirm, and all that wait behind it, into outcomes for the session.
+    /// Turns this confirm, and all that wait behind it, into verdicts for the session.
     fn confirm(&mut self, first: Confirm) {
-        let (mut attempts, mut times) = (Vec::new(), Vec::new());
+        let (mut answered, mut times) = (Vec::new(), Vec::new());
         self.waiting_since = Instant::now();
         for confirm in std::iter::once(first).chain(self.confirms.try_iter()) {
             // The broker returns an unroutable message before it acks it, so the return is here by now.
@@ -124,12 +125,12 @@ impl Lane {
             for (job, verdict) in verdicts {
                 self.bytes = self.bytes.saturating_sub(job.message.body.len());
                 times.extend(job.sent_at.map(|at| self.waiting_since.saturating_duration_since(at)));
-                attempts.push((job.id, attempt(&job, verdict)));
+                answered.push((job, verdict));
             }
         }
         self.shared.saw_confirm();
-        if !attempts.is_empty() {
-            let _ = self.shared.updates.send(Update::Answered(attempts, times));
+        if !answered.is_empty() {
+            let _ = self.shared.updates.send(Update::Answered(self.number, answered, times));
         }
     }
 }

@@ -10,6 +10,7 @@
 //! | `screen.rs` | checks before sending: the exchange exists, the headers fit a frame |
 //! | `returns.rs` | which message the broker returned, and what to do about it |
 //! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
+//! | `nacks.rs` | a channel that nacks for ever is replaced |
 //! | `state.rs` | open, blocked by an alarm, or lost |
 //! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a session |
 //! | `nodes.rs` | which node of a cluster gets it |
@@ -22,6 +23,7 @@ mod desk;
 mod guard;
 mod handshake;
 mod lane;
+mod nacks;
 mod nodes;
 mod open;
 mod recover;
@@ -47,7 +49,7 @@ pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table}
 
 use std::time::{Duration, Instant};
 
-use crate::confirm::Receipt;
+use crate::confirm::{Receipt, Verdict};
 use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
 use crate::policy;
@@ -75,6 +77,8 @@ pub struct Job {
     pub risky: bool,
     /// Whether it was sent before and may have arrived.
     in_doubt: bool,
+    /// Whether the broker has nacked it on this connection.
+    was_nacked: bool,
     /// When it was handed to the client.
     sent_at: Option<Instant>,
 }
@@ -82,7 +86,7 @@ pub struct Job {
 impl Job {
     /// A message to publish, in a window with others.
     pub fn new(id: JobId, message: Message) -> Self {
-        Self { id, message, alone: false, risky: false, in_doubt: false, sent_at: None }
+        Self { id, message, alone: false, risky: false, in_doubt: false, was_nacked: false, sent_at: None }
     }
 
     /// The job for an event of this claim.
@@ -100,7 +104,9 @@ impl Job {
 
     /// Its outcome when it is not sent (again).
     fn withdrawn(&self) -> Attempt {
-        if self.in_doubt {
+        if self.was_nacked {
+            lane::attempt(self, Verdict::Nacked)
+        } else if self.in_doubt {
             Attempt::unknown(Reason::Connection, "its channel was closed before its confirm")
         } else {
             Attempt::UNSENT

@@ -13,6 +13,7 @@ use crate::error::{Error, Kind, Result};
 use super::desk::Desk;
 use super::handshake::Handshake;
 use super::lane::{Duty, LaneShared, Update};
+use super::nacks::Nacks;
 use super::nodes::{Node, Nodes, Order, Share, no_thread};
 use super::screen::Exchanges;
 use super::url::{BrokerAddress, Host};
@@ -119,6 +120,8 @@ impl Session {
             desk: Desk::new(),
             pool,
             lanes: 0,
+            last_lane: 0,
+            nacks: Nacks::default(),
             shared: Arc::new(LaneShared::new(sender)),
             feed: Some(feed),
             fed,

@@ -27,7 +27,7 @@ impl Session {
     /// Hands back what is not sent yet, as `Unsent`. What waits to be sent a second time comes out as `Unknown`.
     pub fn recall(&mut self) {
         self.take_back_unsent();
-        let untried = self.trial.iter().flat_map(Receiver::try_iter).collect();
+        let untried = self.trial.iter().flat_map(Receiver::try_iter).chain(self.nacks.recall()).collect();
         self.desk.withdraw(untried);
     }
 
@@ -63,7 +63,9 @@ impl Session {
         }
         match (cause, duty) {
             _ if matches!(self.state, State::Lost(_)) => {}
-            (ExitCause::Finished, _) => {}
+            (ExitCause::Finished, Duty::Trial) => {}
+            // `nacks.rs` has ended its feed.
+            (ExitCause::Finished, Duty::Window) => self.add_lane(duty, self.fed.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
                 for lesson in self.desk.blame(in_flight, &error) {
                     self.exchanges.learn(lesson);

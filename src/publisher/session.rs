@@ -13,7 +13,8 @@ use crossbeam_channel::{Receiver, Sender, select_biased};
 
 use super::client::Client;
 use super::desk::Desk;
-use super::lane::{LaneShared, Update};
+use super::lane::{LaneShared, Update, attempt};
+use super::nacks::Nacks;
 use super::screen::Exchanges;
 use super::{Heard, Job, News, Site, State};
 
@@ -28,9 +29,11 @@ pub struct Session {
     pub(super) client: Client,
     pub(super) exchanges: Exchanges,
     pub(super) desk: Desk,
+    pub(super) nacks: Nacks,
     pub(super) pool: rayon::ThreadPool,
-    /// How many lanes are running.
+    /// How many lanes are running, and the number of the last that was started.
     pub(super) lanes: usize,
+    pub(super) last_lane: u64,
     pub(super) shared: Arc<LaneShared>,
     /// Both ends of the queue that the lanes take jobs from. Dropping the sender ends the lanes.
     pub(super) feed: Option<Sender<Job>>,
@@ -54,6 +57,7 @@ impl Session {
         if !self.desk.is_sending() {
             self.last_update = Instant::now(); // the lanes were idle, not stuck
         }
+        self.nacks.is_recalled = false;
         self.screen_headers(&mut jobs);
         self.desk.take(jobs);
         if self.desk.is_careful() {
@@ -84,16 +88,21 @@ impl Session {
             if before != discriminant(&self.state) || matches!(self.state, State::Lost(_)) {
                 return None;
             }
-            if self.updates.is_empty() && self.client.alarms.is_empty() && deadline <= Instant::now() {
-                return None; // cheaper than a select that does not wait
+            if self.updates.is_empty() && self.client.alarms.is_empty() {
+                if self.replace_nacking_lanes() {
+                    continue;
+                }
+                if deadline <= Instant::now() {
+                    return None; // cheaper than a select that does not wait
+                }
             }
-            let stuck_at = self.stuck_at().filter(|at| *at <= deadline);
+            let wake_at = self.nacks.due.map_or(deadline, |due| due.min(deadline));
+            let stuck_at = self.stuck_at().filter(|at| *at <= wake_at);
             select_biased! {
                 recv(self.updates) -> update => self.apply(update.ok()?),
                 recv(self.client.alarms) -> alarm => self.on_alarm(alarm.ok()),
-                default(stuck_at.unwrap_or(deadline).saturating_duration_since(Instant::now())) => match stuck_at {
-                    Some(_) => self.give_up("its workers are stuck".into()),
-                    None => return None,
+                default(stuck_at.unwrap_or(wake_at).saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
+                    self.give_up("its workers are stuck".into());
                 },
             }
         }
@@ -107,9 +116,13 @@ impl Session {
     pub(super) fn apply(&mut self, update: Update) {
         self.last_update = Instant::now();
         match update {
-            Update::Answered(attempts, times) => {
+            Update::Answered(lane, verdicts, times) => {
                 let room = ANSWERS_MAX.saturating_sub(self.answers.len());
                 self.answers.extend(times.into_iter().take(room));
+                let outcome = |(job, verdict)| {
+                    self.unless_held(lane, job, &verdict).map(|job| (job.id, attempt(&job, verdict)))
+                };
+                let attempts = verdicts.into_iter().filter_map(outcome).collect();
                 self.desk.answered(attempts);
             }
             Update::Exited(exit) => self.on_lane_exit(*exit),

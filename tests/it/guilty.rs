@@ -3,6 +3,7 @@
 
 mod killers;
 mod limits;
+mod nacking;
 mod storms;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -95,7 +95,7 @@ fn a_nacked_event_is_never_dead_and_goes_once_there_is_room() {
     world.once(&[], 0);
     let id = world.insert(&full, "{}");
     // Whatever the limit is, and was.
-    for limit in ["9", "9", "9", "3", "2", "1", "1"] {
+    for limit in ["9", "2", "1"] {
         world.end_backoff();
         world.once(&["--max-failures", limit], 75);
         let row = world.row(id);

@@ -91,7 +91,8 @@ fn every_copy_after_a_nack_says_that_it_may_be_one() {
     assert_eq!(world.outboxd(&["retry", "--id", &id.to_string()]).code, Some(0));
     world.broker.delete_queue(&full);
     world.once(&["--exchange", &fan], 0);
-    assert_eq!(marks(&world, &good), [false, true, true]);
+    // Each of the first two runs tried a second channel.
+    assert_eq!(marks(&world, &good), [false, true, true, true, true]);
 }
 
 /// An exchange without a binding answers as one of type `x-delayed-message` does, which needs a plugin.

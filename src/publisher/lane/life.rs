@@ -93,12 +93,14 @@ impl Session {
             // Twice the time, so that a slow message is not taken for the guilty one.
             Duty::Trial => (1, 2 * self.config.publish_timeout),
         };
+        self.last_lane += 1;
         let lane = self.client.on_new_channel(limit, |channel| {
             // Both listeners come before the first publish: the client logs what nobody listens for.
             let confirms = channel.listen_for_publisher_confirms()?;
             let returns = channel.listen_for_returns()?;
             channel.enable_publisher_confirms()?;
             Ok(Lane {
+                number: self.last_lane,
                 confirms,
                 returns,
                 channel,
@@ -139,6 +141,9 @@ impl Lane {
                 Ok(Err(error)) => *closed = Closed::of(&error),
                 Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
             }
+        } else if matches!((&cause, duty), (ExitCause::Finished, Duty::Window)) {
+            // Closed before its successor is opened, to stay within the broker's limit on channels.
+            let _ = catch_unwind(AssertUnwindSafe(|| self.channel.close()));
         }
         // Sent before an open channel is dropped, because the drop waits for the broker.
         let exit = LaneExit { duty, cause, in_flight: self.ledger.abandon(), held: self.held };
