@@ -47,7 +47,7 @@ fn likeness(returned: &Return, message: &Message) -> u8 {
         return 2;
     }
     let (mut theirs, mut ours) =
-        (properties.headers().clone().unwrap_or_default(), wire::table(&message.headers));
+        (properties.headers().clone().unwrap_or_default(), wire::table(message.plain_headers()));
     theirs.remove(BCC);
     ours.remove(BCC);
     if theirs == ours { 4 } else { 3 }

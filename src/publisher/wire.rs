@@ -2,10 +2,10 @@
 //! the texts of the broker and of the TLS library.
 
 use amiquip::{AmqpProperties, AmqpValue, Channel, FieldTable, Publish};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::error::{Error, Kind, Server};
-use crate::message::{APP_ID, Message};
+use crate::message::{APP_ID, Message, Property};
 use crate::reason::Reason;
 
 use super::url::BrokerAddress;
@@ -27,8 +27,18 @@ pub(super) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<(
     if let Some(ms) = message.expiration_ms {
         properties = properties.with_expiration(ms.to_string());
     }
-    if !message.headers.is_empty() {
-        properties = properties.with_headers(table(&message.headers));
+    for property in message.properties() {
+        properties = match property {
+            Property::Priority(priority) => properties.with_priority(priority),
+            Property::CorrelationId(id) => properties.with_correlation_id(id.into()),
+            Property::ReplyTo(queue) => properties.with_reply_to(queue.into()),
+            Property::ContentEncoding(name) => properties.with_content_encoding(name.into()),
+            Property::ContentType(name) => properties.with_content_type(name.into()),
+        };
+    }
+    let headers = table(message.plain_headers());
+    if !headers.is_empty() {
+        properties = properties.with_headers(headers);
     }
     channel.basic_publish(
         message.exchange.as_str(),
@@ -43,8 +53,8 @@ pub(super) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<(
 }
 
 /// Headers as the client takes them.
-pub(crate) fn table(object: &Map<String, Value>) -> FieldTable {
-    object.iter().map(|(name, value)| (name.clone(), field(value))).collect()
+pub(crate) fn table<'a>(object: impl IntoIterator<Item = (&'a String, &'a Value)>) -> FieldTable {
+    object.into_iter().map(|(name, value)| (name.clone(), field(value))).collect()
 }
 
 /// A JSON value as the AMQP value of the same type. Whole numbers beyond 64 bits with sign become doubles, as

@@ -42,6 +42,9 @@ pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
 impl Engine {
     pub(super) fn new(config: Config) -> Self {
         let config = config.reconciled();
+        for (what, remedy) in crate::route::false_wildcards(&config.routing.routes) {
+            log::warn!("{what}: {remedy}");
+        }
         Self::on(Outbox::new(config.database.clone(), config.claim.clone()), Rabbit, config)
     }
 
