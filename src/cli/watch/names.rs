@@ -1,4 +1,4 @@
-//! Every metric by its name, kind, labels and meaning. The README's table repeats this one; a test holds them together.
+//! Every metric by its name, kind, labels and meaning. docs/monitoring.md repeats this table; a test holds them together.
 
 /// A family of samples with one name.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! The text as a whole, and the README's table beside it.
+//! The text as a whole, and the table in docs/monitoring.md beside it.
 
 use std::time::Instant;
 
@@ -115,7 +115,7 @@ fn labels_are_escaped() {
 
 /// A table of metrics that are not there, or not these, is worse than none.
 #[test]
-fn the_readme_lists_every_metric() {
+fn the_manual_lists_every_metric() {
     let mut expected: Vec<String> = Vec::new();
     for (command, text) in [("run", run()), ("once", once())] {
         for block in text.split("# HELP ").skip(1) {
@@ -132,11 +132,11 @@ fn the_readme_lists_every_metric() {
             }
         }
     }
-    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/README.md")).unwrap();
-    let (_, rest) = readme.split_once("<!-- metrics -->").unwrap();
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
+    let (_, rest) = manual.split_once("<!-- metrics -->").unwrap();
     let (table, _) = rest.split_once("<!-- /metrics -->").unwrap();
     let shown: Vec<&str> = table.lines().filter(|line| line.starts_with("| `")).collect();
-    assert_eq!(shown, expected, "the README should have\n{}\n", expected.join("\n"));
+    assert_eq!(shown, expected, "docs/monitoring.md should have\n{}\n", expected.join("\n"));
 }
 
 /// `server`: database, broker.
