@@ -1,16 +1,18 @@
 #!/bin/sh
 # Runs the integration tests on the servers of newer Debian releases, as root on Debian, and ends with one table.
 # `make matrix` calls it after tests/prerequisites.sh. These variables change what it does:
-#   PAIRS   which servers: the release of PostgreSQL, a slash, that of RabbitMQ; `machine` is what is installed here
+#   PAIRS   which servers: the release of PostgreSQL, a slash, that of RabbitMQ; `machine` is what is installed here,
+#           and `experimental` is sid with the next PostgreSQL
 #   ROOTS   where the releases' programs are kept, about 500 MB each; delete a folder to have it made anew
 #   TESTS   only tests whose names hold this, such as check::
 set -eu
 
 target=${CARGO_TARGET_DIR:-target}
 roots=${ROOTS:-$target/roots}
-pairs=${PAIRS:-trixie/trixie sid/sid}
+pairs=${PAIRS:-trixie/trixie sid/sid experimental/sid}
 cargo=${CARGO:-cargo}
 logs=$target/matrix
+next_postgresql=postgresql-19
 
 # Where this machine gets Debian's packages (Debian) or its security updates (Debian-Security) from.
 mirror() {
@@ -26,8 +28,11 @@ sources() {
         exit 1
     fi
     echo "deb $debian $1 main"
-    # The unstable release is not updated, it is itself the update.
-    [ "$1" != sid ] || return 0
+    # These two have no updates. Experimental holds only what is newer than in sid.
+    case $1 in
+    sid) return ;;
+    experimental) echo "deb $debian sid main" && return ;;
+    esac
     echo "deb $debian $1-updates main"
     security=$(mirror Debian-Security)
     [ -z "$security" ] || echo "deb $security $1-security main"
@@ -40,12 +45,17 @@ make_root() {
     [ ! -d "$root/usr" ] || return 0
     echo "making $root"
     lines=$(sources "$1")
+    postgresql=postgresql
+    [ "$1" != experimental ] || postgresql=$next_postgresql
+    # apt takes the matching client library from experimental only when it is told to.
+    pin="Package: src:$next_postgresql\nPin: release a=experimental\nPin-Priority: 500\n"
     mkdir -p "$roots"
     rm -rf "$root.new"
     # Signatures are checked as ever. Only their age is not: a mirror may lag behind the unstable release.
     echo "$lines" | mmdebstrap --quiet --mode=root --variant=extract --format=directory \
         --aptopt='APT::Install-Recommends "false"' --aptopt='Acquire::Check-Valid-Until "false"' \
-        --include=postgresql,rabbitmq-server,coreutils,dash,grep,libc-bin,mawk,sed,util-linux \
+        --setup-hook="printf '$pin' >\"\$1/etc/apt/preferences\"" \
+        --include="$postgresql",rabbitmq-server,coreutils,dash,grep,libc-bin,mawk,sed,util-linux \
         "$1" "$root.new" -
     mv "$root.new" "$root"
 }
