@@ -110,7 +110,7 @@ pub fn patched() -> BTreeMap<&'static str, String> {
 
 /// The copy's binary. It has another name, so that nobody takes it for the relay.
 pub fn binary() -> PathBuf {
-    Path::new(OUTBOXD).parent().unwrap().with_file_name("debug").join("defective-relay")
+    Path::new(OUTBOXD).parent().unwrap().with_file_name("debug").join("examples/defective-relay")
 }
 
 pub fn build() {
@@ -126,9 +126,11 @@ pub fn build() {
     let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
     let manifest = manifest.replacen(env!("CARGO_PKG_VERSION"), "0.0.0-defective", 1);
     let (package, _targets) = manifest.split_once("\n[[").unwrap();
-    let own = "[[bin]]\nname = \"defective-relay\"\npath = \"src/main.rs\"\n[workspace]\n";
+    // An example's dependencies have the same features as the tests', so none of them is built again.
+    fs::rename(copy.join("src/main.rs"), copy.join("src/defective.rs")).unwrap();
+    let own = "[[example]]\nname = \"defective-relay\"\npath = \"src/defective.rs\"\n[workspace]\n";
     fs::write(copy.join("Cargo.toml"), format!("{package}\n{own}")).unwrap();
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.current_dir(&copy).args(["build", "--offline", "--bin", "defective-relay", "--target-dir"]);
+    cargo.current_dir(&copy).args(["build", "--offline", "--example", "defective-relay", "--target-dir"]);
     run(cargo.arg(binary().ancestors().nth(2).unwrap()));
 }

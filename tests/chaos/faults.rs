@@ -4,10 +4,11 @@
 //! so that faults overlap. Two faults of one thing do not: each has a lock, held until it is whole again.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::check::Violations;
 use crate::dice::Dice;
 use crate::fleet::Fleet;
 use crate::harness::Direction::{ToClient, ToServer};
@@ -131,6 +132,8 @@ pub struct Injector<'a> {
     /// The kinds that any hand has met, and how many of them are worth more time.
     pub met: &'a Mutex<BTreeSet<String>>,
     pub least: usize,
+    /// Set when the run has found what it looks for.
+    pub found: &'a OnceLock<Violations>,
 }
 
 impl Injector<'_> {
@@ -140,7 +143,8 @@ impl Injector<'_> {
         let mut deck = std::mem::take(&mut self.deck);
         let (met, least) = (self.met, self.least);
         let too_few = || lock(met).len() < least;
-        while Instant::now() < until || (too_few() && Instant::now() < until + more) {
+        let has_time = || Instant::now() < until || (too_few() && Instant::now() < until + more);
+        while has_time() && self.found.get().is_none() {
             if deck.is_empty() {
                 deck = self.kinds.clone();
                 self.dice.shuffle(&mut deck);

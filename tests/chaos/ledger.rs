@@ -1,8 +1,8 @@
 //! The ledger: what was attempted, committed and received, and what went wrong when. A file outside the systems under
 //! fault, one line of JSON per entry, only ever appended to, and on disk before anything is built on it.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, BufRead, BufReader, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
@@ -185,9 +185,12 @@ impl Ledger {
 
     /// Everything so far.
     pub fn read(&self) -> Vec<Entry> {
-        let lines = BufReader::new(File::open(&self.path).expect("the ledger")).lines();
-        let entries = lines.map(|line| -> io::Result<Entry> { Ok(serde_json::from_str(&line?)?) });
-        entries.collect::<io::Result<_>>().expect("the ledger's lines")
+        let text = {
+            // No line is half written while the lock is held.
+            let _file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+            fs::read_to_string(&self.path).expect("the ledger")
+        };
+        text.lines().map(|line| serde_json::from_str(line).expect("a line of the ledger")).collect()
     }
 
     pub fn path(&self) -> &Path {

@@ -11,7 +11,7 @@ use crate::faults::Kind::{self, BrokerRoad, DatabaseCloses, RelayFreeze};
 use crate::faults::Trouble::{Refuse, Reset, Slow, Stall, Swallow, SwallowAnswers};
 use crate::run::{self, Plan};
 
-/// How long faults go on for each.
+/// How long faults go on for each, at most.
 const SECONDS: u64 = 30;
 
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
@@ -47,8 +47,8 @@ const MUTANTS: [Mutant; 8] = [
     Mutant {
         name: "settle-before-confirm",
         what: "what is sent is published",
-        breaks: &["I1", "I5"],
-        kinds: &[Kind::BrokerKill, BrokerRoad(Reset), BrokerRoad(Swallow), BrokerRoad(Refuse)],
+        breaks: &["I1"],
+        kinds: &[BrokerRoad(Reset), BrokerRoad(Swallow), BrokerRoad(Refuse)],
         poison_percent: 6,
         long_percent: 20,
     },
@@ -80,7 +80,7 @@ const MUTANTS: [Mutant; 8] = [
     Mutant {
         name: "kill-switch-off",
         what: "a connection that is given up is not ended",
-        breaks: &["I3", "I9", "I10"],
+        breaks: &["I9"],
         kinds: &[BrokerRoad(Swallow), BrokerRoad(Stall), Kind::BrokerFreeze],
         poison_percent: 6,
         long_percent: 100,
@@ -110,10 +110,13 @@ const MUTANTS: [Mutant; 8] = [
 
 /// Runs each, and fails when one with a defect is not caught, or the one without is.
 pub fn all(seed: u64) -> ExitCode {
-    crate::defects::build();
     let chosen = std::env::var("MUTANT").unwrap_or_default();
+    let chosen: Vec<&str> = chosen.split_terminator(',').collect();
+    let names = MUTANTS.map(|it| it.name);
+    assert!(chosen.iter().all(|name| names.contains(name)), "MUTANT must be among {names:?}");
+    crate::defects::build();
     let mut wrong = 0;
-    for mutant in MUTANTS.iter().filter(|it| chosen.is_empty() || it.name == chosen) {
+    for mutant in MUTANTS.iter().filter(|it| chosen.is_empty() || chosen.contains(&it.name)) {
         let began = Instant::now();
         let plan = Plan {
             kinds: mutant.kinds.to_vec(),
@@ -124,6 +127,11 @@ pub fn all(seed: u64) -> ExitCode {
             // What is lost or stuck by a defect is not waited for.
             drain: Duration::from_secs(if mutant.breaks.is_empty() { 180 } else { 45 }),
             mutant: Some(mutant.name),
+            ends_on: match mutant.breaks {
+                // What ends the others early must not blame the sound relay.
+                [] => MUTANTS.iter().flat_map(|it| it.breaks).copied().collect(),
+                breaks => breaks.to_vec(),
+            },
             ..Plan::all(seed, Duration::from_secs(SECONDS))
         };
         let verdict = run::run(&plan);
@@ -146,6 +154,8 @@ pub fn all(seed: u64) -> ExitCode {
         if !verdict_is_right {
             wrong += 1;
             println!("        To see it again: make chaos-mutants MUTANT={name} SEED={seed}");
+            println!("        The ledger and the relays' logs are in {}", verdict.folder.display());
+            continue;
         }
         let _ = fs::remove_dir_all(verdict.folder);
     }

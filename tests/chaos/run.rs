@@ -1,12 +1,10 @@
 //! A run: everything is started, worked under faults, healed, drained, ended, and judged.
 
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
-
-use postgres::Client;
 
 use crate::check::report::{Report, kinds_least};
 use crate::check::{Change, Facts, Logs, Violations};
@@ -28,6 +26,9 @@ const RECOVERY: Duration = Duration::from_secs(3);
 /// How long after the faults the relays are looked at, at least.
 const REST: Duration = Duration::from_secs(22);
 
+/// How often a run that may end early is judged.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
+
 /// What a run is to be like.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -44,6 +45,8 @@ pub struct Plan {
     /// How long all that can go through may take to do so after the faults. What has not by then is stuck.
     pub drain: Duration,
     pub mutant: Option<&'static str>,
+    /// The run ends as soon as one of these invariants is broken for certain.
+    pub ends_on: Vec<&'static str>,
 }
 
 impl Plan {
@@ -60,6 +63,7 @@ impl Plan {
             poison_percent: 6,
             drain: Duration::from_secs(180),
             mutant: None,
+            ends_on: Vec::new(),
         }
     }
 }
@@ -83,16 +87,17 @@ pub fn run(plan: &Plan) -> Verdict {
     fs::create_dir_all(&folder).expect("a folder for the ledger");
     let ledger = Ledger::create(&folder.join("ledger"));
     let world = World::start(folder.clone());
-    let healed = work(plan, &world, &ledger);
-    let history = history(&mut world.connect().expect("a session for the history"));
+    let found = OnceLock::new();
+    let healed = work(plan, &world, &ledger, &found);
+    let history = history(&world).expect("the history");
     let facts = Facts::new(ledger.read(), history, logs(&folder), healed);
-    let violations = facts.judge();
+    let violations = found.into_inner().unwrap_or_else(|| facts.judge());
     let report = Report::of(&facts, &violations);
     Verdict { violations, report, folder }
 }
 
 /// Everything that happens at a time; when all faults were over.
-fn work(plan: &Plan, world: &World, ledger: &Ledger) -> Millis {
+fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations>) -> Millis {
     let fleet = Fleet::launch(world, ledger, plan.mutant);
     let (transactions, healed) = (AtomicU64::new(1), AtomicBool::new(false));
     let [end_writing, end_consuming, end_watching] = [(); 3].map(|()| AtomicBool::new(false));
@@ -127,11 +132,28 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger) -> Millis {
                 let deck = deck.iter().skip(number as usize).step_by(plan.hands as usize).copied().collect();
                 let (pause_ms, long_percent) = (plan.pause_ms, plan.long_percent);
                 let (least, met) = (kinds_least(kinds.len()), &met);
-                let injector =
-                    Injector { world, fleet, ledger, dice, kinds, deck, pause_ms, long_percent, met, least };
+                let injector = Injector {
+                    world,
+                    fleet,
+                    ledger,
+                    dice,
+                    kinds,
+                    deck,
+                    pause_ms,
+                    long_percent,
+                    met,
+                    least,
+                    found,
+                };
                 hands.spawn(move || injector.run(until, plan.faults));
             }
+            if let Some(violations) = look_out(plan, world, ledger, until) {
+                found.get_or_init(|| violations);
+            }
         });
+        if found.get().is_some() {
+            return now();
+        }
         // A broker that was killed may have forgotten what it was told last.
         restore(world);
         healed.store(true, Ordering::Relaxed);
@@ -162,6 +184,19 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger) -> Millis {
         }
         healed_at
     })
+}
+
+/// Judges the run while it goes on, until one of the plan's `ends_on` is broken or the time is over.
+fn look_out(plan: &Plan, world: &World, ledger: &Ledger, until: Instant) -> Option<Violations> {
+    while !plan.ends_on.is_empty() && Instant::now() < until {
+        thread::sleep(LOOK_EVERY);
+        let Ok(history) = history(world) else { continue };
+        let violations = Facts::new(ledger.read(), history, Logs::default(), now()).judge_so_far();
+        if plan.ends_on.iter().any(|invariant| violations.0.contains_key(invariant)) {
+            return Some(violations);
+        }
+    }
+    None
 }
 
 /// Whether each relay has published something since then. All write and claim at the same time, so each has its turn.
@@ -210,11 +245,11 @@ fn is_consumed(url: &str, ledger: &Ledger) -> bool {
     }
 }
 
-fn history(client: &mut Client) -> Vec<Change> {
+fn history(world: &World) -> Result<Vec<Change>, postgres::Error> {
     let sql = "select event_id, id, floor(1000 * extract(epoch from at))::bigint, operation, old_status, new_status, \
             coalesce(old_count, 0)::bigint, coalesce(new_count, old_count, 0)::bigint, last_error, who \
         from history order by number";
-    let rows = client.query(sql, &[]).expect("the history");
+    let rows = world.connect()?.query(sql, &[])?;
     let change = |row: &postgres::Row| Change {
         event_id: row.get(0),
         id: row.get(1),
@@ -227,7 +262,7 @@ fn history(client: &mut Client) -> Vec<Change> {
         last_error: row.get(8),
         who: row.get(9),
     };
-    rows.iter().map(change).collect()
+    Ok(rows.iter().map(change).collect())
 }
 
 /// What is in the relays' logs and should not be.

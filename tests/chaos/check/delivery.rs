@@ -22,10 +22,13 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// I1.
+/// I1, and I5 if the table hides the loss.
 fn arrived(event: &Event, violations: &mut Violations) {
     if is_kept(event) && event.receipts.is_empty() {
         violations.add("I1", format!("lost: {}", told(event)));
+        if event.was("PUBLISHED") {
+            violations.add("I5", format!("PUBLISHED, and never arrived: {}", told(event)));
+        }
     }
 }
 
@@ -82,14 +85,11 @@ fn ended(event: &Event, violations: &mut Violations) {
 }
 
 /// I5.
-fn told_truly(event: &Event, violations: &mut Violations) {
+pub fn told_truly(event: &Event, violations: &mut Violations) {
     let fate = event.attempt.fate;
-    if event.was("PUBLISHED") {
-        if matches!(fate, Fate::Refused | Fate::Unsendable | Fate::Over | Fate::GivenUp) {
-            violations.add("I5", format!("PUBLISHED, and no queue took it: {}", told(event)));
-        } else if is_kept(event) && event.receipts.is_empty() {
-            violations.add("I5", format!("PUBLISHED, and never arrived: {}", told(event)));
-        }
+    if event.was("PUBLISHED") && matches!(fate, Fate::Refused | Fate::Unsendable | Fate::Over | Fate::GivenUp)
+    {
+        violations.add("I5", format!("PUBLISHED, and no queue took it: {}", told(event)));
     }
     for change in &event.changes {
         let is_told = change.last_error.as_ref().is_some_and(|text| !text.is_empty());

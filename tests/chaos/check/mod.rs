@@ -139,6 +139,16 @@ impl Facts {
         processes::judge(self, &mut violations);
         violations
     }
+
+    /// The part of `judge` that can be decided in the middle of a run: nothing that happens later can mend these.
+    pub fn judge_so_far(&self) -> Violations {
+        let mut violations = Violations::default();
+        self.events.values().for_each(|event| delivery::told_truly(event, &mut violations));
+        order::arrivals(self, &mut violations);
+        changes::judge(self, &mut violations);
+        processes::connections(self, &mut violations);
+        violations
+    }
 }
 
 impl Event {

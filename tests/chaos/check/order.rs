@@ -6,35 +6,55 @@ use super::delivery::told;
 use super::{Event, Facts, Violations};
 
 pub fn judge(facts: &Facts, violations: &mut Violations) {
+    arrivals(facts, violations);
+    for events in by_key(facts).values() {
+        written_in_order(events, violations);
+        held_back(events, violations);
+    }
+}
+
+/// The committed events of each key, in the order in which they have to arrive.
+fn by_key(facts: &Facts) -> BTreeMap<&str, Vec<&Event>> {
     let mut keys: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
     for event in facts.events.values().filter(|event| event.committed()) {
         if let Some(key) = &event.attempt.key {
             keys.entry(key).or_default().push(event);
         }
     }
-    for events in keys.values_mut() {
-        events.sort_by_key(|event| event.id());
-        in_order(events, violations);
+    keys.values_mut().for_each(|events| events.sort_by_key(|event| event.attempt.n));
+    keys
+}
+
+/// Compares each event's first arrival with the last one among the events before it.
+pub fn arrivals(facts: &Facts, violations: &mut Violations) {
+    for events in by_key(facts).values() {
+        let mut last: Option<(usize, &Event)> = None;
+        for event in events {
+            let Some(&(place, _)) = event.receipts.first() else { continue };
+            match last {
+                Some((before, other)) if before > place => {
+                    let story =
+                        format!("{} came at {place}, before {} at {before}", told(event), told(other));
+                    violations.add("I6", story);
+                }
+                _ => last = Some((place, event)),
+            }
+        }
     }
 }
 
-/// Compares each event with the last arrival among those before it, and with those before it that are unresolved.
-fn in_order(events: &[&Event], violations: &mut Violations) {
-    let mut last: Option<(usize, &Event)> = None;
+/// The relay goes by row ids, so these have to rise with the commits.
+fn written_in_order(events: &[&Event], violations: &mut Violations) {
+    for pair in events.windows(2).filter(|pair| pair[0].id() > pair[1].id()) {
+        violations.add("I6", format!("{} has a lower id than the earlier {}", told(pair[1]), told(pair[0])));
+    }
+}
+
+/// No event passes an earlier one that is unresolved.
+fn held_back(events: &[&Event], violations: &mut Violations) {
     let mut in_the_way: Vec<&Event> = Vec::new();
-    let mut n = 0;
     for event in events {
-        if event.attempt.n < n {
-            violations.add("I6", format!("the writers were not alone on the key: {}", told(event)));
-        }
-        n = event.attempt.n;
-        if let Some((place, receipt)) = event.receipts.first() {
-            if let Some((before, other)) = last.filter(|(before, _)| before > place) {
-                violations.add(
-                    "I6",
-                    format!("{} came at {place}, before {} at {before}", told(event), told(other)),
-                );
-            }
+        if let Some((_, receipt)) = event.receipts.first() {
             for other in &in_the_way {
                 // Skipped by hand: what follows is free from then on.
                 let freed = other
@@ -46,11 +66,8 @@ fn in_order(events: &[&Event], violations: &mut Violations) {
                         .add("I6", format!("{} came past {}, which is unresolved", told(event), told(other)));
                 }
             }
-            if last.is_none_or(|(before, _)| before < *place) {
-                last = Some((*place, event));
-            }
         }
-        if event.status() != "PUBLISHED" && !event.was("PUBLISHED") {
+        if !event.was("PUBLISHED") {
             in_the_way.push(event);
         }
     }

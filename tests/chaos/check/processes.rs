@@ -31,6 +31,7 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     for relay in 0..RELAYS {
         resources(relay, facts, violations);
     }
+    connections(facts, violations);
     for life in &facts.lives {
         ended(life, violations);
         logged(life, violations);
@@ -80,14 +81,6 @@ fn resources(relay: usize, facts: &Facts, violations: &mut Violations) {
             violations.add("I9", format!("more than {rss_max} KiB of memory: {sample:?}"));
         }
     }
-    // One that is given up is gone before another is opened: a look may see both, two looks may not.
-    for pair in samples.windows(2) {
-        if let [one, two] = pair {
-            if one.pid == two.pid && one.broker_held.min(two.broker_held) > 1 {
-                violations.add("I9", format!("more than one connection to the broker: {one:?} {two:?}"));
-            }
-        }
-    }
     // At rest, what counts is what it comes down to: a session more may be open at any moment.
     let least =
         |of: fn(&Sample) -> u64| samples.iter().filter(|it| is_at_rest(it, facts)).map(|it| of(it)).min();
@@ -107,6 +100,21 @@ fn resources(relay: usize, facts: &Facts, violations: &mut Violations) {
     }
     if rss_now > rss * 3 / 2 {
         violations.add("I9", format!("{} has {rss_now} KiB after all faults, {rss} KiB before", name(relay)));
+    }
+}
+
+/// I9: a relay holds one connection to the broker.
+pub fn connections(facts: &Facts, violations: &mut Violations) {
+    for relay in 0..RELAYS {
+        let samples: Vec<&Sample> = facts.samples.iter().filter(|sample| sample.relay == relay).collect();
+        // One that is given up is gone before another is opened: a look may see both, two looks may not.
+        for pair in samples.windows(2) {
+            if let [one, two] = pair {
+                if one.pid == two.pid && one.broker_held.min(two.broker_held) > 1 {
+                    violations.add("I9", format!("more than one connection to the broker: {one:?} {two:?}"));
+                }
+            }
+        }
     }
 }
 
