@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build test semver chaos chaos-mutants fuzz demo servers page matrix bench plots size newest install deb clean
+.PHONY: help prepare build test semver chaos chaos-cluster chaos-mutants fuzz demo servers page matrix bench plots size newest install deb clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -36,6 +36,10 @@ semver: ## compare the public API with that of the first release; needs cargo-se
 chaos: prepare ## prove it under faults by chance: SECONDS_MAX=180 SEED=7, both as you like
 	SECONDS_MAX="$(SECONDS_MAX)" SEED="$(SEED)" KINDS="$(KINDS)" $(CARGO) test --locked \
 		--profile "$${PROFILE:-dev}" --test chaos
+
+chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also times a relay's move to another node
+	SECONDS_MAX="$(SECONDS_MAX)" SEED="$(SEED)" KINDS="$(KINDS)" $(CARGO) test --locked \
+		--profile "$${PROFILE:-dev}" --test chaos -- chaos-cluster
 
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants

@@ -17,11 +17,13 @@ const PREFETCH: u16 = 100;
 /// How often a consumer that waits looks at whether it is to end.
 const PATROL: Duration = Duration::from_millis(200);
 
-/// Consumes until the end. Whatever goes wrong, it begins anew.
-pub fn consume(url: &str, queue: &str, ledger: &Ledger, end: &AtomicBool) {
-    while !end.load(Ordering::Relaxed) {
+/// Consumes until the end. Whatever goes wrong, it begins anew, on the next node.
+pub fn consume(urls: &[String], queue: &str, ledger: &Ledger, end: &AtomicBool) {
+    for url in urls.iter().cycle().take_while(|_| !end.load(Ordering::Relaxed)) {
         // A broker that is frozen is given up after two heartbeats.
-        if let Ok(mut connection) = Connection::insecure_open(&format!("{url}?heartbeat=5")) {
+        if let Ok(mut connection) =
+            Connection::insecure_open(&format!("{url}?heartbeat=5&connection_timeout=10000"))
+        {
             let _ = session(&mut connection, queue, ledger, end);
             let _ = connection.close();
         }

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::check::Violations;
+use crate::cluster::{self, NodeFault};
 use crate::dice::Dice;
 use crate::fleet::Fleet;
 use crate::harness::Direction::{ToClient, ToServer};
@@ -47,6 +48,7 @@ pub enum Kind {
     IndexBuilt,
     Once,
     Operator,
+    BrokerNode(NodeFault),
 }
 
 /// What can be wrong with a road.
@@ -76,7 +78,7 @@ const TROUBLES: [Trouble; 8] = [
 ];
 
 impl Kind {
-    /// One of each.
+    /// One of each that needs no cluster.
     pub fn all() -> Vec<Kind> {
         use Kind::*;
         let mut all = vec![
@@ -110,6 +112,7 @@ impl Kind {
         match self {
             Kind::BrokerRoad(trouble) => format!("BrokerRoad{trouble:?}"),
             Kind::DatabaseRoad(trouble) => format!("DatabaseRoad{trouble:?}"),
+            Kind::BrokerNode(fault) => format!("BrokerNode{fault:?}"),
             kind => format!("{kind:?}"),
         }
     }
@@ -220,6 +223,9 @@ impl Injector<'_> {
                 on_the_road(&road.proxy, trouble, long);
                 (Some(relay), start)
             }
+            Kind::BrokerNode(fault) => {
+                (None, cluster::strike(world, self.ledger, fault, self.fleet.node_of(relay), long))
+            }
             Kind::ExchangeGone | Kind::QueueGone => {
                 let start = now();
                 self.topology(kind, short);
@@ -251,7 +257,7 @@ impl Injector<'_> {
     }
 
     fn broker(&self, kind: Kind, short: Duration, long: Duration) -> u64 {
-        let mut rabbit = lock(&self.world.rabbit);
+        let rabbit = &mut lock(&self.world.nodes).all[0];
         let start = now();
         match kind {
             Kind::BrokerKill => {
@@ -307,7 +313,7 @@ impl Injector<'_> {
 
     /// Takes an exchange or a queue away, and brings it back.
     fn topology(&self, kind: Kind, pause: Duration) {
-        let url = &self.world.broker_url;
+        let url = &self.world.broker_urls[0];
         insist(|| {
             world::with_channel(url, |channel| match kind {
                 Kind::ExchangeGone => channel.exchange_delete(BRITTLE, false),
@@ -392,7 +398,7 @@ pub fn clean_up(fleet: &Fleet<'_>) {
 
 /// Makes sure that every exchange and queue is there.
 pub fn restore(world: &World) {
-    insist(|| world::topology(&world.broker_url));
+    insist(|| world::topology(&world.broker_urls[0]));
 }
 
 /// Tries until it is done: the broker may be down for another fault's sake.

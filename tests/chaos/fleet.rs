@@ -1,6 +1,5 @@
 //! The relays as processes: started, watched, ended, and started anew.
 
-use std::collections::HashSet;
 use std::fs;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,10 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::defects;
-use crate::harness::{Output, Proc};
+use crate::harness::{Output, Proc, wait_until};
 use crate::ledger::{End, Entry, Ledger, Life, Millis, Sample, now};
 use crate::setting::{self, RELAYS};
-use crate::world::{DEADLINE, OUTBOXD, World, lock};
+use crate::world::{DEADLINE, OUTBOXD, World, connections, lock};
 
 /// How long a relay that was asked to end is waited for. What is too long is the checker's to say.
 const END_DEADLINE: Duration = Duration::from_secs(90);
@@ -52,6 +51,13 @@ impl<'a> Fleet<'a> {
 
     pub fn ship(&self, relay: usize) -> &Mutex<Ship> {
         &self.ships[relay]
+    }
+
+    /// The node of a cluster that a relay is connected to, once it is.
+    pub fn node_of(&self, relay: usize) -> usize {
+        wait_until("a relay's connection to the cluster", DEADLINE, || {
+            self.world.node_of(lock(self.ship(relay)).process.as_ref()?.id())
+        })
     }
 
     pub fn start(&self, ship: &mut Ship) {
@@ -172,7 +178,7 @@ impl<'a> Fleet<'a> {
             rss_kib: field("VmRSS:")?,
             threads: field("Threads:")?,
             files: fs::read_dir(format!("/proc/{pid}/fd")).ok()?.count() as u64,
-            broker_held: connections(pid, self.world.broker_roads[relay].proxy.port()),
+            broker_held: self.world.broker_ports(relay).iter().map(|port| connections(pid, *port)).sum(),
             broker_opened,
             database_opened,
             healed,
@@ -187,20 +193,4 @@ impl Ship {
             process.signal(name);
         }
     }
-}
-
-/// How many established connections to this port of 127.0.0.1 a process holds.
-fn connections(pid: u32, port: u16) -> u64 {
-    let own = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let own: HashSet<String> = own
-        .filter_map(|entry| fs::read_link(entry.path()).ok())
-        .filter_map(|link| Some(link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
-        .collect();
-    let is_one = |line: &&str| {
-        // Number, own address, the other's, state, queues, timer, retransmits, user, timeout, inode.
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let there = words.get(2).is_some_and(|address| address.ends_with(&format!(":{port:04X}")));
-        there && words.get(3) == Some(&"01") && words.get(9).is_some_and(|inode| own.contains(*inode))
-    };
-    fs::read_to_string("/proc/net/tcp").unwrap_or_default().lines().filter(is_one).count() as u64
 }

@@ -27,6 +27,18 @@ pub enum Entry {
     Sample(Sample),
     /// A relay's process, noted when it had ended.
     Life(Life),
+    /// How a relay got over the loss of its node in a cluster.
+    Failover(Failover),
+}
+
+/// One measurement of the stopwatch.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
+pub struct Failover {
+    pub fault: String,
+    /// The time without a publish. `None` if the relay did not publish again.
+    pub took: Option<Millis>,
+    /// The machine's load average, to tell a busy machine from a slow relay.
+    pub load: String,
 }
 
 /// An event, and what its message has to be.

@@ -4,6 +4,7 @@
 //! ```sh
 //! make chaos SECONDS_MAX=180 SEED=7    # faults for 180 seconds, drawn by this seed
 //! make chaos KINDS=BrokerRoad,Relay    # only faults whose kinds begin so, to look into one
+//! make chaos-cluster                   # a broker of three nodes, and its faults
 //! make chaos-mutants                   # known defects in the relay, each of which has to be caught
 //! ```
 //! A plain `cargo test` runs it for 60 seconds with a seed by chance. Any broken promise is printed with the seed and the
@@ -27,6 +28,7 @@ mod harness;
 // Its tests are run by the target `checker`.
 #[allow(dead_code, unused_imports)]
 mod check;
+mod cluster;
 mod consumers;
 mod defects;
 mod dice;
@@ -36,6 +38,7 @@ mod ledger;
 mod mutants;
 mod run;
 mod setting;
+mod stopwatch;
 mod world;
 mod writers;
 
@@ -57,22 +60,24 @@ fn main() -> ExitCode {
     // Every run notices when a known defect no longer fits the sources.
     defects::patched();
     let seed = number("SEED").unwrap_or_else(by_chance);
+    let faults = Duration::from_secs(number("SECONDS_MAX").unwrap_or(SECONDS));
     match words.iter().map(String::as_str).find(|word| !word.starts_with("--")) {
         Some("mutants") => mutants::all(seed),
+        Some("chaos-cluster") => chaos("chaos-cluster", Plan::cluster(seed, faults)),
         // Somebody is looking for another test.
         Some(word) if !"chaos".contains(word) => ExitCode::SUCCESS,
-        _ => chaos(seed, number("SECONDS_MAX").unwrap_or(SECONDS)),
+        _ => chaos("chaos", Plan::all(seed, faults)),
     }
 }
 
-fn chaos(seed: u64, seconds: u64) -> ExitCode {
+fn chaos(target: &str, mut plan: Plan) -> ExitCode {
+    let (seed, seconds) = (plan.seed, plan.faults.as_secs());
     println!("chaos: seed {seed}, faults for {seconds} s");
     // Whatever fails, the last words say how to see it again.
     let kinds = env::var("KINDS").unwrap_or_default();
     let only = if kinds.is_empty() { String::new() } else { format!(" KINDS={kinds}") };
-    let again = Again(format!("make chaos SECONDS_MAX={seconds} SEED={seed}{only}"));
+    let again = Again(format!("make {target} SECONDS_MAX={seconds} SEED={seed}{only}"));
     let began = Instant::now();
-    let mut plan = Plan::all(seed, Duration::from_secs(seconds));
     plan.kinds.retain(|kind| kinds.split(',').any(|start| kind.name().starts_with(start)));
     assert!(!plan.kinds.is_empty(), "no kind of fault begins with any of KINDS={kinds}");
     let Verdict { violations, report, folder } = run::run(&plan);

@@ -8,12 +8,13 @@ use std::{fs, thread};
 
 use crate::check::report::{Report, kinds_least};
 use crate::check::{Change, Facts, Logs, Violations};
+use crate::cluster::NODE_FAULTS;
 use crate::consumers::consume;
 use crate::dice::Dice;
 use crate::faults::{Injector, Kind, clean_up, restore};
 use crate::fleet::Fleet;
 use crate::ledger::{Ledger, Millis, now};
-use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, PAYLOAD_MAX, QUEUES, RELAYS};
+use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS};
 use crate::world::{self, World, lock};
 use crate::writers::{WRITERS, Writer};
 
@@ -36,6 +37,8 @@ pub struct Plan {
     /// How long faults go on.
     pub faults: Duration,
     pub kinds: Vec<Kind>,
+    /// How many nodes the broker has.
+    pub nodes: usize,
     /// How many faults there are at a time.
     pub hands: u64,
     pub pause_ms: (u64, u64),
@@ -56,6 +59,7 @@ impl Plan {
             seed,
             faults,
             kinds: Kind::all(),
+            nodes: 1,
             hands: 2,
             pause_ms: (200, 1500),
             long_percent: 20,
@@ -64,6 +68,27 @@ impl Plan {
             drain: Duration::from_secs(180),
             mutant: None,
             ends_on: Vec::new(),
+        }
+    }
+
+    /// A run on a cluster, with one fault at a time.
+    pub fn cluster(seed: u64, faults: Duration) -> Plan {
+        Plan {
+            kinds: NODE_FAULTS.map(Kind::BrokerNode).to_vec(),
+            nodes: NODES,
+            hands: 1,
+            pause_ms: (3000, 5000),
+            // Every message is written three times, on one machine.
+            writer_pause_ms: 400,
+            ..Plan::all(seed, faults)
+        }
+    }
+
+    /// How many kinds of faults have to be met, and how much longer faults may go on for that.
+    pub fn least(&self) -> (usize, Duration) {
+        match self.nodes {
+            1 => (kinds_least(self.kinds.len()), self.faults),
+            _ => (self.kinds.len(), Duration::from_secs(3600)),
         }
     }
 }
@@ -86,9 +111,12 @@ pub fn run(plan: &Plan) -> Verdict {
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).expect("a folder for the ledger");
     let ledger = Ledger::create(&folder.join("ledger"));
-    let world = World::start(folder.clone());
+    let world = World::start(folder.clone(), plan.nodes);
     let found = OnceLock::new();
     let healed = work(plan, &world, &ledger, &found);
+    for (number, node) in lock(&world.nodes).all.iter().enumerate() {
+        fs::copy(node.log_path(), folder.join(format!("broker-{number}"))).expect("a broker's log");
+    }
     let history = history(&world).expect("the history");
     let facts = Facts::new(ledger.read(), history, logs(&folder), healed);
     let violations = found.into_inner().unwrap_or_else(|| facts.judge());
@@ -115,7 +143,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             writers.push(scope.spawn(move || writer.run()));
         }
         for queue in QUEUES {
-            scope.spawn(|| consume(&world.broker_url, queue, ledger, &end_consuming));
+            scope.spawn(|| consume(&world.broker_urls, queue, ledger, &end_consuming));
         }
         scope.spawn(|| fleet.watch(&healed, &end_watching));
 
@@ -131,7 +159,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
                 // At first each has its part of them, so that a short run meets as many as it can.
                 let deck = deck.iter().skip(number as usize).step_by(plan.hands as usize).copied().collect();
                 let (pause_ms, long_percent) = (plan.pause_ms, plan.long_percent);
-                let (least, met) = (kinds_least(kinds.len()), &met);
+                let ((least, more), met) = (plan.least(), &met);
                 let injector = Injector {
                     world,
                     fleet,
@@ -145,7 +173,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
                     least,
                     found,
                 };
-                hands.spawn(move || injector.run(until, plan.faults));
+                hands.spawn(move || injector.run(until, more));
             }
             if let Some(violations) = look_out(plan, world, ledger, until) {
                 found.get_or_init(|| violations);
@@ -179,7 +207,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             }
         });
         let deadline = Instant::now() + plan.drain;
-        while !is_consumed(&world.broker_url, ledger) && Instant::now() < deadline {
+        while !is_consumed(&world.broker_urls[0], ledger) && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(500));
         }
         healed_at

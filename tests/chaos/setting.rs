@@ -23,6 +23,9 @@ pub struct Settings {
 /// How many relays run all the time.
 pub const RELAYS: usize = 3;
 
+/// How many nodes the broker has in a cluster run.
+pub const NODES: usize = 3;
+
 /// Different ones, as they may be side by side in a fleet.
 pub fn settings(relay: usize) -> Settings {
     let base = Settings {

@@ -1,5 +1,7 @@
 //! The systems under fault: a database and a broker of the run's own, and the roads that lead there.
 
+use std::collections::HashSet;
+use std::fs;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,7 +12,7 @@ use amiquip::{
 };
 use postgres::{Client, NoTls};
 
-use crate::harness::{Database, Postgres, PostgresOptions, Proc, Proxy, Rabbit, RabbitOptions};
+use crate::harness::{Database, Nodes, Postgres, PostgresOptions, Proc, Proxy, Rabbit};
 use crate::setting::{self, BRITTLE, BROKER_PASSWORD, BROKER_USER, DATABASE_PASSWORD, DIRECT, FULL, KEPT};
 use crate::setting::{RELAYS, VOLATILE};
 
@@ -23,9 +25,11 @@ pub const DEADLINE: Duration = Duration::from_secs(180);
 /// Everything that faults strike.
 pub struct World {
     pub postgres: Mutex<Postgres>,
-    pub rabbit: Mutex<Rabbit>,
+    pub nodes: Mutex<Nodes>,
     pub database: Database,
-    pub broker_url: String,
+    /// One for each node.
+    pub broker_urls: Vec<String>,
+    pub node_ports: Vec<u16>,
     /// One to each server for each relay. Faults of the network are made here.
     pub broker_roads: Vec<Road>,
     pub database_roads: Vec<Road>,
@@ -41,30 +45,32 @@ pub struct Road {
 
 impl World {
     /// Starts the servers, and makes the table, the exchanges and the queues.
-    pub fn start(folder: PathBuf) -> World {
+    pub fn start(folder: PathBuf, nodes: usize) -> World {
         // What is committed must survive a kill of the server. It need not survive the machine.
         let config = vec!["synchronous_commit = on".to_owned()];
         let options = PostgresOptions { config, ..PostgresOptions::default() };
-        let (postgres, rabbit) = std::thread::scope(|scope| {
+        let (postgres, nodes) = std::thread::scope(|scope| {
             let postgres = scope.spawn(|| Postgres::start(&options));
-            let rabbit = scope.spawn(|| Rabbit::start(&RabbitOptions::default()));
-            (postgres.join().expect("PostgreSQL"), rabbit.join().expect("RabbitMQ"))
+            let nodes = scope.spawn(|| Nodes::start(nodes));
+            (postgres.join().expect("PostgreSQL"), nodes.join().expect("RabbitMQ"))
         });
+        let rabbit = &nodes.all[0];
         rabbit.ctl(&["add_user", BROKER_USER, BROKER_PASSWORD]);
         rabbit.ctl(&["set_permissions", BROKER_USER, ".*", ".*", ".*"]);
         let database = postgres.database();
         prepare(&database);
-        let broker_url = rabbit.url();
-        topology(&broker_url).unwrap_or_else(|error| panic!("cannot declare exchanges and queues: {error}"));
+        topology(&rabbit.url())
+            .unwrap_or_else(|error| panic!("cannot declare exchanges and queues: {error}"));
         let to = |port| (0..RELAYS).map(|_| Road { proxy: Proxy::to(port), taken: Mutex::new(()) }).collect();
-        std::fs::write(folder.join("outboxd.toml"), setting::config()).expect("a configuration file");
+        fs::write(folder.join("outboxd.toml"), setting::config()).expect("a configuration file");
         World {
             broker_roads: to(rabbit.port()),
             database_roads: to(postgres.port()),
             postgres: Mutex::new(postgres),
-            rabbit: Mutex::new(rabbit),
+            broker_urls: nodes.all.iter().map(Rabbit::url).collect(),
+            node_ports: nodes.all.iter().map(Rabbit::port).collect(),
+            nodes: Mutex::new(nodes),
             database,
-            broker_url,
             folder,
         }
     }
@@ -79,23 +85,32 @@ impl World {
         (self.broker_roads[relay].proxy.accepted(), self.database_roads[relay].proxy.accepted())
     }
 
+    /// Where a relay finds the broker. It reaches the nodes of a cluster without a proxy.
+    pub fn broker_ports(&self, relay: usize) -> Vec<u16> {
+        match self.broker_roads.get(relay) {
+            Some(road) if self.node_ports.len() == 1 => vec![road.proxy.port()],
+            _ => self.node_ports.clone(),
+        }
+    }
+
+    /// The node that a process is connected to.
+    pub fn node_of(&self, pid: u32) -> Option<usize> {
+        self.node_ports.iter().position(|port| connections(pid, *port) > 0)
+    }
+
     /// The addresses for a relay. Its passwords are nobody's but its own, to be found in a log that holds them.
     pub fn environment(&self, relay: usize) -> Vec<(String, String)> {
         let heartbeat = setting::settings(relay).heartbeat;
-        let port = |roads: &[Road], url: &str| match roads.get(relay) {
+        let port = match self.database_roads.get(relay) {
             Some(road) => road.proxy.port(),
-            None => url::Url::parse(url).ok().and_then(|url| url.port()).expect("a port"),
+            None => url::Url::parse(&self.database.url).ok().and_then(|url| url.port()).expect("a port"),
         };
         let database = format!(
-            "postgres://postgres:{DATABASE_PASSWORD}@127.0.0.1:{}/{}?application_name={}",
-            port(&self.database_roads, &self.database.url),
+            "postgres://postgres:{DATABASE_PASSWORD}@127.0.0.1:{port}/{}?application_name={}",
             self.database.name,
             setting::name(relay)
         );
-        let broker = format!(
-            "amqp://{BROKER_USER}:{BROKER_PASSWORD}@127.0.0.1:{}/%2F?heartbeat={heartbeat}",
-            port(&self.broker_roads, &self.broker_url)
-        );
+        let broker = format!("{}?heartbeat={heartbeat}", amqp_url(&self.broker_ports(relay)));
         vec![
             ("DATABASE_URL".into(), database),
             ("AMQP_URL".into(), broker),
@@ -106,16 +121,47 @@ impl World {
     }
 }
 
+/// A relay's URL for the nodes on these ports.
+pub fn amqp_url(ports: &[u16]) -> String {
+    let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    format!("amqp://{BROKER_USER}:{BROKER_PASSWORD}@{}/%2F", hosts.join(","))
+}
+
+/// How many established connections to this port of 127.0.0.1 a process holds.
+pub fn connections(pid: u32, port: u16) -> u64 {
+    let own = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let own: HashSet<String> = own
+        .filter_map(|entry| fs::read_link(entry.path()).ok())
+        .filter_map(|link| Some(link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
+        .collect();
+    let is_one = |line: &&str| {
+        // Number, own address, the other's, state, queues, timer, retransmits, user, timeout, inode.
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let there = words.get(2).is_some_and(|address| address.ends_with(&format!(":{port:04X}")));
+        there && words.get(3) == Some(&"01") && words.get(9).is_some_and(|inode| own.contains(*inode))
+    };
+    fs::read_to_string("/proc/net/tcp").unwrap_or_default().lines().filter(is_one).count() as u64
+}
+
 /// A session that tells soon that its server is gone.
 pub fn connect(url: &str) -> Result<Client, postgres::Error> {
     let mut config: postgres::Config = url.parse()?;
     config.connect_timeout(Duration::from_secs(10)).connect(NoTls)
 }
 
-fn prepare(database: &Database) {
-    let made =
-        Proc::run(OUTBOXD, &["init", "--notify"], &[("DATABASE_URL", database.url.as_str())], DEADLINE);
+/// Runs `outboxd init`.
+pub fn init(database: &Database, flags: &[&str]) {
+    let made = Proc::run(
+        OUTBOXD,
+        &[&["init"], flags].concat(),
+        &[("DATABASE_URL", database.url.as_str())],
+        DEADLINE,
+    );
     assert_eq!(made.code, Some(0), "{made:?}");
+}
+
+fn prepare(database: &Database) {
+    init(database, &["--notify"]);
     let mut client = database.connect();
     client.batch_execute(include_str!("history.sql")).expect("the history of changes");
     let keys = "insert into chaos_key (key) select $1 || n from generate_series(0, $2::bigint - 1) as n";

@@ -17,7 +17,7 @@
 use std::time::Duration;
 
 use crate::ledger::{Fault, Millis};
-use crate::setting::{ONCE, RELAYS, Settings, settings};
+use crate::setting::{NODES, ONCE, RELAYS, Settings, settings};
 
 use super::changes::is_unconfirmed;
 use super::delivery::told;
@@ -91,6 +91,8 @@ pub fn cost(fault: &Fault) -> u64 {
         "RelayKill" | "RelayFreeze" => one(claims),
         // It may have to go without the confirms of what it has sent.
         "RelayEnd" => one(window),
+        // A relay may move to the node that is restarted next.
+        "BrokerNodeRollingRestart" => NODES as u64 * all(window) + retries,
         kind if kind.starts_with("BrokerRoad") => one(window) + retries,
         kind if kind.starts_with("DatabaseRoad") => one(claims),
         kind if kind.starts_with("Broker") => all(window) + retries,

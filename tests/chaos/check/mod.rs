@@ -15,10 +15,12 @@
 //! | I10 | a relay ends when it is asked to, and does not end otherwise | `processes` |
 //! | I11 | no password and no payload is in a log | `processes` |
 //! | I12 | a server that is down is left alone as the back-off says | `processes` |
+//! | I13 | a relay whose node is gone soon publishes through another one | `failover` |
 
 pub mod changes;
 pub mod copies;
 pub mod delivery;
+pub mod failover;
 pub mod order;
 pub mod processes;
 pub mod recovery;
@@ -28,7 +30,7 @@ mod samples;
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::ledger::{Attempt, Entry, Fault, Life, Millis, Outcome, Receipt, Sample};
+use crate::ledger::{Attempt, Entry, Failover, Fault, Life, Millis, Outcome, Receipt, Sample};
 
 /// A change of a row, as the table's history tells of it.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -54,6 +56,7 @@ pub struct Facts {
     pub faults: Vec<Fault>,
     pub samples: Vec<Sample>,
     pub lives: Vec<Life>,
+    pub failovers: Vec<Failover>,
     /// When each relay, by its name, had events PUBLISHED, in the order of time.
     pub published: BTreeMap<String, Vec<Millis>>,
     /// What the relays' logs hold and should not.
@@ -105,6 +108,7 @@ impl Facts {
                 Entry::Fault(fault) => facts.faults.push(fault),
                 Entry::Sample(sample) => facts.samples.push(sample),
                 Entry::Life(life) => facts.lives.push(life),
+                Entry::Failover(failover) => facts.failovers.push(failover),
             }
         }
         for event in facts.events.values_mut() {
@@ -137,6 +141,7 @@ impl Facts {
         order::judge(self, &mut violations);
         changes::judge(self, &mut violations);
         processes::judge(self, &mut violations);
+        failover::judge(self, &mut violations);
         violations
     }
 

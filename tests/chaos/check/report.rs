@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::ledger::{End, Outcome};
+use crate::ledger::{End, Failover, Outcome};
 use crate::setting::RELAYS;
 
 use super::copies::{bound, copies};
@@ -43,6 +43,7 @@ pub struct Report {
     pub longest_end_ms: u64,
     /// Of each relay: its memory before the first fault, and at rest after the last one, in KiB.
     pub memory: Vec<(u64, u64)>,
+    pub failovers: Vec<Failover>,
 }
 
 impl Report {
@@ -51,6 +52,7 @@ impl Report {
         let mut report = Report {
             bound: bound(&facts.faults),
             compared: compared(facts),
+            failovers: facts.failovers.clone(),
             memory: (0..RELAYS).filter_map(|relay| memory(relay, facts)).collect(),
             ..Report::default()
         };
@@ -155,7 +157,7 @@ impl fmt::Display for Report {
             let (p50, max) = (shown(times.get(times.len().saturating_sub(1) / 2)), shown(times.last()));
             writeln!(f, "    {kind:<30} {count:>5} {p50:>8} {max:>8}")?;
         }
-        Ok(())
+        self.failovers.iter().try_for_each(|failover| writeln!(f, "failover     {failover}"))
     }
 }
 

@@ -10,7 +10,7 @@ use super::root::Root;
 use super::server::{Failure, Server, free_port, retry_lost_ports, write_private};
 
 /// Names a folder with the `/usr` of another Debian release, whose RabbitMQ is then taken.
-const ROOT_VARIABLE: &str = "OUTBOXD_TEST_RABBITMQ_ROOT";
+pub(super) const ROOT_VARIABLE: &str = "OUTBOXD_TEST_RABBITMQ_ROOT";
 
 const READY: &str = "Server startup complete";
 
@@ -50,13 +50,19 @@ impl Rabbit {
     }
 
     pub(super) fn try_start(options: &RabbitOptions) -> Result<Rabbit, String> {
+        Rabbit::try_start_at(None, options)
+    }
+
+    /// `mapper` is the port of a port mapper that runs already. Without one, the broker starts its own.
+    pub(super) fn try_start_at(mapper: Option<u16>, options: &RabbitOptions) -> Result<Rabbit, String> {
         let root = Root::given_by(ROOT_VARIABLE);
         // RabbitMQ's own scripts. The ones in PATH on Debian are wrappers that change the user.
         let scripts = root
             .find("/usr/lib/rabbitmq/lib", "rabbitmq_server-", "sbin", "rabbitmq-server")
             .ok_or("the RabbitMQ broker is not installed; run: make prepare")?;
         retry_lost_ports(|| {
-            let ports = Ports { amqp: free_port(), distribution: free_port(), mapper: free_port() };
+            let mapper = mapper.unwrap_or_else(free_port);
+            let ports = Ports { amqp: free_port(), distribution: free_port(), mapper };
             let server = Server::new("RabbitMQ", "");
             init(&server, &ports, options)
                 .map_err(|error| Failure::Other(format!("cannot configure RabbitMQ: {error}")))?;
@@ -76,6 +82,10 @@ impl Rabbit {
 
     pub fn port(&self) -> u16 {
         self.ports.amqp
+    }
+
+    pub(super) fn distribution_port(&self) -> u16 {
+        self.ports.distribution
     }
 
     /// The URL of the default virtual host, for the default user.
@@ -101,14 +111,21 @@ impl Rabbit {
     /// # Panics
     /// Panics when the command fails.
     pub fn ctl(&self, arguments: &[&str]) -> String {
-        self.try_ctl(arguments).unwrap_or_else(|text| panic!("rabbitmqctl {arguments:?} failed: {text}"))
+        self.try_tool("rabbitmqctl", arguments)
+            .unwrap_or_else(|text| panic!("rabbitmqctl {arguments:?} failed: {text}"))
     }
 
-    fn try_ctl(&self, arguments: &[&str]) -> Result<String, String> {
-        let mut command = self.command("rabbitmqctl");
+    /// Runs `rabbitmq-upgrade` with a command such as `drain` or `revive`.
+    pub fn upgrade(&self, command: &str) {
+        let done = self.try_tool("rabbitmq-upgrade", &[command]);
+        done.unwrap_or_else(|text| panic!("rabbitmq-upgrade {command} failed: {text}"));
+    }
+
+    fn try_tool(&self, tool: &str, arguments: &[&str]) -> Result<String, String> {
+        let mut command = self.command(tool);
         self.server.guard().adopt(&mut command);
         let output = command.arg("--quiet").args(arguments).stdin(Stdio::null()).output();
-        let output = output.unwrap_or_else(|error| panic!("cannot run rabbitmqctl: {error}"));
+        let output = output.unwrap_or_else(|error| panic!("cannot run {tool}: {error}"));
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         if output.status.success() { Ok(text) } else { Err(text + &String::from_utf8_lossy(&output.stderr)) }
     }
@@ -122,10 +139,10 @@ impl Rabbit {
         self.try_eval(expression).unwrap_or_else(|text| panic!("{expression} failed: {text}"))
     }
 
-    fn try_eval(&self, expression: &str) -> Result<String, String> {
+    pub(super) fn try_eval(&self, expression: &str) -> Result<String, String> {
         let Some(folder) = self.root.newest("/usr/lib/erlang/lib", "erl_interface-", "bin", "erl_call")
         else {
-            return self.try_ctl(&["eval", expression]).map(|text| text.trim().to_owned());
+            return self.try_tool("rabbitmqctl", &["eval", expression]).map(|text| text.trim().to_owned());
         };
         let cookie = fs::read_to_string(self.folder().join(".erlang.cookie")).unwrap_or_default();
         let mut command = self.root.command(folder.join("erl_call"));
@@ -201,7 +218,9 @@ impl Rabbit {
         // The schedulers stay as they are: with one instead of one per core, boot time and throughput
         // were the same on a machine with two cores, and this is how brokers run elsewhere.
         let loopback = "-kernel inet_dist_use_interface {127,0,0,1}";
-        command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", loopback).env("RABBITMQ_CTL_ERL_ARGS", loopback);
+        command.env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", loopback);
+        // RabbitMQ's script turns busy waiting off for the broker, but not for the tools.
+        command.env("RABBITMQ_CTL_ERL_ARGS", format!("{loopback} +sbwt none +sbwtdcpu none +sbwtdio none"));
         // The command-line tools listen too; zero lets them take any free port.
         command.env("RABBITMQ_CTL_DIST_PORT_MIN", "0").env("RABBITMQ_CTL_DIST_PORT_MAX", "0");
         command
