@@ -49,6 +49,8 @@ impl Proc {
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command
             .env("HOME", "/nonexistent")
+            // Keeps it from the settings of a package that is installed on this machine.
+            .env("OUTBOXD_CONFIG", "/dev/null")
             .envs(environment.iter().copied())
             .args(arguments.iter().map(OsStr::new));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
