@@ -48,7 +48,7 @@ pub struct Attempt {
     pub event_id: String,
     pub fate: Fate,
     pub key: Option<String>,
-    /// Counts up with each committed event of its key.
+    /// Counts up with each event of its key within a transaction.
     pub n: u64,
     pub event_type: String,
     pub exchange: String,

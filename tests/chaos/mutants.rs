@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use crate::faults::Kind::{self, BrokerRoad, DatabaseCloses, RelayFreeze};
 use crate::faults::Trouble::{Refuse, Reset, Slow, Stall, Swallow, SwallowAnswers};
 use crate::run::{self, Plan};
+use crate::writers::PLAIN_APPEND;
 
 /// How long faults go on for each, at most.
 const SECONDS: u64 = 30;
@@ -27,7 +28,7 @@ struct Mutant {
 }
 
 /// The last one is the relay as it is, under the faults of all the others: it must not be caught.
-const MUTANTS: [Mutant; 8] = [
+const MUTANTS: [Mutant; 9] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -84,6 +85,14 @@ const MUTANTS: [Mutant; 8] = [
         kinds: &[BrokerRoad(Swallow), BrokerRoad(Stall), Kind::BrokerFreeze],
         poison_percent: 6,
         long_percent: 100,
+    },
+    Mutant {
+        name: PLAIN_APPEND,
+        what: "writers that lock nothing use the plain append",
+        breaks: &["I6"],
+        kinds: &[BrokerRoad(Reset), BrokerRoad(Slow)],
+        poison_percent: 6,
+        long_percent: 0,
     },
     Mutant {
         name: "none",

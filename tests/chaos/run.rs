@@ -16,7 +16,7 @@ use crate::fleet::Fleet;
 use crate::ledger::{Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS};
 use crate::world::{self, World, lock};
-use crate::writers::{WRITERS, Writer};
+use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
 
 /// Work without faults at the start: what the relays take then is what they are compared with.
 const CALM: Duration = Duration::from_secs(6);
@@ -137,9 +137,19 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         for number in 0..WRITERS {
             let (dice, transactions, end) = (Dice::of(plan.seed, number), &transactions, &end_writing);
             let (pause_ms, poison_percent) = (plan.writer_pause_ms, plan.poison_percent);
-            let began = Instant::now();
-            let writer =
-                Writer { world, ledger, dice, transactions, end, pause_ms, poison_percent, began, heads: 0 };
+            let (ordered, began) = (plan.mutant != Some(PLAIN_APPEND), Instant::now());
+            let writer = Writer {
+                world,
+                ledger,
+                dice,
+                transactions,
+                end,
+                pause_ms,
+                poison_percent,
+                ordered,
+                began,
+                heads: 0,
+            };
             writers.push(scope.spawn(move || writer.run()));
         }
         for queue in QUEUES {
@@ -275,7 +285,8 @@ fn is_consumed(url: &str, ledger: &Ledger) -> bool {
 
 fn history(world: &World) -> Result<Vec<Change>, postgres::Error> {
     let sql = "select event_id, id, floor(1000 * extract(epoch from at))::bigint, operation, old_status, new_status, \
-            coalesce(old_count, 0)::bigint, coalesce(new_count, old_count, 0)::bigint, last_error, who \
+            coalesce(old_count, 0)::bigint, coalesce(new_count, old_count, 0)::bigint, last_error, who, \
+            (1000000 * extract(epoch from pg_xact_commit_timestamp(xmin)))::bigint \
         from history order by number";
     let rows = world.connect()?.query(sql, &[])?;
     let change = |row: &postgres::Row| Change {
@@ -289,6 +300,7 @@ fn history(world: &World) -> Result<Vec<Change>, postgres::Error> {
         new_count: row.get(7),
         last_error: row.get(8),
         who: row.get(9),
+        commit_us: row.get(10),
     };
     Ok(rows.iter().map(change).collect())
 }

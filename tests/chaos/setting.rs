@@ -101,6 +101,11 @@ pub const QUEUES: [&str; 4] = [KEPT, DIRECT, BRITTLE, VOLATILE];
 /// Few enough that writers meet on them.
 pub const KEYS: u64 = 10;
 
+/// How many keys there are whose order is left to the ordered append, and the types of their events.
+pub const UNLOCKED_KEYS: u64 = 2;
+pub const BY_SQL: &str = "kept.by_sql";
+pub const BY_RUST: &str = "kept.by_rust";
+
 /// How the names of keys begin that have events among the others which cannot be sent, and which an operator has to skip.
 pub const TROUBLED: &str = "troubled-";
 

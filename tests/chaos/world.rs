@@ -47,7 +47,8 @@ impl World {
     /// Starts the servers, and makes the table, the exchanges and the queues.
     pub fn start(folder: PathBuf, nodes: usize) -> World {
         // What is committed must survive a kill of the server. It need not survive the machine.
-        let config = vec!["synchronous_commit = on".to_owned()];
+        // The checker takes the order of commits from their timestamps.
+        let config = vec!["synchronous_commit = on".into(), "track_commit_timestamp = on".into()];
         let options = PostgresOptions { config, ..PostgresOptions::default() };
         let (postgres, nodes) = std::thread::scope(|scope| {
             let postgres = scope.spawn(|| Postgres::start(&options));

@@ -1,10 +1,12 @@
 //! Applications: transactions that commit, roll back, or end with nobody knowing how.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outboxd::NewEvent;
 use postgres::{Client, Transaction};
 use sha2::{Digest, Sha256};
 
@@ -12,12 +14,18 @@ use crate::dice::Dice;
 use crate::harness::{Direction, Proxy};
 use crate::ledger::{Attempt, Entry, Fate, Ledger, Outcome, now};
 use crate::setting::{
-    BRITTLE, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, TROUBLED, TROUBLED_KEYS, VOLATILE,
+    BRITTLE, BY_RUST, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, TROUBLED, TROUBLED_KEYS,
+    UNLOCKED_KEYS, VOLATILE,
 };
 use crate::world::{World, connect};
 
 /// How many write at a time.
 pub const WRITERS: u64 = 3;
+
+/// The mutant whose defect is in the writers.
+pub const PLAIN_APPEND: &str = "plain-append";
+
+type Fallible<T> = Result<T, Box<dyn Error>>;
 
 /// What a writer needs.
 pub struct Writer<'a> {
@@ -30,6 +38,8 @@ pub struct Writer<'a> {
     pub pause_ms: u64,
     /// How many events in a hundred are made to be refused.
     pub poison_percent: u64,
+    /// Whether transactions that lock nothing use the ordered append. Without it their order must break.
+    pub ordered: bool,
     pub began: Instant,
     /// How many events this writer has put where only an operator gets them out of the others' way.
     pub heads: u64,
@@ -53,6 +63,13 @@ struct Draft {
     size: u64,
     expires_s: Option<f64>,
     available_s: Option<f64>,
+}
+
+/// A draft as it goes into the table and into the ledger.
+struct Written {
+    attempt: Attempt,
+    payload: String,
+    headers: serde_json::Value,
 }
 
 impl Writer<'_> {
@@ -85,11 +102,36 @@ impl Writer<'_> {
         }
     }
 
-    fn transaction(&mut self, client: &mut Client, road: &Proxy) -> Result<(), postgres::Error> {
-        let drafts: Vec<Draft> = (0..self.dice.between(1, 6)).map(|_| self.draft()).collect();
+    fn transaction(&mut self, client: &mut Client, road: &Proxy) -> Fallible<()> {
         let tx = self.transactions.fetch_add(1, Ordering::Relaxed);
         let mut transaction = client.transaction()?;
-        let mut entries = Vec::new();
+        let attempts = match self.dice.below(10) {
+            0 => self.append_by_sql(&mut transaction, tx)?,
+            1 => self.append_by_rust(&mut transaction, tx)?,
+            _ => self.lock_and_insert(&mut transaction, tx)?,
+        };
+        self.ledger.append(&attempts.into_iter().map(Entry::Attempt).collect::<Vec<_>>());
+        let outcome = match self.dice.below(100) {
+            0..10 => transaction.rollback().map(|()| Outcome::RolledBack),
+            chance => {
+                // It dies: before the commit has left, or before its answer is here.
+                match chance {
+                    10..12 => road.cut_after(Direction::ToServer, self.dice.below(4)),
+                    12..14 => road.cut_after(Direction::ToClient, 0),
+                    _ => {}
+                }
+                transaction.commit().map(|()| Outcome::Committed)
+            }
+        };
+        let known = *outcome.as_ref().unwrap_or(&Outcome::Unknown);
+        self.ledger.append(&[Entry::Ended { tx, outcome: known, at: now() }]);
+        Ok(outcome.map(drop)?)
+    }
+
+    /// Locks a row for each key, as an application does with its own rows, and inserts events of all kinds.
+    fn lock_and_insert(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
+        let drafts: Vec<Draft> = (0..self.dice.between(1, 6)).map(|_| self.draft()).collect();
+        let mut attempts = Vec::new();
         // In the order of the keys, so that two writers cannot wait for each other.
         let mut numbers = BTreeMap::new();
         for key in drafts.iter().filter_map(|draft| draft.key.clone()) {
@@ -107,73 +149,58 @@ impl Writer<'_> {
                 }),
                 None => self.dice.below(1_000_000),
             };
-            entries.push(Entry::Attempt(self.insert(&mut transaction, draft, n, tx)?));
+            attempts.push(draft.insert(transaction, n, tx)?);
         }
-        self.ledger.append(&entries);
-        let outcome = match self.dice.below(100) {
-            0..10 => transaction.rollback().map(|()| Outcome::RolledBack),
-            chance => {
-                // It dies: before the commit has left, or before its answer is here.
-                match chance {
-                    10..12 => road.cut_after(Direction::ToServer, self.dice.below(4)),
-                    12..14 => road.cut_after(Direction::ToClient, 0),
-                    _ => {}
-                }
-                transaction.commit().map(|()| Outcome::Committed)
-            }
-        };
-        let known = *outcome.as_ref().unwrap_or(&Outcome::Unknown);
-        self.ledger.append(&[Entry::Ended { tx, outcome: known, at: now() }]);
-        outcome.map(drop)
+        Ok(attempts)
     }
 
-    fn insert(
-        &mut self,
-        transaction: &mut Transaction<'_>,
-        draft: &Draft,
-        n: u64,
-        tx: u64,
-    ) -> Result<Attempt, postgres::Error> {
-        let event_id = ulid::Ulid::generate().to_string();
-        let filler = "x".repeat(draft.size as usize);
-        let payload =
-            format!("{{\"n\": {n}, \"mark\": \"{MARK}\", \"id\": \"{event_id}\", \"x\": \"{filler}\"}}");
-        let headers = match draft.headers_odd {
-            true => "[1, 2]".to_owned(),
-            false => serde_json::json!({ "n": n, "key": draft.key, "mark": MARK }).to_string(),
+    /// Locks nothing, and calls the SQL function for each event.
+    fn append_by_sql(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
+        let function = if self.ordered { "outbox_append_ordered" } else { "outbox_append" };
+        let sql = format!("select {function}($1, $2, $3, $4::text::jsonb, event_id => $5)");
+        let mut events = self.unlocked(BY_SQL, tx);
+        // The manual's way to avoid deadlocks.
+        events.sort_by_key(|it| it.attempt.key.clone());
+        for Written { attempt, payload, headers } in &events {
+            let Attempt { event_type, key, event_id, .. } = attempt;
+            transaction.execute(&sql, &[event_type, payload, key, &headers.to_string(), event_id])?;
+        }
+        Ok(self.linger(events))
+    }
+
+    /// Locks nothing, and hands all events to the library at once, with their keys in any order.
+    fn append_by_rust(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
+        let events = self.unlocked(BY_RUST, tx);
+        let new = |Written { attempt, payload, headers }: &Written| {
+            let event = NewEvent::new(&attempt.event_type)
+                .event_id(&attempt.event_id)
+                .ordering_key(attempt.key.as_ref().expect("a key"))
+                .payload(payload.as_str())
+                .headers(headers.clone());
+            if self.ordered { event.ordered() } else { event }
         };
-        let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, headers, exchange, \
-                routing_key, expired_at, available_at) \
-            values ($1, $2, $3, $4, $5::text::jsonb, $6, $7, clock_timestamp() + make_interval(secs => $8), \
-                clock_timestamp() + make_interval(secs => $9))";
-        transaction.execute(
-            sql,
-            &[
-                &event_id,
-                &draft.event_type,
-                &payload,
-                &draft.key,
-                &headers,
-                &draft.exchange,
-                &draft.routing_key,
-                &draft.expires_s,
-                &draft.available_s,
-            ],
-        )?;
-        let (exchange, routing_key, queue) = &draft.address;
-        Ok(Attempt {
-            tx,
-            event_id,
-            fate: draft.fate,
-            key: draft.key.clone(),
-            n,
-            event_type: draft.event_type.clone(),
-            exchange: (*exchange).into(),
-            routing_key: routing_key.clone(),
-            queue: (*queue).into(),
-            sha256: hex(&Sha256::digest(payload.as_bytes())),
-            at: now(),
-        })
+        outboxd::append_all(transaction, &events.iter().map(new).collect::<Vec<_>>())?;
+        Ok(self.linger(events))
+    }
+
+    /// Events of the keys that no writer locks.
+    fn unlocked(&mut self, event_type: &str, tx: u64) -> Vec<Written> {
+        let count = self.dice.between(1, 4);
+        let event = |n| {
+            let draft =
+                Draft { address: (KEPT, event_type.into(), KEPT), ..Draft::to(KEPT, Fate::Kept, 0, 100) };
+            draft
+                .of_type(event_type)
+                .of_key(format!("unlocked-{}", self.dice.below(UNLOCKED_KEYS)))
+                .written(n, tx)
+        };
+        (0..count).map(event).collect()
+    }
+
+    /// Waits before the commit, so that another writer would overtake this one if it could.
+    fn linger(&mut self, events: Vec<Written>) -> Vec<Attempt> {
+        thread::sleep(Duration::from_millis(self.dice.below(self.pause_ms)));
+        events.into_iter().map(|it| it.attempt).collect()
     }
 
     fn draft(&mut self) -> Draft {
@@ -266,6 +293,55 @@ impl Draft {
             expires_s: None,
             available_s: None,
         }
+    }
+
+    fn written(&self, n: u64, tx: u64) -> Written {
+        let event_id = ulid::Ulid::generate().to_string();
+        let filler = "x".repeat(self.size as usize);
+        let payload =
+            format!("{{\"n\": {n}, \"mark\": \"{MARK}\", \"id\": \"{event_id}\", \"x\": \"{filler}\"}}");
+        let headers = match self.headers_odd {
+            true => serde_json::json!([1, 2]),
+            false => serde_json::json!({ "n": n, "key": self.key, "mark": MARK }),
+        };
+        let (exchange, routing_key, queue) = &self.address;
+        let attempt = Attempt {
+            tx,
+            event_id,
+            fate: self.fate,
+            key: self.key.clone(),
+            n,
+            event_type: self.event_type.clone(),
+            exchange: (*exchange).into(),
+            routing_key: routing_key.clone(),
+            queue: (*queue).into(),
+            sha256: hex(&Sha256::digest(payload.as_bytes())),
+            at: now(),
+        };
+        Written { attempt, payload, headers }
+    }
+
+    fn insert(&self, transaction: &mut Transaction<'_>, n: u64, tx: u64) -> Fallible<Attempt> {
+        let Written { attempt, payload, headers } = self.written(n, tx);
+        let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, headers, exchange, \
+                routing_key, expired_at, available_at) \
+            values ($1, $2, $3, $4, $5::text::jsonb, $6, $7, clock_timestamp() + make_interval(secs => $8), \
+                clock_timestamp() + make_interval(secs => $9))";
+        transaction.execute(
+            sql,
+            &[
+                &attempt.event_id,
+                &self.event_type,
+                &payload,
+                &self.key,
+                &headers.to_string(),
+                &self.exchange,
+                &self.routing_key,
+                &self.expires_s,
+                &self.available_s,
+            ],
+        )?;
+        Ok(attempt)
     }
 
     fn of_key(self, key: String) -> Draft {

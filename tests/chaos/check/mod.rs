@@ -45,6 +45,8 @@ pub struct Change {
     pub new_count: i64,
     pub last_error: Option<String>,
     pub who: String,
+    /// When its transaction committed, by PostgreSQL's own record, in microseconds.
+    pub commit_us: i64,
 }
 
 /// All that there is to judge by.

@@ -21,7 +21,8 @@ fn by_key(facts: &Facts) -> BTreeMap<&str, Vec<&Event>> {
             keys.entry(key).or_default().push(event);
         }
     }
-    keys.values_mut().for_each(|events| events.sort_by_key(|event| event.attempt.n));
+    keys.values_mut()
+        .for_each(|events| events.sort_by_key(|event| (event.changes[0].commit_us, event.attempt.n)));
     keys
 }
 
@@ -111,6 +112,13 @@ mod tests {
         for case in cases {
             assert_eq!(broken(judge, case), "");
         }
+    }
+
+    #[test]
+    fn the_order_is_that_of_the_commits() {
+        let mut overtaken = kept("a", 1).arrived(1);
+        overtaken.changes[0].commit_us = 1;
+        assert_eq!(broken(arrivals, vec![overtaken, kept("b", 2).arrived(2)]), "I6");
     }
 
     #[test]

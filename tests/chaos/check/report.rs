@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::ledger::{End, Failover, Outcome};
-use crate::setting::RELAYS;
+use crate::setting::{BY_RUST, BY_SQL, RELAYS};
 
 use super::copies::{bound, copies};
 use super::delivery::is_kept;
@@ -32,6 +32,8 @@ pub struct Report {
     pub redelivered: usize,
     pub compared: usize,
     pub reordered: usize,
+    /// Events received from writers that locked nothing: by SQL, and by Rust.
+    pub unlocked: [usize; 2],
     pub stuck: usize,
     pub published: usize,
     /// PUBLISHED and never received: to nobody, where its route allows that, or into a queue that was deleted.
@@ -49,7 +51,10 @@ pub struct Report {
 impl Report {
     pub fn of(facts: &Facts, violations: &Violations) -> Report {
         let count = |invariant: &str| violations.0.get(invariant).map_or(0, |(count, _)| *count);
+        let received = || facts.events.values().filter(|event| !event.receipts.is_empty());
         let mut report = Report {
+            unlocked: [BY_SQL, BY_RUST]
+                .map(|way| received().filter(|it| it.attempt.event_type == way).count()),
             bound: bound(&facts.faults),
             compared: compared(facts),
             failovers: facts.failovers.clone(),
@@ -100,6 +105,9 @@ impl Report {
         if met < needed {
             return Some(format!("only {met} kinds of faults were met, {needed} are the least of {kinds}"));
         }
+        if self.unlocked.contains(&0) {
+            return Some("nothing was received from the ordered append in SQL, or from that in Rust".into());
+        }
         (self.received == 0 || self.compared == 0)
             .then(|| "nothing was received, or nothing of it had an order to compare".into())
     }
@@ -129,6 +137,12 @@ impl fmt::Display for Report {
             self.duplicated, self.bound, self.redelivered
         )?;
         writeln!(f, "reordered    {:>7}   of {} pairs of one key", self.reordered, self.compared)?;
+        let [sql, rust] = self.unlocked;
+        writeln!(
+            f,
+            "unlocked     {:>7}   ordered by the append alone: {sql} by SQL, {rust} by Rust",
+            sql + rust
+        )?;
         writeln!(f, "stuck        {:>7}", self.stuck)?;
         let ends: Vec<String> = self.ends.iter().map(|(end, count)| format!("{count} {end}")).collect();
         writeln!(
@@ -193,6 +207,8 @@ mod tests {
         assert_eq!((report.duplicated, report.compared), (1, 1));
         assert_eq!(report.faults["BrokerKill"], [Some(50), Some(50)]);
         assert_eq!(report.faults["Once"], [None]);
+        assert!(report.too_little(8).is_some_and(|text| text.contains("ordered append")));
+        let report = Report { unlocked: [1, 1], ..report };
         assert_eq!(report.too_little(8), None);
         assert!(report.too_little(40).is_some_and(|text| text.contains("only 3 kinds")));
         let shown = report.to_string();

@@ -52,6 +52,7 @@ impl Event {
             new_count: count,
             last_error: (status != "PUBLISHED").then(|| "why".into()),
             who: who.into(),
+            commit_us: 0,
         });
         self
     }
