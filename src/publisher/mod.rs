@@ -14,6 +14,7 @@
 //! | `state.rs` | open, blocked by an alarm, or lost |
 //! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a session |
 //! | `nodes.rs` | which node of a cluster gets it |
+//! | `term.rs` | when its token ends |
 //! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |
 //! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
 
@@ -32,6 +33,7 @@ mod screen;
 mod session;
 mod socket;
 mod state;
+mod term;
 #[cfg(feature = "tls")]
 mod tls;
 mod url;
@@ -43,6 +45,7 @@ pub(crate) use open::{Site, Survey};
 pub(crate) use screen::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
+pub(crate) use term::Term;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table};

@@ -8,7 +8,7 @@ use crossbeam_channel::unbounded;
 use rayon::ThreadPoolBuilder;
 
 use crate::config::Broker;
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Result, Server};
 
 use super::desk::Desk;
 use super::handshake::Handshake;
@@ -18,7 +18,7 @@ use super::nodes::{Node, Nodes, Order, Share, no_thread};
 use super::screen::Exchanges;
 use super::url::{BrokerAddress, Host};
 use super::wire::opening_failed;
-use super::{BrokerInfo, Session, State};
+use super::{BrokerInfo, Session, State, Term};
 
 /// Where a session is.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,13 +81,17 @@ impl Session {
         then: impl FnOnce(Self, Nodes, &Handshake) -> T,
     ) -> Result<T> {
         let began = Instant::now();
-        let address = BrokerAddress::parse(config.url.expose())
-            .map_err(|reason| Error::new(Kind::Configuration, format!("amqp_url: {reason}")))?;
+        let login = config.url.login(Server::Broker, config.open_timeout)?;
+        let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
+        address.password = login.password.clone().unwrap_or(address.password);
         let mut nodes = Nodes::new(&address.hosts, order, began, config.open_timeout);
         let handshake = Handshake::new(address)?;
         match nodes.next(|node, socket, share| Self::open_on(config, &handshake, node, socket, share)) {
-            Some(session) => Ok(then(session, nodes, &handshake)),
-            None => Err(nodes.error(&handshake.address)),
+            Some(mut session) => {
+                session.term = login.expires.map(|expires| Term::new(Instant::now(), expires));
+                Ok(then(session, nodes, &handshake))
+            }
+            None => Err(login.explain(nodes.error(&handshake.address))),
         }
     }
 
@@ -114,6 +118,7 @@ impl Session {
         let mut session = Self {
             config: config.clone(),
             site,
+            term: None,
             state: State::Open,
             client,
             exchanges: Exchanges::default(),

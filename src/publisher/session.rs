@@ -16,7 +16,7 @@ use super::desk::Desk;
 use super::lane::{LaneShared, Update, attempt};
 use super::nacks::Nacks;
 use super::screen::Exchanges;
-use super::{Heard, Job, News, Site, State};
+use super::{Heard, Job, News, Site, State, Term};
 
 /// How many confirm times are kept until [`Session::answers`] takes them.
 const ANSWERS_MAX: usize = 20_000;
@@ -25,6 +25,8 @@ const ANSWERS_MAX: usize = 20_000;
 pub struct Session {
     pub(super) config: crate::config::Broker,
     pub(crate) site: Site,
+    /// None if its password does not expire.
+    pub(crate) term: Option<Term>,
     pub(super) state: State,
     pub(super) client: Client,
     pub(super) exchanges: Exchanges,

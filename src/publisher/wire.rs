@@ -82,6 +82,10 @@ pub(crate) enum Closed {
 impl Closed {
     pub(super) fn of(error: &amiquip::Error) -> Self {
         match error {
+            // Older brokers keep a connection whose token has expired, and refuse its messages. That is no event's fault.
+            amiquip::Error::ServerClosedChannel { code: 403, message, .. } if names_expiry(message) => {
+                Self::Connection(in_words(error))
+            }
             amiquip::Error::ServerClosedChannel { code, message, .. } => {
                 Self::Channel(ChannelError { code: *code, text: message.clone() })
             }
@@ -191,9 +195,28 @@ pub(super) fn names_limit(text: &str) -> bool {
     ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
 }
 
+/// The broker cuts its text at 255 bytes, so the plugin's own words may be missing.
+fn names_expiry(text: &str) -> bool {
+    ["token has expired", "oauth2 returned an error"].iter().any(|words| text.contains(words))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expired_token_is_the_fault_of_the_connection() {
+        let closed = |end| {
+            let message =
+                format!("ACCESS_REFUSED - access to exchange 'x' in vhost '/' refused for user 'u'{end}");
+            Closed::of(&amiquip::Error::ServerClosedChannel { channel_id: 1, code: 403, message })
+        };
+        assert!(matches!(closed(""), Closed::Channel(_)));
+        assert!(matches!(
+            closed(", backend rabbit_auth_backend_oauth2 returned an error: ..."),
+            Closed::Connection(_)
+        ));
+    }
 
     #[test]
     fn header_values_keep_their_json_types() {

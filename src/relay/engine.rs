@@ -17,10 +17,7 @@ use super::servers::{Broker, Connection, Rabbit, Table};
 use super::source::Source;
 use super::watch::{End, Phase};
 use super::{Stop, Tick, Trouble};
-use link::Link;
-
-/// The longest wait for the broker's goodbye.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
+use link::{CLOSE_MAX, Link};
 
 /// How often a tick replaces a connection that is lost under way. The events that were in flight go alone on the next one.
 const RECONNECTS: u32 = 3;
@@ -99,7 +96,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         &'a mut self,
         source: &'a mut dyn Source,
     ) -> Result<Drain<'a, T, B::Connection>> {
-        self.look_at_broker();
+        self.tend_broker();
         let Self { config, leases, report, link } = self;
         // A lost connection may still hold confirms.
         link.connection.iter_mut().for_each(|it| hear_late(it, leases, Duration::ZERO));
@@ -124,6 +121,18 @@ impl<T: Table, B: Broker> Engine<T, B> {
             hear_late(connection, &mut self.leases, Duration::ZERO);
         }
         self.leases.owed.write(&mut self.leases.table, &mut self.report)
+    }
+
+    /// Between drains: replaces a connection whose token ends soon. Returns whether the connection has just ended.
+    pub(super) fn tend_broker(&mut self) -> bool {
+        let Some(connection) = &mut self.link.connection else { return false };
+        if connection.needs_renewal() {
+            hear_late(connection, &mut self.leases, Duration::ZERO);
+            self.link.renew(&self.config.broker);
+        }
+        let Some(connection) = &self.link.connection else { return true };
+        self.report.session_is_at(connection.site());
+        self.look_at_broker()
     }
 
     /// Reports the state of the broker's connection. Returns whether it has just been lost.

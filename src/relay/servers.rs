@@ -4,11 +4,12 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use crate::clock;
 use crate::config;
 use crate::error::Result;
 use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, Outbox, Settled, Settling, Wanted};
 use crate::policy::Settlement;
-use crate::publisher::{Heard, Job, Order, Session, Site, State};
+use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
 
 pub(super) trait Table {
     /// Dropped, it frees its rows.
@@ -41,7 +42,7 @@ pub(super) trait Broker {
     }
 }
 
-pub(super) trait Connection {
+pub(super) trait Connection: Sized {
     fn state(&mut self) -> &State;
     fn publish(&mut self, jobs: Vec<Job>);
     fn hear(&mut self, deadline: Instant) -> Option<Heard>;
@@ -53,6 +54,17 @@ pub(super) trait Connection {
     fn site(&self) -> Option<&Site> {
         None
     }
+
+    fn term(&mut self) -> Option<&mut Term> {
+        None
+    }
+
+    /// Whether its token ends soon. The drain then takes no more claims, so that the connection can be replaced.
+    fn needs_renewal(&mut self) -> bool {
+        self.term().is_some_and(|term| clock::now() >= term.renew_at)
+    }
+
+    fn close(self, _limit: Duration) {}
 }
 
 impl Table for Outbox {
@@ -147,5 +159,13 @@ impl Connection for Session {
 
     fn site(&self) -> Option<&Site> {
         Some(&self.site)
+    }
+
+    fn term(&mut self) -> Option<&mut Term> {
+        self.term.as_mut()
+    }
+
+    fn close(self, limit: Duration) {
+        Self::close(self, limit);
     }
 }

@@ -4,6 +4,7 @@
 mod addresses;
 mod hosts;
 mod refusals;
+mod renewal;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;

@@ -1,9 +1,15 @@
 //! The connection to the broker from drain to drain: when another one is opened, and where.
 
+use std::time::Duration;
+
+use crate::clock;
 use crate::config;
 use crate::error::Result;
 use crate::publisher::{Order, State, blocked};
 use crate::relay::servers::{Broker, Connection};
+
+/// The longest wait for the broker's goodbye.
+pub(super) const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Link<B: Broker> {
     broker: B,
@@ -14,6 +20,29 @@ pub(super) struct Link<B: Broker> {
 impl<B: Broker> Link<B> {
     pub(super) fn to(broker: B) -> Self {
         Self { broker, connection: None, order: Order::Random }
+    }
+
+    /// Replaces a connection whose token ends soon. If no other can be opened, it is kept until that end.
+    pub(super) fn renew(&mut self, config: &config::Broker) {
+        // A blocked one holds messages whose confirms are still to come.
+        let is_due =
+            |it: &mut B::Connection| it.needs_renewal() && !matches!(it.state(), State::Blocked { .. });
+        let Some(mut old) = self.connection.take_if(is_due) else { return };
+        let is_valid = |it: &mut B::Connection| it.term().is_some_and(|term| clock::now() < term.ends);
+        if is_valid(&mut old) && *old.state() == State::Open && !old.awaits_late() {
+            let order = old.site().map_or(Order::Random, |it| Order::First(it.node.clone()));
+            match self.broker.open_in(config, order) {
+                Ok(new) => self.connection = Some(new),
+                Err(error) => log::warn!("the broker's session is kept until its password expires: {error}"),
+            }
+        }
+        if self.connection.is_none() && is_valid(&mut old) {
+            old.term().into_iter().for_each(|term| term.postpone(clock::now()));
+            self.connection = Some(old);
+        } else {
+            log::debug!("closing a session on the broker because its password expires");
+            old.close(CLOSE_MAX);
+        }
     }
 
     /// The live connection, or a new one. A blocked one is kept, to hear when the alarm ends.

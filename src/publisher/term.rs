@@ -1,0 +1,43 @@
+//! How long a session's token lasts, and when to replace the session. Pure.
+
+use std::time::{Duration, Instant};
+
+/// The least time between two tries. Tools hand out a cached token until shortly before its end.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Term {
+    pub(crate) renew_at: Instant,
+    pub(crate) ends: Instant,
+}
+
+impl Term {
+    /// The last third is left for the drain to end, and for tries that fail.
+    pub(super) fn new(now: Instant, expires: Instant) -> Self {
+        let left = expires.saturating_duration_since(now).max(PAUSE_MIN);
+        Self { renew_at: now + (left / 3 * 2).max(PAUSE_MIN), ends: now + left }
+    }
+
+    /// The session could not be replaced now.
+    pub(crate) fn postpone(&mut self, now: Instant) {
+        let pause = (self.ends.saturating_duration_since(now) / 3).max(PAUSE_MIN);
+        self.renew_at = self.ends.min(now + pause);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tries_come_closer_towards_the_end_and_never_at_once() {
+        let now = Instant::now();
+        let (mut term, mut tries) = (Term::new(now, now + Duration::from_secs(27)), Vec::new());
+        while term.renew_at < term.ends {
+            tries.push((term.renew_at - now).as_secs());
+            term.postpone(term.renew_at);
+        }
+        assert_eq!(tries, [18, 21, 23, 24, 25, 26]);
+        assert_eq!(Term::new(now, now).renew_at, now + PAUSE_MIN);
+    }
+}

@@ -1,0 +1,66 @@
+//! A session whose password has a lifetime is replaced before that ends, whatever the relay is doing.
+
+use std::time::Duration;
+use std::{env, fs};
+
+use outboxd::config::Config;
+use outboxd::relay::{Answer, Stage1};
+
+use super::{address_of, with_port};
+use crate::harness::{Direction, Proxy, unique, wait_until};
+use crate::world::{DEADLINE, World};
+
+/// No beat comes while a test runs.
+const SHORT_LIVED: [&str; 4] = ["--amqp-password-lifetime", "2s", "--interval", "1h"];
+
+fn counted() -> (World, Proxy) {
+    let mut world = World::new();
+    let proxy = Proxy::to(address_of(&world.amqp_url).port());
+    world.amqp_url = with_port(&world.amqp_url, proxy.port());
+    (world, proxy)
+}
+
+fn wait_for_session(proxy: &Proxy, number: u64) {
+    let is_replaced = || (proxy.accepted() >= number && proxy.live() == 1).then_some(());
+    wait_until("the session is replaced", DEADLINE / 2, is_replaced);
+}
+
+#[test]
+fn under_a_backlog_and_when_idle_without_a_copy_or_a_warning() {
+    let (mut world, proxy) = counted();
+    let queue = world.queue();
+    world.insert_many(&queue, 400);
+    proxy.delay(Direction::ToClient, Duration::from_millis(30));
+    let relay =
+        world.start(&[&SHORT_LIVED[..], &["--workers", "1", "--window", "1", "--batch-rows", "5"]].concat());
+    wait_for_session(&proxy, 2);
+    assert!(world.count("WAITING") > 0, "{relay}");
+    proxy.heal();
+    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 400).then_some(()));
+    wait_for_session(&proxy, proxy.accepted() + 1);
+    assert_eq!(world.arrivals(&queue).len(), 400);
+    let log = relay.output().1;
+    assert!(!log.contains("level=warn") && !log.contains("level=error"), "{log}");
+}
+
+#[test]
+fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() {
+    let (mut world, proxy) = counted();
+    let (queue, file) = (world.queue(), env::temp_dir().join(unique("outboxd-test-token")));
+    fs::write(&file, url::Url::parse(&world.amqp_url).unwrap().password().unwrap()).unwrap();
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    let url = config.broker.url.with_password_command(format!("cat {}", file.display()));
+    config.broker.url = url.with_password_lifetime(Duration::from_secs(3));
+    let stage1 = Stage1::start(config).unwrap();
+    let mut publish = || {
+        let id = world.insert(&queue, "{}");
+        stage1.publish_now(&[world.row(id).event_id], DEADLINE).remove(0)
+    };
+    assert_eq!(publish(), Answer::Published);
+    wait_for_session(&proxy, 2);
+    fs::remove_file(&file).unwrap();
+    let last =
+        wait_until("the password's end", DEADLINE, || Some(publish()).filter(|it| *it != Answer::Published));
+    assert!(matches!(&last, Answer::Left(why) if why.to_lowercase().contains("command")), "{last:?}");
+    wait_until("the session is closed", DEADLINE, || (proxy.live() == 0).then_some(()));
+}
