@@ -2,6 +2,8 @@
 //!
 //! `status`, `check`, the status page and `/readyz` say what they have observed, and put the result into their own words.
 
+pub(crate) mod split;
+
 use std::time::Duration;
 
 use crate::error::{Result, Server};

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::config::{Broker, Parts};
 use crate::error::{Kind, Result};
-use crate::publisher::{self, Alarms, BrokerInfo, Presence, Session, Survey};
+use crate::outbox::Inspector;
+use crate::problem::split;
+use crate::publisher::{self, Alarms, BrokerInfo, Presence, Session, Site, Survey};
 use crate::remedy;
 
 use super::routing::{Routed, There};
@@ -40,7 +42,12 @@ pub(super) fn short_claim(parts: &Parts) -> Option<Finding> {
 
 /// Returns the findings, and sets `there` in each route. `without_default` is how bad it is if the user may not publish
 /// to the default exchange.
-pub(super) fn look(config: &Broker, routes: &mut [Routed], without_default: State) -> Vec<Finding> {
+pub(super) fn look(
+    config: &Broker,
+    routes: &mut [Routed],
+    without_default: State,
+    table: Option<Inspector>,
+) -> Vec<Finding> {
     let (asked, url) = (Instant::now(), config.url.expose());
     // With all workers, so that a channel limit shows.
     let survey = match Session::survey(config) {
@@ -49,6 +56,7 @@ pub(super) fn look(config: &Broker, routes: &mut [Routed], without_default: Stat
     };
     let mut findings = vec![reached(url, asked.elapsed())];
     findings.extend(nodes(&survey));
+    findings.extend(table.map(|it| relays(it, &survey.session.site)));
     let mut session = survey.session;
     findings.push(version(&session.broker()));
     // Before the probe: during an alarm the broker stops answering a connection that has published.
@@ -81,7 +89,29 @@ fn nodes(Survey { usable, failed, .. }: &Survey) -> Vec<Finding> {
     });
     let mut findings: Vec<_> = good.chain(bad).collect();
     findings.sort_by(|a, b| a.text.cmp(&b.text));
+    let names: BTreeSet<_> = usable.iter().filter(|it| split::is_named(it)).map(|it| &it.cluster).collect();
+    if names.len() > 1 {
+        let text = "the hosts belong to different clusters, so each gets only a part of the events";
+        findings.push(Finding::warning("broker_node", text, "name only nodes of one cluster in AMQP_URL"));
+    }
     findings
+}
+
+/// Whether a relay that runs on this table has another broker.
+fn relays(mut table: Inspector, site: &Site) -> Finding {
+    let peers = match table.peers(split::facts(site, "check")) {
+        Ok(peers) => peers,
+        Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),
+    };
+    match split::find(site, &peers) {
+        None => {
+            Finding::ok("relays", "none with another broker is seen; those behind a pooler cannot be seen")
+        }
+        Some(it) if it.is_certain => {
+            Finding::error("relays", Kind::Configuration, it.text).with_remedy(it.remedy)
+        }
+        Some(it) => Finding::warning("relays", it.text, it.remedy),
+    }
 }
 
 /// The user may not publish to the default exchange.

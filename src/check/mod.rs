@@ -82,7 +82,7 @@ pub struct Report {
 pub fn check(parts: &Parts) -> Report {
     let mut findings = parts.routing.as_ref().map(routing::unreachable).unwrap_or_default();
     findings.extend(broker::short_claim(parts));
-    let mut kinds = None;
+    let (mut kinds, mut at_table) = (None, None);
     if let (Some(database), Some(claim)) = (&parts.database, &parts.claim) {
         let mut inspector = Inspector::new(database, claim);
         let (seen, role) = database::look(database, &mut inspector);
@@ -97,6 +97,8 @@ pub fn check(parts: &Parts) -> Report {
                     let delayed = inspector.delayed_kinds(table::KINDS_MAX).unwrap_or_default();
                     findings.extend(routing::delayed(routing, &delayed));
                 }
+                // A new one, so that its session is not held while others are opened.
+                at_table = found.is_some().then(|| Inspector::new(database, claim));
                 kinds = found;
                 findings.extend(listen::look(database, parts.listen.as_ref()));
             }
@@ -107,7 +109,7 @@ pub fn check(parts: &Parts) -> Report {
     let mut routes = parts.routing.as_ref().map(|it| routing::routes(it, known)).unwrap_or_default();
     if let Some(broker) = &parts.broker {
         let without_default = routing::without_default(parts.routing.as_ref(), &routes);
-        findings.extend(broker::look(broker, &mut routes, without_default));
+        findings.extend(broker::look(broker, &mut routes, without_default, at_table));
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
     if let (Some(database), Some(claim), Some(_)) = (&parts.database, &parts.claim, kinds) {

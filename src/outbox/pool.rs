@@ -1,5 +1,7 @@
 //! The outbox's sessions: reused while they are young, and opened ahead for a backlog.
 
+pub(super) mod peers;
+
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,6 +31,9 @@ pub(super) struct Pool {
     spare_failed: Option<Instant>,
     /// Counts the sessions wherever they are: each holds a weak reference.
     members: Arc<()>,
+    /// What sessions show to other relays, and what the last one saw of them.
+    facts: Vec<String>,
+    peers: Option<Vec<peers::Peer>>,
 }
 
 /// A session on a table that was looked at, with the statements that fit it.
@@ -36,6 +41,7 @@ pub(super) struct Ready {
     pub(super) session: DatabaseSession,
     pub(super) statements: Arc<Statements>,
     opened: Instant,
+    has_met_peers: bool,
     _member: Weak<()>,
 }
 
@@ -53,7 +59,7 @@ impl Outbox {
     pub(super) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
         self.pool.await_spare()?;
         if let Some(mut ready) = self.pool.resting.pop() {
-            match work(&mut ready) {
+            match self.meet_peers(&mut ready).and_then(|()| work(&mut ready)) {
                 Ok(done) => return Ok((ready, done)),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The others are as old, and not worth a try.
@@ -62,6 +68,7 @@ impl Outbox {
         }
         let mut ready = Ready::open(&self.database, Some(&self.claim), &mut self.pool.opening)?;
         ready._member = Arc::downgrade(&self.pool.members);
+        self.meet_peers(&mut ready)?;
         work(&mut ready).map(|done| (ready, done))
     }
 
@@ -137,6 +144,6 @@ impl Ready {
             session.call("looking at the table", move |client| table::shape::fit(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
         let statements = Arc::new(Statements::new(database, on_dead, fit));
-        Ok(Self { session, statements, opened: Instant::now(), _member: Weak::new() })
+        Ok(Self { session, statements, opened: Instant::now(), has_met_peers: false, _member: Weak::new() })
     }
 }

@@ -4,3 +4,11 @@
 pub(crate) mod broker;
 pub(crate) mod connection;
 pub(crate) mod session;
+
+impl super::Site {
+    /// On the first host of this URL.
+    pub(crate) fn of(url: &str, cluster: &str) -> Self {
+        let super::Address { hosts, vhost, .. } = super::Address::parse(url).unwrap();
+        Self { node: hosts[0].clone().into(), hosts, cluster: cluster.into(), vhost }
+    }
+}

@@ -8,6 +8,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::error::Result;
 use crate::outbox::Outbox;
+use crate::problem::split;
 use crate::publisher::{Heard, State};
 
 use super::drain::{Drain, drain};
@@ -34,6 +35,8 @@ pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
     pub(super) leases: Leases<T>,
     pub(super) report: Report,
     link: Link<B>,
+    /// Tells its own database sessions from those of other relays.
+    id: String,
 }
 
 impl Engine {
@@ -65,7 +68,13 @@ impl<T: Table, B: Broker> Engine<T, B> {
     pub(super) fn on(table: T, broker: B, mut config: Config) -> Self {
         config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let leases = Leases::new(table, &config);
-        Self { config, leases, report: Report::default(), link: Link::to(broker) }
+        Self {
+            config,
+            leases,
+            report: Report::default(),
+            link: Link::to(broker),
+            id: ulid::Ulid::generate().to_string(),
+        }
     }
 
     /// One drain, and another on a new connection if the broker's was lost under way.
@@ -85,6 +94,9 @@ impl<T: Table, B: Broker> Engine<T, B> {
         let written = self.write_owed();
         let end = end.and_then(|end| written.map(|()| end));
         self.look_at_broker();
+        if let Some(peers) = self.leases.table.peers() {
+            self.report.saw_peers(&peers);
+        }
         let (stopped, more) = (end == Ok(End::Stopped), end == Ok(End::TimeUp));
         let tally =
             self.report.ticked(end.err(), self.link.connection.is_some(), self.leases.owed.refused(), began);
@@ -97,11 +109,12 @@ impl<T: Table, B: Broker> Engine<T, B> {
         source: &'a mut dyn Source,
     ) -> Result<Drain<'a, T, B::Connection>> {
         self.tend_broker();
-        let Self { config, leases, report, link } = self;
+        let Self { config, leases, report, link, id } = self;
         // A lost connection may still hold confirms.
         link.connection.iter_mut().for_each(|it| hear_late(it, leases, Duration::ZERO));
         let broker = link.usable(&config.broker)?;
         report.session_is_at(broker.site());
+        leases.table.show_to_peers(broker.site().map(|site| split::facts(site, id)).unwrap_or_default());
         report.broker_is(broker.state());
         hear_late(broker, leases, LATE_MAX);
         leases.owed.write(&mut leases.table, report)?;

@@ -29,6 +29,12 @@ pub(super) trait Table {
     ) -> Option<Result<(Settled, Duration)>>;
     fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late>;
     fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>>;
+
+    fn show_to_peers(&mut self, _facts: Vec<String>) {}
+
+    fn peers(&mut self) -> Option<Vec<(String, Vec<bool>)>> {
+        None
+    }
 }
 
 pub(super) trait Broker {
@@ -109,6 +115,14 @@ impl Table for Outbox {
 
     fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
         Self::identities(self, rows)
+    }
+
+    fn show_to_peers(&mut self, facts: Vec<String>) {
+        Self::show_to_peers(self, facts);
+    }
+
+    fn peers(&mut self) -> Option<Vec<(String, Vec<bool>)>> {
+        Self::peers(self)
     }
 }
 

@@ -5,6 +5,7 @@ mod addresses;
 mod hosts;
 mod refusals;
 mod renewal;
+mod split;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;

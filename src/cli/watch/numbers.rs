@@ -94,6 +94,8 @@ pub(super) struct Numbers {
     pub(super) broker: ServerRecord,
     /// The node that the last session was on, if the broker has several.
     pub(super) node: Option<String>,
+    /// Of a relay on this table with another broker: whether that is certain, and the words for it.
+    pub(super) split: Option<(bool, String)>,
     pub(super) database: ServerRecord,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
@@ -133,6 +135,7 @@ impl Numbers {
             broker: ServerRecord::default(),
             database: ServerRecord::default(),
             node: None,
+            split: None,
             wakeups: 0,
             last_success: None,
             last_tick: None,
@@ -178,6 +181,8 @@ impl Numbers {
             Happening::Contact { server: Server::Broker, contact } => self.broker.update(contact),
             Happening::Contact { server: Server::Database, contact } => self.database.update(contact),
             Happening::BrokerNode(node) => self.node = Some(node.into()),
+            Happening::OtherBroker { is_certain, reason } => self.split = Some((is_certain, reason.into())),
+            Happening::OtherBrokerGone => self.split = None,
             Happening::Woken => self.wakeups += 1,
             _ => {}
         }

@@ -11,7 +11,8 @@ use crate::outbox::table::Queried;
 use super::Inspector;
 use crate::outbox::connect::session::Opening;
 use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
-use crate::outbox::sql::{limits_begin, sql};
+use crate::outbox::pool::peers::{self, Peer};
+use crate::outbox::sql::{limits_begin, quoted_table, sql};
 
 /// How often the clock is read. The fastest answer is the most exact.
 const CLOCK_LOOKS: usize = 3;
@@ -94,6 +95,12 @@ impl Inspector {
         session.within_limits("asking whether the session is the server's own", |client| {
             client.query_typed_one(sql!("query/direct"), &[])?.try_get(0)
         })
+    }
+
+    /// The sessions of relays on this table, compared with these facts.
+    pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
+        let table = quoted_table(&self.database.table);
+        self.ask("looking for other relays", move |client| peers::read(client, &table, &facts, None))
     }
 
     /// What has kept vacuum from removing dead rows, as [`Outbox::old_snapshots`](crate::outbox::Outbox::old_snapshots).

@@ -86,6 +86,16 @@ pub enum Happening<'a> {
     },
     /// The broker's session is on this node now, as `host:port`. Said only if the URL leads to several.
     BrokerNode(&'a str),
+    /// Another relay on this table publishes to another broker, so each gets only a part of the events. Said whenever
+    /// that relay is seen.
+    OtherBroker {
+        /// False if the two may be nodes of one cluster that has no name.
+        is_certain: bool,
+        /// Which relay, what differs, and what to do.
+        reason: &'a str,
+    },
+    /// That relay is not seen any more.
+    OtherBrokerGone,
 }
 
 /// What became of the connection to a server.

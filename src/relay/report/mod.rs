@@ -6,6 +6,7 @@ mod fold;
 pub(super) mod happening;
 pub(super) mod health;
 pub(super) mod line;
+mod peers;
 mod summary;
 mod trouble;
 
@@ -39,6 +40,7 @@ pub(super) struct Report {
     broker: Condition,
     database: Condition,
     site: Option<Site>,
+    split: Option<peers::Sighting>,
     /// Of the present tick.
     tally: Tally,
     /// How many of its unconfirmed events back off.

@@ -43,6 +43,10 @@ pub(super) fn of(numbers: &Numbers, illness: Option<String>, at_table: &str, now
     if illness.is_some() {
         verdicts.push(plain(Severity::Bad, "The relay is stuck: restart it, which loses nothing", illness));
     }
+    verdicts.extend(numbers.split.clone().map(|(is_certain, why)| match is_certain {
+        true => plain(Severity::Bad, "Events are split between two brokers", Some(why)),
+        false => plain(Severity::Attention, "Events may be split between two brokers", Some(why)),
+    }));
     verdicts.extend(numbers.problems().iter().filter_map(|it| in_words(it, numbers, at_table, now)));
     if numbers.not_gathered.is_some() && !numbers.database.is_down() {
         let why = numbers.not_gathered.clone();

@@ -1,0 +1,56 @@
+//! The other relays on this table. Each new session shows a few facts to them and reads theirs, in one statement.
+
+use postgres::Client;
+use postgres::types::Type;
+
+use crate::error::Result;
+use crate::outbox::Outbox;
+use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::table::Queried;
+
+use super::Ready;
+
+/// Another session in words, and for each of our facts whether it shows the same.
+pub(crate) type Peer = (String, Vec<bool>);
+
+impl Outbox {
+    /// What sessions show from now on. Those that show something already keep it for the rest of their short life.
+    pub(crate) fn show_to_peers(&mut self, facts: Vec<String>) {
+        self.pool.facts = facts;
+    }
+
+    /// What was seen, if a session has looked since the last call.
+    pub(crate) fn peers(&mut self) -> Option<Vec<Peer>> {
+        self.pool.peers.take()
+    }
+
+    pub(super) fn meet_peers(&mut self, ready: &mut Ready) -> Result<()> {
+        if self.pool.facts.is_empty() || std::mem::replace(&mut ready.has_met_peers, true) {
+            return Ok(());
+        }
+        let (table, facts) = (quoted_table(&self.database.table), self.pool.facts.clone());
+        let name = ready.session.application_name.clone();
+        // A role that may not do this still relays.
+        let look = move |client: &mut Client| Ok(read(client, &table, &facts, Some(&name)).ok());
+        self.pool.peers = ready.session.call("looking for other relays", look)?;
+        Ok(())
+    }
+}
+
+/// Without an `application_name` the session shows nothing itself.
+pub(in crate::outbox) fn read(
+    client: &mut Client,
+    table: &str,
+    facts: &[String],
+    application_name: Option<&str>,
+) -> Queried<Vec<Peer>> {
+    let parameters =
+        [(&table as _, Type::TEXT), (&facts as _, Type::TEXT_ARRAY), (&application_name as _, Type::TEXT)];
+    let mut peers = Vec::new();
+    for row in client.query_typed(sql!("query/peers"), &parameters)? {
+        if let Some(same) = row.try_get(1)? {
+            peers.push((row.try_get(0)?, same));
+        }
+    }
+    Ok(peers)
+}
