@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use outboxd::config::Config;
 use outboxd::error::Result;
-use outboxd::outbox::{Backlog, BlockedKeys, Outbox, Unfinished};
+use outboxd::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
 
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
@@ -19,6 +19,9 @@ const REST_FACTOR: u32 = 20;
 
 /// Older figures are not shown.
 const STALE: Duration = Duration::from_secs(10 * 60);
+
+/// How many DEAD events are read for their cause.
+const DEAD_READ: u64 = 20;
 
 /// What was found in the table. A part that could not be read is none.
 #[derive(Debug, Clone)]
@@ -71,6 +74,9 @@ pub(super) fn start(shared: &SharedNumbers, config: &Config) -> std::io::Result<
                 let began = Instant::now();
                 let gathered = answers.and_then(|_| {
                     let gathered = Figures::gather(&mut outbox, None);
+                    let dead = gathered.as_ref().map_or(0, |(it, _)| it.unfinished.dead);
+                    let cause = dead_cause(&mut outbox, dead);
+                    shared.lock().dead_cause = cause;
                     rhythm.looked(began.elapsed());
                     gathered
                 });
@@ -95,6 +101,16 @@ pub(super) fn start(shared: &SharedNumbers, config: &Config) -> std::io::Result<
         }
     })?;
     Ok(())
+}
+
+/// Read from the table, because they may have died before this relay started.
+fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
+    let limit = Some(dead.min(DEAD_READ)).filter(|it| *it > 0)?;
+    let filter = Filter { statuses: vec![Status::Dead], ..Filter::default() };
+    let events = outbox.list(&List { filter, limit, newest: true, after: None }).ok()?.events;
+    let cause = events.first()?.last_error.as_ref()?;
+    let is_of_all = dead <= DEAD_READ && events.iter().all(|it| it.last_error.as_ref() == Some(cause));
+    Some(format!("Cause{}: {cause}", if is_of_all { "" } else { " of the newest" }))
 }
 
 /// The schedule of samples and looks. It uses the planned times, so a late wake-up does not delay a look by a whole

@@ -109,6 +109,8 @@ pub(super) struct Numbers {
     /// The latest first.
     pub(super) failures: VecDeque<FailureGroup>,
     pub(super) figures: Option<Figures>,
+    /// Why the newest DEAD events of the table are dead, as a sentence.
+    pub(super) dead_cause: Option<String>,
     /// Why the table could not be looked at the last time.
     pub(super) not_gathered: Option<String>,
     pub(super) history: History,
@@ -145,6 +147,7 @@ impl Numbers {
             alive: Instant::now(),
             failures: VecDeque::with_capacity(FAILURES_MAX),
             figures: None,
+            dead_cause: None,
             not_gathered: None,
             history: History::default(),
         }

@@ -250,6 +250,7 @@ impl Page<'_> {
         html += "<div class=\"commands\">";
         if head.status != "WAITING" {
             html += &self.deployment.command(&format!("outboxd retry --id row:{}", head.id));
+            html += "<span class=\"faint\">tries it again</span></div><div class=\"commands\">";
         }
         // A key with hidden or unreadable characters cannot be copied.
         html += &self.deployment.command(&match head
@@ -259,34 +260,33 @@ impl Page<'_> {
             true => format!("outboxd skip --id row:{}", head.id),
             false => format!("outboxd skip --key {} --head", remedy::word(&head.key)),
         });
-        html + "</div></li>"
+        html + "<span class=\"faint\">gives it up: the event is never sent</span></div></li>"
     }
 
     fn failures(&self) -> String {
         if self.numbers.failures.is_empty() {
             return "<h2>Last failures</h2><p class=\"faint\">None since the start.</p>".into();
         }
-        let rows: String = self.numbers.failures.iter().map(|it| self.failure(it)).collect();
+        // Events that are refused end as DEAD, so one cause has several groups.
+        let (mut rest, mut rows) = (Vec::from_iter(&self.numbers.failures), String::new());
+        while let Some(latest) = rest.first().copied() {
+            let groups: Vec<_>;
+            (groups, rest) = rest
+                .into_iter()
+                .partition(|it| it.reason == latest.reason && it.event_type == latest.event_type);
+            rows += &self.failure(latest, &groups);
+        }
         format!(
             "<h2>Last failures</h2><ul class=\"rows\">{rows}</ul>{}",
             self.deployment.command("outboxd list --status failed,dead")
         )
     }
 
-    fn failure(&self, failure: &FailureGroup) -> String {
-        let FailureGroup { at, id, count: number, event_type, became, reason } = failure;
-        let which = match number {
-            1 => format!("event {id}"),
-            number => format!("{} events, last {id}", count(*number)),
-        };
-        let (became, class) = match became {
-            Became::Failed => ("FAILED", "warn"),
-            Became::Dead => ("DEAD", "bad"),
-            Became::Expired => ("EXPIRED", "warn"),
-            Became::Unconfirmed => ("unconfirmed", "warn"),
-        };
+    fn failure(&self, latest: &FailureGroup, groups: &[&FailureGroup]) -> String {
+        let FailureGroup { at, event_type, reason, .. } = latest;
+        let fates: String = groups.iter().copied().map(fate).collect();
         format!(
-            "<li><div class=\"row\"><span class=\"pill {class}\">{became}</span><span>{which}</span>\
+            "<li><div class=\"row\">{fates}\
              <code>{}</code><span class=\"when\">{} ago, {}</span></div><p class=\"faint\">{}</p></li>",
             escape(event_type),
             ago(*at, self.now),
@@ -300,8 +300,8 @@ impl Page<'_> {
         for it in verdicts {
             let _ =
                 write!(html, "<section class=\"verdict {}\"><b>{}</b>", it.level.class(), escape(&it.text));
-            if let Some(why) = &it.why {
-                let _ = write!(html, "<p>{}</p>", escape(why));
+            for text in it.why.as_deref().into_iter().chain(it.advice) {
+                let _ = write!(html, "<p>{}</p>", escape(text));
             }
             html += "<div class=\"commands\">";
             it.commands.iter().for_each(|line| html += &copyable(line));
@@ -318,6 +318,23 @@ impl Page<'_> {
             at = escape(&self.deployment.at_table),
         )
     }
+}
+
+/// What became of how many events.
+fn fate(FailureGroup { id, count: number, became, .. }: &FailureGroup) -> String {
+    let which = match (number, became) {
+        (1, _) => format!("event {id}"),
+        (_, Became::Dead | Became::Expired) => format!("{} events, last {id}", count(*number)),
+        // One event can fail many times.
+        _ => format!("{} times, last event {id}", count(*number)),
+    };
+    let (became, class) = match became {
+        Became::Failed => ("FAILED", "warn"),
+        Became::Dead => ("DEAD", "bad"),
+        Became::Expired => ("EXPIRED", "warn"),
+        Became::Unconfirmed => ("unconfirmed", "warn"),
+    };
+    format!("<span class=\"pill {class}\">{became}</span><span>{which}</span>")
 }
 
 /// A list of names, values and CSS classes. A zero is never shown as an alarm.

@@ -38,7 +38,7 @@ fn people_see_what_is_wrong_and_what_to_do() {
     });
     for text in [
         "<title>outboxd: needs a look</title>",
-        "1 dead event waits for a person",
+        "1 dead event waits for a person</b><p>Cause: &lt;script&gt;",
         "1 key is blocked by its first event",
         "it&#39;s &lt;b&gt;",
         "1 wait",

@@ -104,6 +104,8 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
         "And 2 more.",
         "more than 1,000 wait",
         "outboxd retry --id row:7",
+        "<p>refused</p><p>Nothing is lost. The relay goes on by itself",
+        "--head</code><span class=\"faint\">gives it up: the event is never sent",
         "12,345",
         "back 2 times",
     ] {
@@ -116,6 +118,8 @@ fn texts_of_rows_and_servers_are_only_text() {
     let mut numbers = numbers();
     numbers.figures = Some(figures());
     numbers.not_gathered = Some(EVIL.into());
+    (numbers.node, numbers.dead_cause) = (Some(EVIL.into()), Some(EVIL.into()));
+    numbers.split = Some((true, EVIL.into()));
     numbers.trouble = Some(EVIL.into());
     numbers.broker.condition = Condition::Blocked(EVIL.into());
     numbers.failures.push_front(FailureGroup {
@@ -130,6 +134,21 @@ fn texts_of_rows_and_servers_are_only_text() {
     assert!(!page.contains("<script") && !page.contains("alert('"), "{page}");
     assert!(page.matches("&lt;script&gt;").count() >= 8);
     assert!(page.contains("--key &#39;it&#39;\\&#39;&#39;s &lt;script"), "{page}");
+}
+
+#[test]
+fn failed_and_dead_events_of_one_cause_share_a_line() {
+    let mut numbers = numbers();
+    let failed =
+        |reason: &str| Settlement::Failed { fail_count: 1, backoff: Duration::ZERO, reason: reason.into() };
+    let dead = Settlement::Dead { fail_count: 3, reason: "no queue".into() };
+    for settlement in &[failed("no queue"), failed("no queue"), failed("too large"), dead] {
+        numbers.record(Happening::Decided { event: &Event::new(1, "01", "t"), settlement });
+    }
+    let page = html(&deployment(), &numbers);
+    let lines: Vec<_> = page.split("<li>").skip(1).collect();
+    assert_eq!(lines.len(), 2, "{page}");
+    assert!([">DEAD<", ">FAILED<", "2 times", "no queue"].iter().all(|it| lines[0].contains(it)), "{page}");
 }
 
 /// A queue that is full refuses each event again and again; none of them is ever due for long.

@@ -33,12 +33,15 @@ pub(super) struct Banner {
     pub(super) level: Severity,
     pub(super) text: String,
     pub(super) why: Option<String>,
+    /// What it means for the reader.
+    pub(super) advice: Option<&'static str>,
     pub(super) commands: Vec<String>,
 }
 
 /// At least one verdict. `illness` says why the relay is not alive.
 pub(super) fn of(numbers: &Numbers, illness: Option<String>, at_table: &str, now: SystemTime) -> Vec<Banner> {
-    let plain = |level, text: &str, why| Banner { level, text: text.into(), why, commands: Vec::new() };
+    let plain =
+        |level, text: &str, why| Banner { level, text: text.into(), why, advice: None, commands: Vec::new() };
     let mut verdicts = Vec::new();
     if illness.is_some() {
         verdicts.push(plain(Severity::Bad, "The relay is stuck: restart it, which loses nothing", illness));
@@ -85,7 +88,10 @@ fn in_words(problem: &Problem, numbers: &Numbers, at_table: &str, now: SystemTim
         }
         Problem::Dead(events) => {
             commands.push(format!("outboxd retry --status dead{at_table}"));
-            (counted(*events, "dead event waits", "dead events wait") + " for a person", None)
+            (
+                counted(*events, "dead event waits", "dead events wait") + " for a person",
+                numbers.dead_cause.as_ref(),
+            )
         }
         Problem::BlockedKeys(keys) => {
             commands.clear();
@@ -98,8 +104,15 @@ fn in_words(problem: &Problem, numbers: &Numbers, at_table: &str, now: SystemTim
         // `Refused` covers the first, and the page is served by a relay that runs.
         Problem::BackingOff(_) | Problem::Unattended { .. } => return None,
     };
+    let advice = match problem {
+        Problem::Blocked(_) | Problem::Unusable(..) => {
+            Some("Nothing is lost. The relay goes on by itself as soon as the server can be used.")
+        }
+        Problem::Dead(_) => Some("Fix the cause first, then retry."),
+        _ => None,
+    };
     let level = if problem.is_urgent() { Severity::Bad } else { Severity::Attention };
-    Some(Banner { level, text, why: why.cloned(), commands })
+    Some(Banner { level, text, why: why.cloned(), advice, commands })
 }
 
 /// What a browser's tab shows.
