@@ -14,6 +14,9 @@ use super::lock_by;
 /// Most bytes of a secret; this also bounds `/dev/zero`.
 const SECRET_MAX: u64 = 64 * 1024;
 
+/// Where systemd keeps its copies of credentials.
+const SYSTEMD_COPIES: &str = "/run/credentials";
+
 /// A file with a URL that may change.
 pub(super) struct UrlFile {
     path: PathBuf,
@@ -25,6 +28,11 @@ pub(super) struct UrlFile {
 impl UrlFile {
     pub(super) fn new(path: PathBuf, url: String) -> Self {
         Self { path, last: Mutex::new(url), reading: Mutex::default() }
+    }
+
+    /// Whether it is a copy that systemd made at the start, which does not follow its original.
+    pub(super) fn is_copy(&self) -> bool {
+        self.path.starts_with(SYSTEMD_COPIES)
     }
 
     /// The URL of the last read that worked.

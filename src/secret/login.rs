@@ -64,6 +64,8 @@ impl Login {
         if let Some(command) = &self.source.command {
             command.forget();
             login = format!("the user in {name}, and the password from {}", command.name);
+        } else if self.source.file.as_ref().is_some_and(|it| it.is_copy()) {
+            login.push_str("; if they have changed, restart the service, so that systemd copies them again");
         }
         let renamed = |text: &str| {
             let usual = format!("user and password in {variable}");
@@ -99,6 +101,20 @@ mod tests {
     use base64::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn only_systemds_copy_needs_a_restart() {
+        for (path, expected) in
+            [("/run/credentials/x.service/amqp_url", true), ("/run/secrets/amqp_url", false)]
+        {
+            let (source, server) = (Secret::default().kept_in(path.into()), Server::Broker);
+            let login =
+                Login { url: String::new(), password: None, expires: None, source, server, unread: None };
+            let refused = Error::new(Kind::Denied(server), "refused")
+                .with_remedy("check user and password in AMQP_URL");
+            assert_eq!(login.explain(refused).to_string().contains("restart the service"), expected);
+        }
+    }
 
     #[test]
     fn a_login_expires_with_its_token_or_its_lifetime_whichever_is_first() {
