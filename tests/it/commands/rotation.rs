@@ -1,0 +1,155 @@
+//! A relay that is running gets a changed password from its file or its command.
+
+use std::fs;
+
+use outboxd::config::{Config, Secret};
+use outboxd::relay::{Relay, Stop};
+
+use super::{Folder, PASSWORD, changed, no_broker};
+use crate::harness::{Postgres, PostgresOptions, Proc, Servers, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World, init};
+
+/// A world on a server that asks the role `app` for its password.
+pub(super) struct Guarded {
+    pub(super) world: World,
+    /// For `app`, without a password.
+    pub(super) url: String,
+    queue: String,
+    _server: Postgres,
+}
+
+impl Guarded {
+    pub(super) fn new(method: &str) -> Guarded {
+        let hba = vec![format!("host all app 127.0.0.1/32 {method}")];
+        let server = Postgres::start(&PostgresOptions { hba, ..PostgresOptions::default() });
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        world.client.batch_execute("create role app login; grant all on event_outbox to app").unwrap();
+        let url = changed(&world.database.url, |url| url.set_username("app").unwrap());
+        Guarded { queue: world.queue(), world, url, _server: server }
+    }
+
+    /// Changes the password and ends the role's sessions.
+    pub(super) fn rotate(&mut self, password: &str) {
+        self.world.client.batch_execute(&format!("alter role app password '{password}'")).unwrap();
+        let end = "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'app'";
+        self.world.client.batch_execute(end).unwrap();
+    }
+
+    pub(super) fn sees_published(&mut self, relay: &Proc) {
+        let id = self.world.insert(&self.queue, "{}");
+        let what = format!("the event is published:\n{relay}");
+        wait_until(&what, DEADLINE, || (self.world.row(id).status == "PUBLISHED").then_some(()));
+        assert!(!relay.to_string().contains(PASSWORD), "{relay}");
+    }
+
+    fn url_with(&self, password: &str) -> String {
+        changed(&self.url, |url| url.set_password(Some(password)).unwrap())
+    }
+
+    fn start(&self, arguments: &[&str], environment: &[(&str, &str)]) -> Proc {
+        let environment = [environment, &[("AMQP_URL", &self.world.amqp_url)]].concat();
+        Proc::spawn(OUTBOXD, &[&["run", "-vv"], arguments].concat(), &environment)
+    }
+}
+
+const FAST: [&str; 2] = ["--interval", "100ms"];
+
+/// One server for all, because its start takes longer than they do.
+#[test]
+fn the_database_password_can_change_at_any_time() {
+    let mut guarded = Guarded::new("scram-sha-256");
+    files_are_read_again(&mut guarded);
+    the_listener_follows(&mut guarded);
+    a_host_has_files_and_commands_too(&mut guarded);
+}
+
+fn files_are_read_again(guarded: &mut Guarded) {
+    let folder = Folder::new();
+    let (file, new) = (folder.path("database_url"), format!("{PASSWORD}-2"));
+    for (variable, value, name) in [
+        ("DATABASE_URL_FILE", &file, "DATABASE_URL_FILE"),
+        ("CREDENTIALS_DIRECTORY", &folder.path(""), "the credential database_url"),
+    ] {
+        guarded.rotate(PASSWORD);
+        folder.write("database_url", &guarded.url_with(PASSWORD));
+        let mut relay = guarded.start(&FAST, &[(variable, value)]);
+        guarded.sees_published(&relay);
+        guarded.rotate(&new);
+        relay.wait_for_line(&format!("check user and password in {name} ({file})"), DEADLINE);
+        folder.write("database_url", &guarded.url_with(&new));
+        guarded.sees_published(&relay);
+
+        // Without the file, the last URL is used, not the first.
+        fs::remove_file(&file).unwrap();
+        guarded.rotate(&new);
+        guarded.sees_published(&relay);
+    }
+}
+
+fn the_listener_follows(guarded: &mut Guarded) {
+    assert_eq!(guarded.world.outboxd(&["init", "--notify"]).code, Some(0));
+    let (folder, url, trusted) = (Folder::new(), guarded.url.clone(), guarded.world.database.url.clone());
+    let (file, command) = (folder.path("url"), format!("cat {}", folder.path("token")));
+    let sources: [&[(&str, &str)]; 3] = [
+        &[("OUTBOXD_LISTEN_URL_FILE", &file), ("DATABASE_PASSWORD_COMMAND", "echo other")],
+        &[("OUTBOXD_LISTEN_URL", &url), ("DATABASE_PASSWORD_COMMAND", &command)],
+        &[
+            ("OUTBOXD_LISTEN_URL", &url),
+            ("DATABASE_PASSWORD_COMMAND", "echo other"),
+            ("OUTBOXD_LISTEN_PASSWORD_COMMAND", &command),
+        ],
+    ];
+    let rotate = |guarded: &mut Guarded, password: &str| {
+        folder.write("url", &guarded.url_with(password));
+        folder.write("token", password);
+        guarded.rotate(password);
+    };
+    for source in sources {
+        rotate(guarded, PASSWORD);
+        let environment = [source, &[("DATABASE_URL", &trusted)]].concat();
+        let mut relay = guarded.start(&["--listen", "--interval", "1h"], &environment);
+        relay.wait_for_line("commits are heard on", DEADLINE);
+        guarded.sees_published(&relay);
+        rotate(guarded, &format!("{PASSWORD}-2"));
+        // The first may still be found by a drain that was under way.
+        guarded.sees_published(&relay);
+        guarded.sees_published(&relay);
+    }
+}
+
+fn a_host_has_files_and_commands_too(guarded: &mut Guarded) {
+    let folder = Folder::new();
+    let mut config = Config::new(&guarded.url, &guarded.world.amqp_url).unwrap();
+    let from_file = Secret::from_file(folder.write("url", &guarded.url_with("old"))).unwrap();
+    let by_command = Secret::new(guarded.url_with("old")).with_password_command("echo new");
+    folder.write("url", &guarded.url_with("new"));
+    guarded.rotate("new");
+    for url in [by_command, from_file] {
+        config.database.url = url;
+        let id = guarded.world.insert(&guarded.queue, "{}");
+        Relay::new(config.clone()).tick(&Stop::new());
+        assert_eq!(guarded.world.row(id).status, "PUBLISHED");
+    }
+
+    guarded.rotate("newer");
+    let refusal = |config: &Config| outboxd::outbox::init(&config.database).unwrap_err().to_string();
+    for (text, words) in [("", "cannot be read now (it is empty)"), (PASSWORD, "expected")] {
+        let (file, told) = (folder.write("url", text), refusal(&config));
+        assert!(told.contains(&file) && told.contains(words) && !told.contains(PASSWORD), "{told}");
+    }
+    config.database.url = Secret::new(&guarded.url).with_password_command("echo new");
+    assert!(refusal(&config).contains("the password from the password command"));
+}
+
+#[test]
+fn the_brokers_file_is_read_again_and_a_pipe_only_once() {
+    let (mut world, folder) = (World::new(), Folder::new());
+    let id = world.insert(&world.queue(), "{}");
+    let file = folder.write("amqp", &no_broker());
+    let script = r#"exec 3< <(echo "$1"); DATABASE_URL_FILE=/dev/fd/3 exec "$0" run --interval 100ms"#;
+    let mut relay =
+        Proc::spawn("bash", &["-c", script, OUTBOXD, &world.database.url], &[("AMQP_URL_FILE", &file)]);
+    relay.wait_for_line(&format!("in AMQP_URL_FILE ({file})"), DEADLINE);
+    folder.write("amqp", &world.amqp_url);
+    wait_until("the event is published", DEADLINE, || (world.row(id).status == "PUBLISHED").then_some(()));
+}
