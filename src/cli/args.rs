@@ -8,12 +8,12 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use outboxd::config::{Group, SETTINGS, Setting};
 
-use super::check;
 use super::enqueue::{self, Enqueue};
 use super::once::{self, Once};
 use super::operate::{self, Operate};
 use super::secrets::may_be_secret;
 use super::settings::CONFIG;
+use super::{check, config};
 
 /// A command line that was understood.
 #[derive(Debug)]
@@ -44,6 +44,11 @@ pub(crate) enum Action {
     Once(Once),
     /// Looks at everything that could keep events from being sent.
     Check {
+        /// As JSON.
+        json: bool,
+    },
+    /// Prints the settings in effect.
+    Config {
         /// As JSON.
         json: bool,
     },
@@ -94,6 +99,7 @@ fn action(name: &str, matches: &ArgMatches) -> Option<Action> {
         "run" => Action::Run,
         "once" => Action::Once(once::read(matches)),
         "check" => Action::Check { json: matches.get_flag("json") },
+        "config" => Action::Config { json: matches.get_flag("json") },
         "enqueue" => Action::Enqueue(enqueue::read(matches)?),
         "status" => Action::Status { json: matches.get_flag("json") },
         name => Action::Operate(operate::read(name, matches)?),
@@ -119,12 +125,23 @@ pub(crate) fn command() -> Command {
         )
         .arg(verbose.help("log ticks and retries, too; wins over RUST_LOG"))
         .args(SETTINGS.iter().filter(|it| it.group == Group::Log).map(|it| flag(it).global(true)))
-        .subcommands([init(), check::command(), run(), once_command(), enqueue::command(), status()])
+        .subcommands([
+            init(),
+            check::command(),
+            config::command(),
+            run(),
+            once_command(),
+            enqueue::command(),
+            status(),
+        ])
         .subcommands(operate::commands())
         .after_help(
             "Examples:\n  \
              outboxd init --print\n  \
-             DATABASE_URL=postgres://app@db/app AMQP_URL=amqp://app@mq outboxd run",
+             DATABASE_URL=postgres://app@db/app AMQP_URL=amqp://app@mq outboxd run\n\n\
+             Manual:\n  \
+             man outboxd, man outboxd.toml\n  \
+             README.md and docs/, in the source and in /usr/share/doc/outboxd",
         )
 }
 
@@ -355,9 +372,7 @@ mod tests {
 
     #[test]
     fn help_is_short_and_narrow() {
-        for name in
-            ["init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge"]
-        {
+        for name in command().get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name) {
             let help = parsed(&[name, "--help"]).unwrap_err().to_string();
             assert!(help.lines().count() <= 68, "{help}");
             assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");

@@ -2,6 +2,7 @@
 
 pub(crate) mod args;
 mod check;
+mod config;
 mod enqueue;
 mod exit;
 mod init;
@@ -80,6 +81,7 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
         Action::Once(asked) if asked.dry_run => config().map(|it| preview::preview(&it)),
         Action::Once(asked) => config().map(|it| once::once(it, asked)),
         Action::Check { json } => Ok(check::check(settings::checked(matches, variables()), *json)),
+        Action::Config { json } => config::show(matches, &environment, *json),
         Action::Status { json } => config().map(|it| status::status(it, *json)),
         Action::Operate(asked) => operate::perform(asked, &environment),
     };

@@ -17,7 +17,7 @@ pub use crate::secret::Secret;
 pub use crate::secret::file::read_text;
 pub use crate::settings::{Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, parse_toml};
 #[doc(hidden)]
-pub use crate::settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
+pub use crate::settings::{Group, InEffect, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use libpq::Fallback;
 #[doc(hidden)]
 pub use libpq::{is_ignored_variable, is_libpq_variable};

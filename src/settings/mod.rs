@@ -6,6 +6,7 @@
 mod file;
 mod form;
 mod given;
+mod listing;
 mod pasted;
 mod read;
 mod setting;
@@ -17,6 +18,7 @@ use crate::config::{Config, Database, LogFormat, Operator, Parts, TableName};
 pub use file::parse_toml;
 pub use form::parse_duration;
 pub use given::{Given, GivenRoute, Origin, Problem, Problems, exposed_flags, origins};
+pub use listing::InEffect;
 use read::Values;
 pub use setting::{Group, RouteKey, Setting};
 pub use table::{ROUTE_KEYS, SETTINGS};

@@ -8,6 +8,7 @@ mod configuration;
 mod enqueue;
 mod exits;
 mod help;
+mod in_effect;
 mod once;
 mod passwords;
 mod progress;

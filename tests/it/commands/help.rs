@@ -6,9 +6,9 @@ use super::ends;
 
 #[test]
 fn every_command_has_its_help() {
-    for command in
-        ["init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge"]
-    {
+    let all = ends(0, &["--help"], &[]);
+    let listed = all.stdout.lines().skip_while(|line| *line != "Commands:").skip(1);
+    for command in listed.map_while(|line| line.split_whitespace().next()).filter(|it| *it != "help") {
         let help = ends(0, &[command, "--help"], &[]);
         assert!(help.stdout.contains(&format!("Usage: outboxd {command}")), "{help:?}");
         assert!(help.stdout.contains("Examples:"), "{help:?}");
@@ -19,7 +19,7 @@ fn every_command_has_its_help() {
         assert!(help.stdout.contains(&setting.flag()), "{}: {help:?}", setting.name);
         assert!(help.stdout.contains(&setting.variable()), "{}: {help:?}", setting.name);
     }
-    let all = ends(0, &["--help"], &[]);
+    assert!(all.stdout.contains("man outboxd") && all.stdout.contains("/usr/share/doc/outboxd"), "{all:?}");
     for command in
         ["init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge"]
     {

@@ -1,0 +1,58 @@
+//! `outboxd config`: prints the settings in effect and where each comes from. Asks no server and runs no command.
+
+use std::ffi::OsString;
+
+use clap::{ArgMatches, Command};
+use outboxd::config::{Config, InEffect, Problems};
+use serde_json::{Map, Value, json};
+
+use super::args::{self, all, examples, switch};
+use super::exit::Exit;
+use super::{print, settings};
+
+/// Its command line.
+pub(super) fn command() -> Command {
+    args::settings(Command::new("config"), &all())
+        .about("Print the settings in effect and where each comes from, without secrets")
+        .arg(switch("json", "print JSON"))
+        .after_help(examples("outboxd config", "outboxd config --json --config outboxd.toml"))
+}
+
+/// Prints the settings even if some are wrong: that is when their origins are needed.
+pub(super) fn show(
+    matches: &ArgMatches,
+    environment: &[(OsString, OsString)],
+    as_json: bool,
+) -> Result<Exit, Problems> {
+    settings::read(matches, environment.iter().cloned(), |given, routes| {
+        let (settings, keys) = (InEffect::settings(given), routes.iter().map(InEffect::route));
+        if as_json {
+            print::line(
+                json!({ "settings": object(settings), "routes": keys.map(object).collect::<Vec<_>>() }),
+            );
+        } else {
+            table(&settings);
+            for (keys, number) in keys.zip(1..) {
+                print::line(format_args!("\nroute {number}"));
+                table(&keys);
+            }
+        }
+        Config::from_given(given, routes).map(|_| Exit::Done)
+    })
+}
+
+fn object(rows: Vec<InEffect>) -> Map<String, Value> {
+    rows.into_iter().map(|it| (it.name, json!({ "value": it.value, "origin": it.origin }))).collect()
+}
+
+fn table(rows: &[InEffect]) {
+    for row in rows {
+        let origin = row.origin.as_deref().unwrap_or("default");
+        let (value, origin) = match row.value.as_deref() {
+            None => ("-", "missing"),
+            Some("") => ("\"\"", origin),
+            Some(value) => (value, origin),
+        };
+        print::line(print::one_line(&format!("{:<26}  {value:<24}  {origin}", row.name)));
+    }
+}

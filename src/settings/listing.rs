@@ -1,0 +1,89 @@
+//! The settings in effect as text, each with its origin. Secrets are left out.
+
+use super::given::{Given, GivenRoute, effective, is_fallback};
+use super::read::Values;
+use super::table::{ROUTE_KEYS, SETTINGS};
+use crate::config::Database;
+use crate::{outbox, publisher};
+
+const HIDDEN: &str = "(hidden)";
+
+/// One setting, `PG*` variable or key of a route.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct InEffect {
+    /// Its name.
+    pub name: String,
+    /// `None` if it is required and missing. Of a URL, only the servers.
+    pub value: Option<String>,
+    /// Where it was given; `None` for a default.
+    pub origin: Option<String>,
+}
+
+impl InEffect {
+    /// Every setting, then the `PG*` variables that are set.
+    pub fn settings(given: &[Given]) -> Vec<Self> {
+        let values = Values::read(given, &[]);
+        let (database, listens) = (values.database.valid(), values.listen.valid() == Some(true));
+        let listener =
+            database.clone().zip(values.listen_url.valid().flatten()).map(|(it, url)| Database { url, ..it });
+        let broker = values.broker.valid().map(|it| publisher::describe_url(it.url.expose()));
+        let settings = SETTINGS.iter().map(|setting| {
+            let winner = effective(given, setting.name);
+            let mut row = Self::new(setting.name, winner, setting.default, setting.secret, given);
+            match setting.name {
+                "database_url" => row.value = database.as_ref().map(outbox::describe).or(row.value),
+                "listen_url" => row.value = listener.as_ref().map(outbox::describe).or(row.value),
+                "amqp_url" => row.value = broker.clone().or(row.value),
+                _ => {}
+            }
+            // Defaults that follow from something else.
+            match (setting.name, winner) {
+                ("min_age", None) if listens => {
+                    (row.value, row.origin) = (Some("0s".into()), Some("listen".into()))
+                }
+                ("database_url", None) if database.is_some() => row.origin = Some("PGHOST".into()),
+                _ => {}
+            }
+            row
+        });
+        // The binary always fills in PGPASSFILE.
+        let variables =
+            given.iter().filter(|it| is_fallback(it) && !it.value.is_empty() && it.name != "PGPASSFILE");
+        let is_secret = |it: &Given| ["PGPASSWORD", "PGOPTIONS"].contains(&it.name.as_str());
+        settings
+            .chain(variables.map(|it| Self::new(&it.name, Some(it), None, is_secret(it), given)))
+            .collect()
+    }
+
+    /// Every key of a route.
+    pub fn route(route: &GivenRoute) -> Vec<Self> {
+        let entry = |name| route.entries.iter().rfind(|it| it.name == name);
+        ROUTE_KEYS.iter().map(|key| Self::new(key.name, entry(key.name), key.default, false, &[])).collect()
+    }
+
+    fn new(
+        name: &str,
+        winner: Option<&Given>,
+        default: Option<&str>,
+        is_secret: bool,
+        given: &[Given],
+    ) -> Self {
+        let value = winner.map(|it| match it.value.as_str() {
+            text @ ("" | "none") => text,
+            // An address under the wrong name may hold a password.
+            text if is_secret
+                || text.contains("://")
+                || (text.contains("password") && text.contains('=')) =>
+            {
+                HIDDEN
+            }
+            text => text,
+        });
+        Self {
+            name: name.into(),
+            value: value.or(default).map(Into::into),
+            origin: winner.map(|it| it.source(given)),
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! `outboxd config`: the settings in effect, their origins, and no secret.
+
+use outboxd::config::SETTINGS;
+use serde_json::{Value, json};
+
+use super::{Folder, PASSWORD, ends, no_database};
+
+#[test]
+fn each_setting_is_shown_with_the_origin_that_wins() {
+    let folder = Folder::new();
+    let file =
+        folder.write("o.toml", "workers = 1\nwindow = 7\n[[route]]\nevent_type = 'a.*'\nexchange = 'x'");
+    let amqp = folder.write("amqp", &format!("amqp://app:{PASSWORD}@127.0.0.1:1/shop"));
+    let command = format!("echo {PASSWORD} >{}", folder.path("ran"));
+    let environment = [
+        ("OUTBOXD_CONFIG", file.as_str()),
+        ("OUTBOXD_WORKERS", "3"),
+        ("PGHOST", "127.0.0.1"),
+        ("PGPORT", "1"),
+        ("PGDATABASE", "app"),
+        ("PGPASSWORD", PASSWORD),
+        ("AMQP_URL_FILE", &amqp),
+        ("AMQP_PASSWORD_COMMAND", &command),
+    ];
+    let text = ends(0, &["config", "--listen"], &environment).stdout;
+    let lines: Vec<_> =
+        text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    let json: Value = ends(0, &["config", "--listen", "--json"], &environment).stdout.parse().unwrap();
+    for (name, value, origin) in [
+        ("database_url", "127.0.0.1:1/app", Some("PGHOST")),
+        ("amqp_url", "127.0.0.1:1/shop", Some(&format!("AMQP_URL_FILE ({amqp})"))),
+        ("amqp_password_command", "(hidden)", Some("AMQP_PASSWORD_COMMAND")),
+        ("PGPASSWORD", "(hidden)", Some("PGPASSWORD")),
+        ("workers", "3", Some("OUTBOXD_WORKERS")),
+        ("window", "7", Some(&format!("window in {file} line 2"))),
+        ("listen", "on", Some("--listen")),
+        ("min_age", "0s", Some("listen")),
+        ("grace", "10s", None),
+    ] {
+        assert_eq!(json["settings"][name], json!({ "value": value, "origin": origin }));
+        assert!(lines.contains(&format!("{name} {value} {}", origin.unwrap_or("default"))), "{name}: {text}");
+    }
+    assert_eq!(json["routes"][0]["event_type"]["value"], "a.*");
+    assert_eq!(json["routes"][0]["unroutable"], json!({ "value": "fail", "origin": null }));
+    assert_eq!(folder.read("ran"), "");
+}
+
+#[test]
+fn wrong_settings_are_listed_too_but_no_misplaced_secret_or_control_character() {
+    let variables: Vec<_> = SETTINGS.iter().map(|it| it.variable()).collect();
+    for value in [no_database(), format!("host=h password = {PASSWORD}"), "a\n\u{1b}[31m".into()] {
+        let environment: Vec<_> = variables.iter().map(|it| (it.as_str(), value.as_str())).collect();
+        let output = ends(78, &["config"], &environment);
+        assert_eq!(output.stdout.lines().count(), SETTINGS.len(), "{output:?}");
+        assert!(!output.stdout.contains('\u{1b}') && output.stderr.contains("OUTBOXD_WORKERS"), "{output:?}");
+    }
+}
