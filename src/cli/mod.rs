@@ -6,6 +6,7 @@ mod config;
 mod enqueue;
 mod exit;
 mod init;
+mod installed;
 mod logging;
 mod once;
 mod operate;

@@ -66,12 +66,7 @@ impl Secrets {
         problems: &mut Vec<Problem>,
     ) {
         let Some(folder) = &self.credentials else { return };
-        for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it)) {
-            let names =
-                [setting.name.to_owned(), setting.flag(), setting.variable(), setting.file_variable()];
-            if given.iter().any(|it| names.contains(&it.name)) {
-                continue;
-            }
+        for setting in lacking(matches, given) {
             match read(&folder.join(setting.name), setting.name, Origin::Credential) {
                 Ok(entries) => given.extend(entries),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -81,6 +76,24 @@ impl Secrets {
             }
         }
     }
+
+    /// Whether any URL is given, in any way, even one that the command does not use.
+    pub(super) fn has_url(&self, given: &[Given]) -> bool {
+        let is_credential =
+            |it: &Setting| self.credentials.as_ref().is_some_and(|folder| folder.join(it.name).exists());
+        !self.files.is_empty()
+            || SETTINGS.iter().any(|it| it.is_url() && (is_given(it, given) || is_credential(it)))
+    }
+}
+
+/// The URLs that the command uses and nobody has given.
+pub(super) fn lacking(matches: &ArgMatches, given: &[Given]) -> Vec<&'static Setting> {
+    SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it) && !is_given(it, given)).collect()
+}
+
+fn is_given(setting: &Setting, given: &[Given]) -> bool {
+    let names = [setting.name.to_owned(), setting.flag(), setting.variable(), setting.file_variable()];
+    given.iter().any(|it| names.contains(&it.name))
 }
 
 /// Whether the command uses the setting. If not, its file need not exist.

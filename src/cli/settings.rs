@@ -9,8 +9,9 @@ use outboxd::config::{
     is_ignored_variable, is_libpq_variable, origins, parse_toml, read_text,
 };
 
+use super::installed::{self, Access};
 use super::logging;
-use super::secrets::{Secrets, why};
+use super::secrets::{self, Secrets, why};
 
 /// Collects the given values, and has one of the library's `from_given` constructors read them.
 ///
@@ -92,6 +93,12 @@ struct Gathered {
     secrets: Secrets,
     /// libpq's variables that are set and not supported.
     ignored: Vec<String>,
+    /// Whether any of libpq's variables is set.
+    has_libpq_variable: bool,
+    /// The service's files that were read.
+    installed: Vec<String>,
+    /// One of them that this user may not read.
+    denied: Option<Problem>,
 }
 
 fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Gathered {
@@ -103,12 +110,21 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
         gathered.add_file("--config", path);
     } else if let Some(path) = variable {
         gathered.add_file(FILE_VARIABLE, &path);
+    } else if gathered.problems.is_empty()
+        && !gathered.has_libpq_variable
+        && !gathered.secrets.has_url(&gathered.given)
+    {
+        gathered.add_installed(matches);
     }
     let Gathered { secrets, given, problems, .. } = &mut gathered;
     secrets.add_files(matches, given, problems);
     secrets.add_credentials(matches, given, problems);
     // Only now is the log's format known.
     logging::use_format(LogFormat::from_given(&gathered.given));
+    if !gathered.installed.is_empty() {
+        log::info!("using the settings in {}", gathered.installed.join(", "));
+        installed::warn_of_variables(is_ours);
+    }
     for name in &gathered.ignored {
         log::warn!(variable = name; "{name} is set, and outboxd does not look at it: put the connection settings into DATABASE_URL");
     }
@@ -118,11 +134,46 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
 impl Gathered {
     /// Reports sources that could not be read first. Missing values are then not reported: they may be in those sources.
     fn finish<T>(&self, result: Result<T, Problems>) -> Result<T, Problems> {
-        if self.problems.is_empty() {
+        // A command that needs no server, such as `init --print`, works without the service's files.
+        let lacks = result.as_ref().is_err_and(|it| it.0.iter().any(Problem::is_missing));
+        let denied = self.denied.as_ref().filter(|_| lacks);
+        if self.problems.is_empty() && denied.is_none() {
             return result;
         }
         let more = result.err().into_iter().flat_map(|it| it.0).filter(|problem| !problem.is_missing());
-        Err(Problems(self.problems.iter().cloned().chain(more).collect()))
+        Err(Problems(self.problems.iter().chain(denied).cloned().chain(more).collect()))
+    }
+
+    /// Reads what the packaged units read: their file, and the credentials of the required URLs that it leaves out.
+    fn add_installed(&mut self, matches: &ArgMatches) {
+        if !self.may_read(installed::FILE) {
+            return;
+        }
+        self.add_file("the service's file", Path::new(installed::FILE));
+        // A file that is broken may name other servers.
+        if self.is_half_read {
+            return;
+        }
+        for setting in secrets::lacking(matches, &self.given) {
+            let path = format!("{}{}", installed::STORE, setting.name);
+            if setting.default.is_none() && self.may_read(&path) {
+                match secrets::read(Path::new(&path), setting.name, Origin::Credential) {
+                    Ok(entries) => self.given.extend(entries),
+                    Err(error) => self.problems.push(Problem::new(path, why(&error))),
+                }
+            }
+        }
+    }
+
+    /// Whether one of the service's files is there and open to this user. Notes it as read, or as denied.
+    fn may_read(&mut self, path: &str) -> bool {
+        let access = installed::access(Path::new(path));
+        match access {
+            Access::Granted => self.installed.push(path.into()),
+            Access::Denied if self.denied.is_none() => self.denied = Some(installed::denied(Path::new(path))),
+            Access::Denied | Access::Absent => {}
+        }
+        matches!(access, Access::Granted)
     }
 
     fn add_flags(&mut self, matches: &ArgMatches) {
@@ -146,6 +197,8 @@ impl Gathered {
             if is_ignored_variable(&name) && !value.is_empty() {
                 self.ignored.push(name.clone().into());
             }
+            self.has_libpq_variable |=
+                (is_libpq_variable(&name) || is_ignored_variable(&name)) && !value.is_empty();
             passfile |= name == PASSWORD_FILE_VARIABLE && !value.is_empty();
             if self.secrets.take(&name, &value) {
             } else if name == "HOME" {
@@ -340,7 +393,7 @@ mod tests {
 
     #[test]
     fn what_may_stand_in_an_unread_file_is_not_called_missing() {
-        let none = || Vec::<(OsString, OsString)>::new();
+        let none = || [(FILE_VARIABLE.into(), "/dev/null".into())];
         let unread = database(&matches(&["init", "--config", "/nowhere"]), none()).unwrap_err();
         assert_eq!(unread.0.len(), 1, "{unread}");
         let missing = database(&matches(&["init"]), none()).unwrap_err();

@@ -9,6 +9,7 @@ mod enqueue;
 mod exits;
 mod help;
 mod in_effect;
+mod installed;
 mod once;
 mod passwords;
 mod progress;

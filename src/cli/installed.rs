@@ -1,0 +1,69 @@
+//! The settings of the packaged service, for commands that are given none. With them the commands that a log or the
+//! status page suggests work as printed.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use outboxd::config::{Problem, read_text};
+use outboxd::remedy;
+
+use super::secrets::may_be_secret;
+
+pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";
+
+/// Where the units get their credentials; the setting's name follows.
+pub(super) const STORE: &str = "/etc/credstore/outboxd.";
+
+/// The units' `EnvironmentFile`, and the most bytes of it that are looked at.
+const VARIABLES: &str = "/etc/default/outboxd";
+const VARIABLES_MAX: u64 = 64 * 1024;
+
+pub(super) enum Access {
+    Absent,
+    Denied,
+    /// Any other fault shows when the file is read.
+    Granted,
+}
+
+pub(super) fn access(path: &Path) -> Access {
+    match File::open(path).map_err(|error| error.kind()) {
+        Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => Access::Absent,
+        Err(ErrorKind::PermissionDenied) => Access::Denied,
+        _ => Access::Granted,
+    }
+}
+
+/// Says that this user may not read the file, and repeats the command with `sudo`.
+pub(super) fn denied(path: &Path) -> Problem {
+    let word = |text: &str| match text {
+        _ if text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') => {
+            text.into()
+        }
+        _ => remedy::word(text),
+    };
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
+    // What follows a flag for a password is secret too.
+    let mut words: Vec<_> = arguments.iter().take_while(|it| !may_be_secret(it)).map(|it| word(it)).collect();
+    if words.len() < arguments.len() {
+        words.push("...".into());
+    }
+    let why = format!(
+        "this user may not read the service's settings; give your own, or run: sudo outboxd {}",
+        words.join(" ")
+    );
+    Problem::new(path.display(), why)
+}
+
+/// Warns if the service has variables that may lead it to another table or server than the files do.
+pub(super) fn warn_of_variables(is_ours: impl Fn(&str) -> bool) {
+    let text = read_text(Path::new(VARIABLES), VARIABLES_MAX).unwrap_or_default();
+    let names = text.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name.trim());
+    let names: Vec<_> = names.filter(|name| is_ours(name.trim_end_matches("_FILE"))).collect();
+    if !names.is_empty() {
+        log::warn!(
+            "the service also gets {} from {VARIABLES}, which this command does not read: export the same here, or use {FILE}",
+            names.join(", ")
+        );
+    }
+}

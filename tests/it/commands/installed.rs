@@ -1,0 +1,91 @@
+//! Commands that are given no settings use those of the packaged service. Each run has an `/etc` of its own.
+
+use super::{Folder, PASSWORD, no_broker, no_database};
+use crate::harness::{Output, Proc};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+const FILE: &str = "outboxd/outboxd.toml";
+
+/// Without capabilities, the modes of files also hold for root.
+const WITH_OWN_ETC: &str =
+    r#"mount --bind "$0" /etc && exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
+
+fn ends(etc: &Folder, code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
+    let namespace = ["--map-root-user", "--mount", "sh", "-c", WITH_OWN_ETC, &etc.path(""), OUTBOXD];
+    let environment = [&[("OUTBOXD_CONFIG", "")], environment].concat();
+    let output = Proc::run("unshare", &[&namespace, arguments].concat(), &environment, DEADLINE);
+    assert_eq!(output.code, Some(code), "{arguments:?} {environment:?}: {output:?}");
+    assert!(!format!("{output:?}").contains(PASSWORD), "{output:?}");
+    output
+}
+
+fn install(database_url: &str, amqp_url: &str) -> Folder {
+    let etc = Folder::new();
+    etc.write(FILE, "table = 'packaged'\nmin_age = '0s'");
+    etc.write("credstore/outboxd.database_url", database_url);
+    etc.write("credstore/outboxd.amqp_url", amqp_url);
+    etc
+}
+
+#[test]
+fn commands_work_as_printed_and_name_the_files() {
+    let world = World::new();
+    let (etc, queue) = (install(&world.database.url, &world.amqp_url), world.queue());
+    for command in [&["init"][..], &["enqueue", &queue], &["list"], &["once"], &["check"], &["status"]] {
+        let told = ends(&etc, 0, command, &[("PGHOST", ""), ("PGDATA", "/x")]).stderr;
+        assert!(told.contains("/etc/outboxd/outboxd.toml, /etc/credstore/outboxd.database_url"), "{told}");
+    }
+    assert_eq!(world.arrivals(&queue).len(), 1);
+
+    // As for the service, the file wins over the store, which then need not be readable.
+    etc.write(FILE, &format!("database_url = '{}'", world.database.url));
+    etc.set_mode("credstore/outboxd.database_url", 0);
+    etc.write("default/outboxd", &format!("#OUTBOXD_WINDOW=1\nLANG=C\nAMQP_URL={}", no_broker()));
+    let told = ends(&etc, 0, &["list"], &[]).stderr;
+    assert!(
+        told.contains("also gets AMQP_URL from /etc/default/outboxd") && !told.contains("credstore"),
+        "{told}"
+    );
+}
+
+#[test]
+fn who_names_a_file_or_a_server_gets_nothing_of_the_service() {
+    let (database, broker) = (no_database(), no_broker());
+    let etc = install(&database, &broker);
+    let is_used = |flags: &[&str], environment: &[(&str, &str)]| {
+        ends(&etc, 0, &[&["init", "--print"], flags].concat(), environment).stdout.contains("packaged")
+    };
+    assert!(is_used(&[], &[("OUTBOXD_WORKERS", "1")]));
+    assert!(!is_used(&["--config", "/dev/null"], &[]) && !is_used(&["--database-url", &database], &[]));
+    for variable in [
+        ("OUTBOXD_CONFIG", "/dev/null"),
+        ("DATABASE_URL", &database),
+        ("DATABASE_URL", ""),
+        ("AMQP_URL", &broker),
+        ("AMQP_URL_FILE", &etc.write("own/amqp_url", &broker)),
+        ("CREDENTIALS_DIRECTORY", &etc.path("own")),
+        ("PGDATABASE", "test"),
+        ("PGSERVICE", "test"),
+    ] {
+        assert!(!is_used(&[], &[variable]), "{variable:?}");
+    }
+}
+
+#[test]
+fn who_may_not_read_them_gets_the_sudo_line() {
+    let etc = install(&no_database(), &no_broker());
+    for (closed, named) in [("outboxd", FILE), (FILE, FILE), ("credstore", "credstore/outboxd.database_url")]
+    {
+        etc.set_mode(closed, 0);
+        let told = ends(&etc, 78, &["list", "--type", "order.*"], &[]).stderr;
+        assert!(told.contains(&format!("/etc/{named}: this user may not")), "{told}");
+        assert!(told.ends_with("sudo outboxd list --type 'order.*'\n"), "{told}");
+        let told = ends(&etc, 78, &["check", "--amqp-password-command", PASSWORD], &[]).stdout;
+        assert!(told.contains("sudo outboxd check ..."), "{told}");
+        ends(&etc, 0, &["init", "--print"], &[]);
+        etc.set_mode(closed, 0o700);
+    }
+    // Without the package, the store is not ours.
+    std::fs::remove_file(etc.path(FILE)).unwrap();
+    assert!(ends(&etc, 78, &["list"], &[]).stderr.contains("database_url: missing"));
+}
