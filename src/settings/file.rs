@@ -12,10 +12,13 @@ use super::given::{Given, GivenRoute, Origin, Problem, Problems};
 use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
 
+const ABOVE: &str = "put settings above the first [[route]]";
+
 /// Reads the text of a configuration file in TOML; `path` is only what problems call it.
 ///
 /// # Errors
-/// The first syntax error, or every list or table that stands where a single value belongs.
+/// The first syntax error, or every list or table that stands where a single value belongs, and every setting
+/// below a `[[route]]`.
 pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>), Problems> {
     let document = DeTable::parse(text).map_err(|error| Problems(vec![syntax(text, path, &error)]))?;
     let mut file = File { text, path, problems: Vec::new() };
@@ -39,12 +42,17 @@ fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     let before = text.get(..span.start).unwrap_or(text);
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     let subject = format!("{} line {} column {column}", path.escape_debug(), line(text, &span));
-    match text
-        .lines()
-        .nth(line(text, &span) - 1)
-        .and_then(|line| line.trim_start_matches('\u{feff}').chars().find_map(lookalike))
-    {
+    let is_setting_in_route = text.get(span.clone()).and_then(Setting::named).is_some()
+        && before.lines().any(|line| line.trim_start().starts_with("[["));
+    // The character at the error first: a valid string before it may hold another.
+    let at_error = text.get(span.start..).unwrap_or_default().chars().take(1);
+    let in_line = text.lines().nth(line(text, &span) - 1).unwrap_or_default().trim_start_matches('\u{feff}');
+    match at_error.chain(in_line.chars()).find_map(lookalike) {
         Some(stray) => Problem::new(subject, format!("{}; the line holds {stray}", error.message())),
+        // `exchange` and `routing_key` are settings and keys of a route.
+        None if error.message().contains("duplicate") && is_setting_in_route => {
+            Problem::new(subject, format!("{} in this route; {ABOVE}", error.message()))
+        }
         None => Problem::new(subject, error.message()),
     }
 }
@@ -119,6 +127,12 @@ impl<'d> File<'d> {
     fn route(&mut self, index: usize, span: &Range<usize>, table: &DeTable<'d>) -> GivenRoute {
         let entries = self.in_order(table).into_iter().filter_map(|(key, value)| {
             let known = RouteKey::named(key.get_ref()).is_some();
+            // Reported here, so that commands that use no routes do not go on with the setting's default.
+            if !known && Setting::named(key.get_ref()).is_some() {
+                let why = format!("in TOML this line belongs to route {index}; {ABOVE}");
+                self.problems.push(Problem::new(self.origin(&key.span()).place(key.get_ref()), why));
+                return None;
+            }
             self.entry(key, value, known, |name| format!("{name} of route {index}"))
         });
         GivenRoute { entries: entries.collect(), index, origin: self.origin(span) }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::pasted::{around, bare};
+use super::pasted::{around, bare, lookalike};
 use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
 use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX};
 use crate::route::{Pattern, Template, Unroutable};
@@ -92,7 +92,11 @@ pub(super) const COMMAND: Form<Option<String>> = Form {
     parse: |text, _| match text.trim() {
         "" | "none" => Ok(None),
         text if text.contains('\0') => Err(None),
-        text => Ok(Some(text.into())),
+        // The shell would take it for a letter, and its complaint would not show it.
+        text => match text.chars().find_map(lookalike) {
+            Some(stray) => Err(Some(format!("holds {stray}"))),
+            None => Ok(Some(text.into())),
+        },
     },
     secret: true,
 };

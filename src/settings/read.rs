@@ -6,6 +6,7 @@ use std::{fmt, mem};
 
 use super::form::{EXCHANGE, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
 use super::given::{Given, GivenRoute, Problem, effective, holds_login, is_fallback, setting_of};
+use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
 use super::sources::Password;
 use super::table::{ROUTE_KEYS, SETTINGS, read_rows};
@@ -262,6 +263,12 @@ fn without_login<T>(text: &str, value: T) -> Parsed<T> {
 fn unknown_name(given: &Given) -> Option<Problem> {
     if setting_of(given).is_some() || is_fallback(given) || given.is_path() {
         return None;
+    }
+    if let Some(stray) = given.name.chars().find_map(lookalike) {
+        return Some(Problem::new(
+            given.origin.place(&given.name),
+            format!("unknown; the name holds {stray}"),
+        ));
     }
     let near = nearest(&given.name, SETTINGS.iter().map(|setting| setting.name)).and_then(Setting::named);
     Some(unknown(given.origin.place(&given.name), near.map(|setting| setting.spelled(&given.origin))))

@@ -65,6 +65,52 @@ fn a_secret_that_an_editor_saved_is_read_or_its_fault_is_named() {
     assert_eq!(output.code, Some(0), "{output:?}");
 }
 
+#[test]
+fn a_setting_below_a_route_is_sent_above_it_by_every_command() {
+    let world = World::new();
+    for line in ["table = 'other'", "database_url = 'postgres://app:hunter2@127.0.0.1:1'", "exchange = 'y'"] {
+        world.configure(&format!("[[route]]\nevent_type = '*'\nexchange = 'x'\n\n{line}"));
+        for command in [&["once"][..], &["enqueue", "x"]] {
+            let output = world.outboxd(&[command, &["--config", world.config_path()]].concat());
+            assert_eq!(output.code, Some(78), "{output:?}");
+            let told = output.stderr;
+            assert!(told.contains("line 5") && told.contains("above the first [[route]]"), "{told}");
+            assert!(!told.contains("hunter2"), "{told}");
+        }
+    }
+}
+
+/// Web pages put them anywhere.
+#[test]
+fn a_no_break_space_in_the_file_is_named() {
+    let world = World::new();
+    let mut unnamed = Vec::new();
+    for text in [
+        "~",
+        "~~workers = 2",
+        "workers~= 2",
+        "workers =~2",
+        "workers = 2~",
+        "workers = 2~# two",
+        "window = 1~000",
+        "grace = '5s'~",
+        "listen = true~",
+        "'workers~' = 2",
+        "exchange = '“x”a'~",
+        "exchange = 'x~'",
+        "[[route]]~",
+        "route = [\n~{ event_type = '*', exchange = '' },\n]",
+        "database_password_command = 'echo~hunter2'",
+    ] {
+        world.configure(&format!("{}\n", text.replace('~', "\u{a0}")));
+        let output = world.outboxd(&["config", "--config", world.config_path()]);
+        if output.code != Some(78) || !output.stderr.contains("a no-break space") {
+            unnamed.push((text, output.stderr));
+        }
+    }
+    assert!(unnamed.is_empty(), "{unnamed:#?}");
+}
+
 /// Runs the binary in a shell; `line` has its arguments and redirections.
 fn shell(world: &World, line: &str) -> Output {
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
