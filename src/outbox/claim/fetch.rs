@@ -23,7 +23,7 @@ pub(crate) struct Fetched {
 }
 
 /// Reads the columns of `part/fetched.sql`.
-pub(super) fn read(row: &Row) -> Result<Fetched, postgres::Error> {
+pub(crate) fn read(row: &Row) -> Result<Fetched, postgres::Error> {
     let headers: Option<String> = row.try_get(5)?;
     let headers = match (headers, row.try_get::<_, Option<i32>>(4)?) {
         (Some(json), _) => Headers::Json(json),
