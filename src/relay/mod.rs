@@ -206,7 +206,7 @@ impl Relay {
     /// that the next tick opens another.
     fn rest(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
         loop {
-            let is_lost = self.engine.look_at_broker();
+            let is_lost = self.engine.tend_broker();
             self.engine.report.idle();
             if is_lost {
                 return false;

@@ -99,6 +99,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
         let has_room = self.open_claims() < flights_max
             && !awaits_commit
+            && !self.broker.needs_renewal()
             && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX
             && clock::since(self.began) <= self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
         Some(self.leases.budget.rows()).filter(|rows| has_room && *rows > 0)

@@ -194,6 +194,7 @@ fn serve(config: Config, mut requests: Requests, stop: &Stop) {
                     try_at = next_try(&engine);
                 }
             }
+            engine.tend_broker();
             engine.report.idle();
             continue;
         }
