@@ -193,7 +193,7 @@ impl Run {
 }
 
 /// Why nothing was due, and what sends it.
-fn nothing_due(backlog: &Backlog, min_age: Duration) -> String {
+pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration) -> String {
     let young = match min_age {
         Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),
         _ => format!("younger than min_age {}: --min-age 0s sends it now", format_duration(min_age)),

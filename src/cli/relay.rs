@@ -1,14 +1,16 @@
 //! `outboxd run`, and what ends it.
 
+use std::thread;
+
 use crossbeam_channel::Sender;
 use outboxd::config::Config;
-use outboxd::outbox;
+use outboxd::outbox::{self, Outbox};
 use outboxd::publisher;
-use outboxd::relay::{Relay, Stop};
+use outboxd::relay::{Happening, Relay, Stop};
 
 use super::exit::Exit;
 use super::systemd::Manager;
-use super::{logging, print, signals, watch};
+use super::{logging, once, print, signals, watch};
 
 /// Relays until it is told to end.
 pub(crate) fn run(config: Config, manager: Manager) -> Exit {
@@ -32,10 +34,33 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
     if let Some(mut notifier) = manager.ready(watch::silence_max(config.database.open_timeout)) {
         relay = relay.observed_by(move |happening| notifier.observe(happening));
     }
+    if !config.claim.min_age.is_zero() {
+        relay = relay.observed_by(say_what_it_waits_for(config));
+    }
     let total = relay.run(&stop);
     relay.close();
     logging::info("stopped", &total.counts().collect::<Vec<_>>());
     Exit::Done
+}
+
+/// A first tick that finds nothing would be followed by a minute of silence. This observer says why, once.
+fn say_what_it_waits_for(config: Config) -> impl FnMut(Happening<'_>) {
+    let mut first = Some(config);
+    move |happening| {
+        let Happening::Ticked { tally, trouble: None, .. } = happening else { return };
+        let Some(config) = first.take().filter(|_| tally.claimed == 0) else { return };
+        let say = move || {
+            let min_age = config.claim.min_age;
+            let backlog = Outbox::new(config.database, config.claim).backlog().unwrap_or_default();
+            log::info!(
+                min_age:% = humantime::format_duration(min_age),
+                now = once::nothing_due(&backlog, min_age).as_str();
+                "waiting: an event is sent at the first beat after it is min_age old"
+            );
+        };
+        // Counting a large table must not hold the relay up. Without a thread the line is left out.
+        let _ = thread::Builder::new().name("outboxd-count".into()).spawn(say);
+    }
 }
 
 /// A [`Stop`] that SIGTERM and SIGINT request; see [`signals::listen`]. Prints the error and returns `None` on failure.

@@ -223,3 +223,16 @@ fn the_journal_gets_priorities_and_keeps_the_time_itself() {
         assert!(told.starts_with(expected) && told.lines().count() == 1, "{told}");
     }
 }
+
+#[test]
+fn a_relay_says_once_what_it_waits_for() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.outboxd(&["enqueue", &queue]);
+    let mut relay = world.start(&["--interval", "20ms", "--min-age", "10m"]);
+    let line = relay.wait_for_line("waiting: ", DEADLINE);
+    assert!(line.contains("0 due; 1 younger than min_age 10m: --min-age 0s sends it now"), "{line}");
+    world.insert(&queue, "{}");
+    relay.wait_for_line("msg=relayed", DEADLINE);
+    assert_eq!(relay.kill().stderr.matches("waiting: ").count(), 1);
+}
