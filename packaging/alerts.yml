@@ -1,5 +1,5 @@
 # Alerts for Prometheus: what is worth waking someone for (severity: page), and what may wait until morning (ticket).
-# The metrics are told in the README, "Watching it". Each alert says where to look first. A relay that runs tells its beat,
+# The metrics are listed in docs/monitoring.md. Each alert says where to look first. A relay that runs tells its beat,
 # and gets the time of two beats more. Runs of cron do not: where they are more than some minutes apart, raise the limits
 # of OutboxdLagging, OutboxdRefused and OutboxdNoSuccess above that.
 groups:
@@ -135,3 +135,22 @@ groups:
         annotations:
           summary: "The last run of outboxd once met trouble"
           description: "See the mail of cron, or: outboxd status"
+
+      # The next two need `outboxd audit --metrics-file`, at least every hour: see docs/audit.md.
+      - alert: OutboxdEventsMissing
+        expr: outboxd_audit_missing_events > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "{{ $labels.consumer }} has not handled {{ $value }} published events"
+          description: "It is behind, or they were lost after the confirm. See: outboxd audit, then outboxd replay"
+
+      - alert: OutboxdAuditFailed
+        expr: outboxd_audit_success == 0 or time() - outboxd_audit_timestamp_seconds > 7200
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "The audit of {{ $labels.consumer }} fails, or no longer runs"
+          description: "Missing events would not be noticed. See the mail of cron, or run outboxd audit"

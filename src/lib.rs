@@ -45,6 +45,7 @@
 //! | collect metrics | [`Relay::observed_by`](relay::Relay::observed_by) |
 //! | list, retry, skip and purge events | [`outbox::Outbox`]; [`outbox::Status`] has their states |
 //! | ignore second copies in a consumer | [`inbox`] |
+//! | find what a consumer never handled, and send it again | [`Outbox::audit`](outbox::Outbox::audit), [`replay`] |
 //!
 //! The examples `embed`, `background` and `consumer` show all of it; `make servers` starts servers for them.
 //!
@@ -104,6 +105,7 @@ mod reason;
 pub mod relay;
 #[doc(hidden)]
 pub mod remedy;
+pub mod replay;
 pub mod route;
 mod secret;
 mod settings;

@@ -19,7 +19,7 @@ pub(crate) enum Exit {
     Internal,
     /// 74: done, but what it printed was not written in full.
     Lost,
-    /// 75: ran, but events were refused or remain due.
+    /// 75: ran, but events were refused, remain due, or were never handled.
     Incomplete,
     /// 77: credentials or permissions were refused.
     Denied,

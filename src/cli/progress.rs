@@ -147,6 +147,13 @@ pub(crate) fn clear(out: &mut StderrLock<'_>) {
     }
 }
 
+/// Lets `print` write results while the line is shown. If they go to the terminal too, the line comes back below them.
+pub(crate) fn above(print: impl FnOnce()) {
+    let mut out = io::stdout().is_terminal().then(|| io::stderr().lock());
+    out.iter_mut().for_each(clear);
+    print();
+}
+
 /// One write, so that a kill cannot leave wrapping switched off.
 fn write_whole(out: &mut StderrLock<'_>, text: &str) {
     let _ = out.write_all(text.as_bytes());

@@ -25,7 +25,7 @@
 //! # }
 //! ```
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use postgres::types::Type;
 use postgres::{Client, Transaction};
@@ -38,6 +38,8 @@ use super::connect::failure::failure;
 use super::connect::session::Opening;
 use super::sql::sql;
 
+const INIT: &str = "create it with: outboxd init --inbox";
+
 /// The most rows that one transaction of a purge deletes.
 const BATCH: u64 = 1_000;
 
@@ -46,7 +48,7 @@ const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
 /// The SQL that `init` would apply.
 pub fn schema_sql() -> &'static str {
-    sql!("schema/0005_inbox")
+    concat!(sql!("schema/0005_inbox"), sql!("schema/0010_inbox_purged"))
 }
 
 /// Creates the table, if it is not there. The outbox need not be. Several may do so at once.
@@ -57,7 +59,7 @@ pub fn init(database: &Database) -> Result<()> {
     let mut session = Opening::default().open(database)?;
     session.write_within_limits("creating the inbox", |client| {
         client.query_typed(sql!("query/inbox_lock"), &[])?;
-        client.batch_execute(sql!("schema/0005_inbox"))
+        client.batch_execute(schema_sql())
     })
 }
 
@@ -73,16 +75,12 @@ pub fn init(database: &Database) -> Result<()> {
 /// which the transaction is of no use any more; above READ COMMITTED that includes a serialization failure for a copy
 /// that was handled meanwhile.
 pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &str) -> Result<bool> {
-    for (what, text) in [("consumer", consumer), ("event id", event_id)] {
-        if text.is_empty() || text.len() > SHORT_STRING_MAX || text.contains('\0') {
-            let what = format!("the {what} must have 1 to {SHORT_STRING_MAX} bytes and no NUL");
-            return Err(Error::new(Kind::Invalid, what));
-        }
-    }
+    check_name("consumer", consumer)?;
+    check_name("event id", event_id)?;
     transaction
         .execute_typed(sql!("query/inbox_first_time"), &[(&consumer, Type::TEXT), (&event_id, Type::TEXT)])
         .map(|written| written == 1)
-        .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error))
+        .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error, INIT))
 }
 
 /// Deletes up to `limit` rows that are older than `older_than`, and returns their number.
@@ -91,17 +89,20 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// queues, and a `retry` of published events by hand. Works in transactions of 1,000 rows, and passes over rows that
 /// someone else holds. It needs `select`, `delete` and `update` on the table, and is the same for all consumers.
 ///
+/// It records its age in `event_inbox_purged`, so that an [audit](super::Outbox::audit) does not call these events missing.
+/// That needs `select`, `insert` and `update` there. Without them, or without that table, it still purges.
+///
 /// # Errors
 /// The database's; what was deleted by then stays deleted.
 pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u64> {
-    let age = older_than.min(AGE_MAX).as_secs_f64();
+    let before = record_purge(client, older_than).map_err(|error| failure("purging event_inbox", &error))?;
     let mut purged = 0;
     while purged < limit {
         let batch = BATCH.min(limit - purged);
         let rows = i64::try_from(batch).unwrap_or(i64::MAX);
         let deleted = client
-            .execute_typed(sql!("query/inbox_purge"), &[(&age, Type::FLOAT8), (&rows, Type::INT8)])
-            .map_err(|error| with_inbox_remedy(failure("purging event_inbox", &error), &error))?;
+            .execute_typed(sql!("query/inbox_purge"), &[(&before, Type::TIMESTAMPTZ), (&rows, Type::INT8)])
+            .map_err(|error| with_inbox_remedy(failure("purging event_inbox", &error), &error, INIT))?;
         purged += deleted;
         if deleted < batch {
             break;
@@ -110,12 +111,38 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
     Ok(purged)
 }
 
-/// A missing inbox needs `init --inbox`.
-fn with_inbox_remedy(ours: Error, error: &postgres::Error) -> Error {
-    match error.code() {
-        Some(code) if *code == postgres::error::SqlState::UNDEFINED_TABLE => {
-            ours.with_remedy("create it with: outboxd init --inbox")
+/// Returns the time before which rows go. It is recorded first, because the purge may die at any point.
+fn record_purge(
+    client: &mut Client,
+    older_than: Duration,
+) -> std::result::Result<SystemTime, postgres::Error> {
+    let age = older_than.min(AGE_MAX).as_secs_f64();
+    let state = client.query_typed_one(sql!("query/inbox_state"), &[(&age, Type::FLOAT8)])?;
+    let before: SystemTime = state.try_get("moment")?;
+    match state.try_get("may_record")? {
+        Some(true) => {
+            client.execute_typed(sql!("query/inbox_purge_record"), &[(&before, Type::TIMESTAMPTZ)])?;
         }
+        Some(false) => log::warn!(
+            "an audit may call purged events missing: grant select, insert, update on event_inbox_purged"
+        ),
+        None => {}
+    }
+    Ok(before)
+}
+
+pub(super) fn check_name(what: &str, text: &str) -> Result<()> {
+    if text.is_empty() || text.len() > SHORT_STRING_MAX || text.contains('\0') {
+        let what = format!("the {what} must have 1 to {SHORT_STRING_MAX} bytes and no NUL");
+        return Err(Error::new(Kind::Invalid, what));
+    }
+    Ok(())
+}
+
+/// Gives a missing inbox this remedy, in place of the one for a missing outbox.
+pub(super) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: &str) -> Error {
+    match error.code() {
+        Some(&postgres::error::SqlState::UNDEFINED_TABLE) => ours.with_remedy(remedy),
         _ => ours,
     }
 }

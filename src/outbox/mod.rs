@@ -11,7 +11,7 @@
 //! there: in a deployment `outboxd init` does it, with a role that owns the table; tests call the function.
 //!
 //! # For an operator
-//! An [`Outbox`] has what the commands do: `list`, `show`, `retry`, `skip`, `purge`, `backlog` and the like. It opens a
+//! An [`Outbox`] has what the commands do: `list`, `show`, `retry`, `skip`, `purge`, `audit` and the like. It opens a
 //! session when it is first asked, and waits 20 s at most for each answer of the server, besides what opening takes. A
 //! [`Relay`](crate::relay::Relay::outbox) lends its own.
 
@@ -34,8 +34,8 @@ use crate::config::{Claim as ClaimConfig, Database, Fallback, TableName};
 pub use append::{Writer, append, append_all};
 pub use operate::backlog::{Backlog, StatusCount, Unfinished};
 pub use operate::{
-    BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, Purge, Reference,
-    Retry, Show, Shown, Skip, Standing, Status, Way, When,
+    Audit, Audited, BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Missing,
+    Moment, Purge, Reference, Retry, Show, Shown, Skip, Standing, Status, Way, When,
 };
 pub use table::notify::notify_sql;
 pub use table::schema::{Initialised, init, init_notify, schema_sql};
@@ -62,6 +62,7 @@ pub use {
 
 pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
 pub(crate) use claim::search::BARRED_MAX;
+pub(crate) use operate::{Bookmark, QueueLock, Refetched, ReplayName, Span};
 pub(crate) use settle::{Settling, apart::confirms};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.

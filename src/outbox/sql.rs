@@ -34,6 +34,8 @@ const PARTS: &[(&str, &str)] = &[
     ("retryable", sql!("part/retryable")),
     ("finished_before", sql!("part/finished_before")),
     ("recent", sql!("part/recent")),
+    ("published", sql!("part/published")),
+    ("published_within", sql!("part/published_within")),
 ];
 
 /// What the statements need to know of a table's columns.
@@ -62,6 +64,7 @@ impl Statements {
     pub(super) fn new(database: &Database, on_dead: OnDead, fit: Fit) -> Self {
         let values = vec![
             ("table", quoted_table(&database.table)),
+            ("replays", quoted_replays(&database.table)),
             ("holding", holding(on_dead).into()),
             ("payload_text", fit.payload_text.into()),
             ("last_error_max", fit.last_error_max.to_string()),
@@ -170,6 +173,11 @@ pub(super) fn quoted_table(table: &TableName) -> String {
         Some(schema) => format!("{}.{}", quoted(schema), quoted(&table.name)),
         None => quoted(&table.name),
     }
+}
+
+/// The table with the bookmarks of this outbox's replays, as SQL text.
+pub(super) fn quoted_replays(table: &TableName) -> String {
+    quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, "replays") })
 }
 
 /// An identifier as SQL text. `TableName` has refused what cannot be one.

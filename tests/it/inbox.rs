@@ -1,6 +1,10 @@
 //! The consumer's inbox: each event is handled once, however often it is received.
 
+mod audit;
 mod odd;
+mod replay;
+mod resume;
+mod shop;
 
 use std::thread;
 use std::time::Duration;

@@ -4,7 +4,7 @@ mod advice;
 mod anywhere;
 mod filters;
 mod names;
-mod odd;
+pub mod odd;
 mod purge;
 mod republish;
 mod retention;

@@ -15,6 +15,17 @@ pub(super) const TIMES: [&str; 4] =
 
 /// Adds the flags. Not every command has all of the times.
 pub(super) fn flags(command: Command, times: &[&str]) -> Command {
+    some_flags(command, |id| !TIMES.contains(&id) || times.contains(&id))
+}
+
+/// Adds the flags of a command that takes only PUBLISHED events, and one more.
+pub(super) fn of_published(command: Command, also: &str) -> Command {
+    some_flags(command, |id| {
+        ["filter_type", "filter_key", "filter_since", "filter_until", also].contains(&id)
+    })
+}
+
+fn some_flags(command: Command, is_wanted: impl Fn(&str) -> bool) -> Command {
     let flag = |id, long, value| valued(id, long, value).help_heading("Which events");
     let many = |arg: Arg| arg.action(ArgAction::Append);
     let time = |id, long| flag(id, long, "TIME").value_parser(duration);
@@ -35,11 +46,7 @@ pub(super) fn flags(command: Command, times: &[&str]) -> Command {
             .value_parser(value_parser!(u64).range(1..))
             .help("at most so many"),
     ];
-    let wanted = |arg: &Arg| {
-        let id = arg.get_id().as_str();
-        !TIMES.contains(&id) || times.contains(&id)
-    };
-    command.args(all.into_iter().filter(wanted))
+    command.args(all.into_iter().filter(|arg| is_wanted(arg.get_id().as_str())))
 }
 
 /// A flag with a value, which may begin with a hyphen.
@@ -49,6 +56,14 @@ pub(crate) fn valued(id: &'static str, long: &'static str, value: &'static str) 
 
 pub(super) fn json() -> Arg {
     switch("json", "print JSON")
+}
+
+pub(super) fn after() -> Arg {
+    valued("after", "after", "ID").value_parser(row).help("go on after this row id")
+}
+
+pub(super) fn rate() -> Arg {
+    valued("rate", "rate", "N").value_parser(per_second)
 }
 
 pub(super) fn all() -> Arg {
@@ -109,6 +124,18 @@ fn when(text: &str) -> Result<When, &'static str> {
     let ago = duration(text).ok().map(When::Ago);
     ago.or_else(moment)
         .ok_or("expected a duration, such as 2h, or a moment in UTC, such as 2026-01-31T12:00:00Z")
+}
+
+fn row(text: &str) -> Result<i64, &'static str> {
+    text.parse().map_err(|_| "expected the row id of an event, such as 4711")
+}
+
+/// `200`, `200/s` or `0.5`.
+fn per_second(text: &str) -> Result<f64, &'static str> {
+    let number = text.trim().trim_end_matches("/s");
+    let plain = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let rate = number.parse().ok().filter(|rate| plain && (0.001..=1_000_000.0).contains(rate));
+    rate.ok_or("expected events a second, from 0.001 to 1000000, such as 200")
 }
 
 fn status(text: &str) -> Result<Status, String> {

@@ -17,17 +17,13 @@ pub(super) fn command() -> Command {
     let command = settings(Command::new("list"), &["database_url", "table", "time_zone", "open_timeout"])
         .about("List events, without their payloads");
     filter::flags(command, &filter::TIMES)
-        .arg(filter::valued("after", "after", "ID").value_parser(row).help("go on after this row id"))
+        .arg(filter::after())
         .arg(switch("newest", "the highest row ids first"))
         .arg(filter::json())
         .after_help(examples(
             "outboxd list --status dead",
             "outboxd list --type 'order.*' --newer-than 1h --json",
         ))
-}
-
-fn row(text: &str) -> Result<i64, &'static str> {
-    text.parse().map_err(|_| "expected the row id of an event, such as 4711")
 }
 
 pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {

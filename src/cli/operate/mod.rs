@@ -1,9 +1,11 @@
 //! The commands that work on events by hand: which there are, and how they are read and performed.
 
+mod audit;
 mod change;
 mod filter;
 mod list;
 mod purge;
+mod replay;
 mod report;
 mod retry;
 mod show;
@@ -13,7 +15,7 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, Command};
 use outboxd::config::{Operator, Problems};
-use outboxd::error::Kind;
+use outboxd::error::{Error, Kind};
 use outboxd::outbox::Outbox;
 
 use super::exit::Exit;
@@ -30,8 +32,16 @@ pub(crate) struct Operate {
 }
 
 /// Their command lines.
-pub(super) fn commands() -> [Command; 5] {
-    [list::command(), show::command(), retry::command(), skip::command(), purge::command()]
+pub(super) fn commands() -> [Command; 7] {
+    [
+        list::command(),
+        show::command(),
+        retry::command(),
+        skip::command(),
+        purge::command(),
+        audit::command(),
+        replay::command(),
+    ]
 }
 
 /// Reads one of them; none when `name` is another command.
@@ -45,6 +55,11 @@ pub(super) fn perform(
     Operate { name, asked }: &Operate,
     environment: &[(OsString, OsString)],
 ) -> Result<Exit, Problems> {
+    match name.as_str() {
+        "audit" => return audit::audit(asked, environment),
+        "replay" => return replay::replay(asked, environment),
+        _ => {}
+    }
     let operator = settings::read(asked, environment.iter().cloned(), Operator::from_given)?;
     let Operator { database, claim, routing, retention } = operator;
     let outbox = &mut Outbox::new(database, claim);
@@ -55,12 +70,17 @@ pub(super) fn perform(
         "purge" => purge::purge(outbox, retention, asked),
         _ => list::list(outbox, asked),
     };
-    Ok(result.unwrap_or_else(|error| {
+    Ok(ended(result))
+}
+
+/// Prints the error, if there is one.
+fn ended(result: Result<Exit, Error>) -> Exit {
+    result.unwrap_or_else(|error| {
         print::error(&error);
         match error.kind() {
-            // The name that was typed fits two events.
+            // A name that was typed is not valid, or fits two events.
             Kind::Invalid => Exit::Usage,
             kind => kind.into(),
         }
-    }))
+    })
 }

@@ -20,11 +20,7 @@ pub(super) fn command() -> Command {
         .about("Make events due again: dead ones and those that back off, or as --status says");
     let command = filter::flags(command, &filter::TIMES)
         .arg(filter::all())
-        .arg(
-            filter::valued("rate", "rate", "N")
-                .value_parser(rate)
-                .help("spread them, so many events a second"),
-        )
+        .arg(filter::rate().help("spread them, so many events a second"))
         .arg(
             filter::valued("retry_expires_in", "expires-in", "TIME")
                 .value_parser(filter::duration)
@@ -126,12 +122,4 @@ fn problem(filter: &Filter, all: bool, deadline: Deadline) -> Option<String> {
         );
     }
     None
-}
-
-/// `200`, `200/s` or `0.5`.
-fn rate(text: &str) -> Result<f64, &'static str> {
-    let number = text.trim().trim_end_matches("/s");
-    let plain = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let rate = number.parse().ok().filter(|rate| plain && (0.001..=1_000_000.0).contains(rate));
-    rate.ok_or("expected events a second, from 0.001 to 1000000, such as 200")
 }

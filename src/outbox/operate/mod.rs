@@ -1,22 +1,30 @@
-//! What an operator does with events by hand: list, show, retry, skip, purge. Each change is made in short
+//! What an operator does with events by hand: list, show, retry, skip, purge, audit. Each change is made in short
 //! transactions of bounded batches, along the table in id order, and passes over what a relay is sending.
 //!
 //! If the process dies, finished batches stay done. Running the command again does the rest.
 
+mod audit;
 pub(super) mod backlog;
+mod bookmark;
 mod change;
 mod filter;
 mod list;
 mod named;
+mod published;
 mod query;
+mod refetch;
 mod show;
 mod standing;
 mod trouble;
 mod walk;
 
+pub use audit::{Audit, Audited, Missing};
+pub(crate) use bookmark::{Bookmark, QueueLock, ReplayName};
 pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
+pub(crate) use published::Span;
+pub(crate) use refetch::Refetched;
 pub use show::{Show, Shown, Way};
 pub use standing::{Moment, Standing};
 pub(super) use trouble::read_old_snapshots;

@@ -26,10 +26,11 @@ pub(super) struct Query {
     parameters: Bindings,
     /// Statements that go before it in its transaction.
     setup: Vec<&'static str>,
+    values: &'static [(&'static str, &'static str)],
 }
 
 /// A row of a result, read by the names of its columns.
-pub(super) struct Fields(Row);
+pub(super) struct Fields(pub(super) Row);
 
 /// A statement failed because of a value in some row.
 pub(super) struct BadValue {
@@ -44,6 +45,11 @@ impl Bindings {
         self
     }
 
+    /// As the client takes them.
+    pub(super) fn borrowed(&self) -> Vec<(&(dyn ToSql + Sync), Type)> {
+        self.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect()
+    }
+
     /// Adds `others`, the first of them with the number `first`. Parameters in between are null.
     pub(super) fn with_from(mut self, first: usize, others: &Self) -> Self {
         self.0.resize(first - 1, (Arc::new(None::<bool>), Type::BOOL));
@@ -55,7 +61,12 @@ impl Bindings {
 impl Query {
     /// `what` says in an error what was being done.
     pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Bindings) -> Self {
-        Self { what, text: text.into(), parameters, setup: Vec::new() }
+        Self { what, text: text.into(), parameters, setup: Vec::new(), values: &[] }
+    }
+
+    /// Gives values to placeholders in its shared parts.
+    pub(super) fn filling(self, values: &'static [(&'static str, &'static str)]) -> Self {
+        Self { values, ..self }
     }
 
     /// Runs this statement first, in the same transaction.
@@ -87,13 +98,11 @@ impl Query {
     /// The inner error leaves the session usable, so the caller can look for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
         outbox.with_session(|ready| {
-            let (what, text) = (self.what, ready.statements.of(&self.text));
-            let (setup, parameters) = (self.setup.clone(), self.parameters.0.clone());
+            let (what, text) = (self.what, ready.statements.with(&self.text, self.values));
+            let (setup, parameters) = (self.setup.clone(), self.parameters.clone());
             ready.session.within_limits(what, move |client| {
                 setup.iter().try_for_each(|it| client.batch_execute(it))?;
-                let parameters: Vec<(&(dyn ToSql + Sync), Type)> =
-                    parameters.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect();
-                match client.query_typed(&text, &parameters) {
+                match client.query_typed(&text, &parameters.borrowed()) {
                     Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
                     // The COMMIT that follows rolls the failed transaction back.
                     Err(error) => BadValue::of(what, &error).map(Err).ok_or(error),

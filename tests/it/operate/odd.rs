@@ -13,7 +13,7 @@ fn changed(world: &World, command: &str) -> u64 {
     json(world, &command.split(' ').collect::<Vec<_>>())["changed"].as_u64().unwrap()
 }
 
-fn encoded(encoding: &str) -> World {
+pub fn encoded(encoding: &str) -> World {
     let servers = Servers::shared();
     let (database, other) = (servers.database(), servers.database());
     let (mut admin, name) = (other.connect(), &database.name);

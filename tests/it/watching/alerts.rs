@@ -17,13 +17,20 @@ fn named(text: &str) -> BTreeSet<String> {
     words.filter(ours).map(str::to_owned).collect()
 }
 
-/// The names of all samples that `run` and `once` can give.
+/// The names of all samples that `run`, `once` and `audit` can give.
 fn known() -> BTreeSet<String> {
-    let world = World::new();
+    let mut world = World::new();
     let (_relay, addr) = shown(&world, &[]);
     let file = env::temp_dir().join(unique("outboxd-alerts"));
     world.once(&["--metrics-file", file.to_str().unwrap()], 0);
     let text = get(addr, "/metrics").body + &fs::read_to_string(&file).unwrap();
+    let consumer = "a \"b\"\\\nc";
+    world.client.batch_execute(outboxd::inbox::schema_sql()).unwrap();
+    world.client.execute("insert into event_inbox values ($1, 'e')", &[&consumer]).unwrap();
+    world.outboxd(&["audit", "--consumer", consumer, "--type=*", "--metrics-file", file.to_str().unwrap()]);
+    let audited = fs::read_to_string(&file).unwrap();
+    promtool(&["check", "metrics"], &audited);
+    let text = text + &audited;
     fs::remove_file(&file).unwrap();
     let mut names = BTreeSet::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
@@ -98,6 +105,9 @@ fn the_alerts_are_rules_and_fire_when_they_should() {
         - {series: outboxd_last_success_timestamp_seconds, values: '0+60x90'}\n      \
         - {series: outboxd_backlog_timestamp_seconds, values: '0+60x90'}\n      \
         - {series: 'outboxd_up{server=\"broker\"}', values: '1+0x90'}\n      \
+        - {series: outboxd_audit_missing_events, values: '0+0x90'}\n      \
+        - {series: outboxd_audit_success, values: '1+0x90'}\n      \
+        - {series: outboxd_audit_timestamp_seconds, values: '0+0x90'}\n      \
         - {series: outboxd_broker_blocked, values: '0+0x90'}\n      \
         - {series: 'outboxd_events_dead_total{reason=\"unroutable\"}', values: '4+0x90'}\n      \
         - {series: 'outboxd_events{status=\"dead\"}', values: '0+0x90'}\n      \
@@ -123,6 +133,8 @@ fn the_alerts_are_rules_and_fire_when_they_should() {
         ),
         ("OutboxdBacklogUnknown", "outboxd_build_info", "1+0x90", ""),
         ("OutboxdRunFailed", "outboxd_last_run_success", "0+0x90", ""),
+        ("OutboxdEventsMissing", "outboxd_audit_missing_events{consumer=\"billing\"}", "7+0x90", ""),
+        ("OutboxdAuditFailed", "outboxd_audit_success{consumer=\"billing\"}", "0+0x90", ""),
     ];
     let mut text = format!("rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n{quiet}");
     for (alert, ..) in firing {

@@ -1,0 +1,190 @@
+//! `outboxd audit`. Prints the missing events as they are found, so memory does not grow with their number.
+
+mod inbox_url;
+mod metrics;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use clap::{ArgMatches, Command, value_parser};
+use outboxd::config::{Operator, Problems};
+use outboxd::error::Result;
+use outboxd::outbox::{Audit, Audited, Missing, Outbox};
+use serde_json::{Value, json};
+
+use super::filter::{self, valued};
+use super::report::events;
+use crate::cli::args::{examples, settings};
+use crate::cli::exit::Exit;
+use crate::cli::print::{self, one_line};
+use crate::cli::progress::{self, Progress};
+
+/// These two flags are not the settings of the same names: those belong to the relay, even in a shared file.
+const GRACE: &str = "audit_grace";
+const METRICS_FILE: &str = "audit_metrics_file";
+
+pub(super) fn command() -> Command {
+    let command = settings(Command::new("audit"), &["database_url", "table", "time_zone", "open_timeout"])
+        .about("List the published events that a consumer's inbox does not have")
+        .arg(valued("consumer", "consumer", "NAME").required(true).help("its name in event_inbox"))
+        .arg(inbox_url::flag())
+        .arg(
+            valued(GRACE, "grace", "TIME")
+                .value_parser(filter::duration)
+                .help("what was published within this time is still on its way [1m]"),
+        )
+        .arg(filter::after())
+        .arg(filter::json())
+        .arg(
+            valued(METRICS_FILE, "metrics-file", "FILE")
+                .value_parser(value_parser!(PathBuf))
+                .help("write the counts for the textfile collector"),
+        );
+    filter::of_published(command, "filter_limit")
+        .mut_arg("filter_limit", |arg| arg.help("stop after so many missing events"))
+        .after_help(examples(
+            "outboxd audit --consumer billing --type 'order.*' --since 1d",
+            "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
+        ))
+}
+
+pub(super) fn audit(
+    asked: &ArgMatches,
+    environment: &[(OsString, OsString)],
+) -> std::result::Result<Exit, Problems> {
+    let mut audit = Audit::new(filter::one::<String>(asked, "consumer").unwrap_or_default());
+    audit.filter = filter::read(asked);
+    audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
+    (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
+    let operator = crate::cli::settings::read(asked, environment.iter().cloned(), Operator::from_given);
+    let result = operator.and_then(|Operator { database, claim, .. }| {
+        audit.inbox = inbox_url::read(asked, environment, &database)?;
+        Ok(list_missing(&mut Outbox::new(database, claim), &audit, asked.get_flag("json")))
+    });
+    if let Some(path) = filter::one::<PathBuf>(asked, METRICS_FILE) {
+        metrics::write(&path, &audit.consumer, result.as_ref().ok().and_then(|it| it.as_ref().ok()));
+    }
+    Ok(super::ended(result?.map(|it| if it.missing == 0 { Exit::Done } else { Exit::Incomplete })))
+}
+
+/// After a failure the JSON document stays open, so that no reader takes it for the whole result.
+fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Audited> {
+    let head = match as_json {
+        true => r#"{"command":"audit","events":["#.into(),
+        false => columns(["ID", "EVENT ID", "PUBLISHED", "TYPE", "KEY"]),
+    };
+    let (progress, mut has_head, mut reached) = (Progress::start("checked"), false, None);
+    let result = outbox.audit(audit, |missing, so_far| {
+        let mut lines = Vec::new();
+        for event in missing {
+            let comma = if has_head { ',' } else { ' ' };
+            lines.extend((!has_head).then(|| head.clone()));
+            lines.push(if as_json { format!("{comma}{}", event_json(event)) } else { event_text(event) });
+            has_head = true;
+        }
+        if !lines.is_empty() {
+            progress::above(|| print::line(lines.join("\n")));
+        }
+        progress.iter().for_each(|it| it.count().set(so_far.checked()));
+        reached = so_far.next_after;
+        true
+    });
+    drop(progress);
+    if let (Err(_), Some(after)) = (&result, reached) {
+        print::error(format_args!("the audit is not complete; go on with --after {after}"));
+    }
+    let audited = result?;
+    if as_json {
+        let counts = counts_json(audit, &audited).to_string();
+        print::line(format_args!(
+            "{}],{}",
+            if has_head { "" } else { &head },
+            counts.trim_start_matches('{')
+        ));
+    } else {
+        print::line(format_args!(
+            "{}{}",
+            if has_head { "\n" } else { "" },
+            summary(audit, &audited).join("\n")
+        ));
+    }
+    Ok(audited)
+}
+
+fn columns([id, event_id, published, event_type, key]: [&str; 5]) -> String {
+    one_line(&format!("{id:<10}  {event_id:<26}  {published:<24}  {event_type:<24}  {key}"))
+}
+
+fn event_text(event: &Missing) -> String {
+    let (published, key) = (event.published_at.map_or("-".into(), time), event.ordering_key.as_deref());
+    columns([&event.id.to_string(), &event.event_id, &published, &event.event_type, key.unwrap_or("-")])
+}
+
+fn event_json(event: &Missing) -> Value {
+    json!({
+        "id": event.id,
+        "event_id": event.event_id,
+        "event_type": event.event_type,
+        "ordering_key": event.ordering_key,
+        "published_at": event.published_at.map(time),
+        "expired": event.expired,
+    })
+}
+
+fn counts_json(audit: &Audit, audited: &Audited) -> Value {
+    json!({
+        "consumer": audit.consumer,
+        "selection": audit.selection(),
+        "types": audited.types,
+        "checked": audited.checked(),
+        "handled": audited.handled,
+        "missing": audited.missing,
+        "expired": audited.expired,
+        "on_their_way": audited.on_their_way,
+        "not_known": audited.not_known,
+        "known_since": audited.known_since.map(time),
+        "first_row": audited.first_row,
+        "next_after": audited.next_after,
+    })
+}
+
+fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
+    let Audited { handled, missing, expired, on_their_way, not_known, .. } = *audited;
+    let whose = if audit.filter.event_types.is_empty() { " that it has handled" } else { "" };
+    let mut lines = vec![
+        one_line(&format!(
+            "{}: {missing} missing, {handled} handled, of {}",
+            audit.consumer,
+            events(audited.checked())
+        )),
+        one_line(&format!("types{whose}: {}", audited.types.join(", "))),
+    ];
+    if expired > 0 {
+        lines.push(format!("past the deadline: {expired} of the missing"));
+    }
+    if on_their_way > 0 {
+        let grace = humantime::format_duration(audit.grace);
+        lines.push(format!(
+            "on their way: {}, published within the last {grace} (--grace)",
+            events(on_their_way)
+        ));
+    }
+    if not_known > 0 {
+        let since = audited.known_since.map_or("an unknown time".into(), time);
+        lines.push(format!("not known: {}; the inbox reaches back to {since}", events(not_known)));
+    }
+    match audited.first_row {
+        Some(..=1) => {}
+        Some(row) => {
+            lines.push(format!("not known: what was purged from the outbox, which begins at row {row}"))
+        }
+        None => lines.push("not known: what was purged from the outbox, which is empty".into()),
+    }
+    lines.extend(audited.next_after.map(|after| format!("there may be more: --after {after}")));
+    lines
+}
+
+fn time(at: SystemTime) -> String {
+    humantime::format_rfc3339_millis(at).to_string()
+}

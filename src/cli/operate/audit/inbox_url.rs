@@ -1,0 +1,58 @@
+//! Where the inbox is: a flag, a variable or a file. It is no setting, because each consumer has its own.
+
+use std::ffi::OsString;
+
+use clap::{Arg, ArgMatches};
+use outboxd::config::{Database, Given, Origin, Problem, Problems, Secret, exposed_flags};
+use outboxd::outbox::check_url;
+
+use crate::cli::operate::filter;
+use crate::cli::secrets::why;
+
+const VARIABLE: &str = "INBOX_URL";
+const FILE_VARIABLE: &str = "INBOX_URL_FILE";
+
+pub(super) fn flag() -> Arg {
+    filter::valued(VARIABLE, "inbox-url", "URL").help("the inbox's database, if not the outbox's [INBOX_URL]")
+}
+
+/// The inbox's database, if one is named. No problem repeats the URL.
+pub(super) fn read(
+    asked: &ArgMatches,
+    environment: &[(OsString, OsString)],
+    outbox: &Database,
+) -> Result<Option<Database>, Problems> {
+    let problem = |source, why: &str| Problems(vec![Problem::new(source, why)]);
+    let variable = |name| environment.iter().find(|it| it.0 == name && !it.1.is_empty()).map(|it| &it.1);
+    let (source, url) =
+        match (filter::one::<String>(asked, VARIABLE), variable(VARIABLE), variable(FILE_VARIABLE)) {
+            (Some(url), ..) => {
+                warn_of_password(&url);
+                ("--inbox-url", Secret::new(url))
+            }
+            (None, Some(_), Some(_)) => {
+                return Err(problem(FILE_VARIABLE, "INBOX_URL is set, too; which one is meant?"));
+            }
+            (None, Some(url), None) => {
+                (VARIABLE, url.to_str().map(Secret::new).ok_or_else(|| problem(VARIABLE, "is not UTF-8"))?)
+            }
+            (None, None, Some(path)) => {
+                (FILE_VARIABLE, Secret::from_file(path).map_err(|it| problem(FILE_VARIABLE, &why(&it)))?)
+            }
+            (None, None, None) => return Ok(None),
+        };
+    if url.expose().lines().count() != 1 {
+        return Err(problem(source, "expected one line with the database's URL"));
+    }
+    check_url(url.expose(), &outbox.fallbacks).map_err(|why| problem(source, &why))?;
+    Ok(Some(Database { url: url.named(source), ..outbox.clone() }))
+}
+
+fn warn_of_password(url: &str) {
+    let like_the_outbox = Given { name: "--database-url".into(), value: url.into(), origin: Origin::Flag };
+    if !exposed_flags(&[like_the_outbox]).is_empty() {
+        log::warn!(
+            "--inbox-url holds a password, which everyone on this machine can see (ps): give it as {VARIABLE} or {FILE_VARIABLE}"
+        );
+    }
+}

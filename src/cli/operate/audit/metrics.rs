@@ -1,0 +1,39 @@
+//! An audit's counts as a file for the node exporter's textfile collector.
+
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use outboxd::outbox::Audited;
+
+use crate::cli::print;
+use crate::cli::watch::file;
+
+/// An audit that failed has no counts. A failure to write is printed and does not change the exit code.
+pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) {
+    let count = |field: fn(&Audited) -> u64| audited.map(field);
+    let gauges = [
+        ("success", "Whether the last audit ran without an error.", Some(u64::from(audited.is_some()))),
+        ("timestamp_seconds", "When the last audit ended.", UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs())),
+        ("missing_events", "Published events that the consumer never handled.", count(|it| it.missing)),
+        ("expired_events", "Missing events that are past their deadline.", count(|it| it.expired)),
+        ("handled_events", "Published events that are in the consumer's inbox.", count(|it| it.handled)),
+        (
+            "on_their_way_events",
+            "Unhandled events that were published within the grace.",
+            count(|it| it.on_their_way),
+        ),
+        (
+            "not_known_events",
+            "Published events about which the inbox can say nothing.",
+            count(|it| it.not_known),
+        ),
+    ];
+    let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    let families = gauges.into_iter().filter_map(|(name, help, value)| {
+        let (name, value) = (format!("outboxd_audit_{name}"), value?);
+        Some(format!(
+            "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{consumer=\"{consumer}\"}} {value}\n"
+        ))
+    });
+    file::write(path, &families.collect::<String>()).unwrap_or_else(print::error);
+}

@@ -1,0 +1,170 @@
+//! `outboxd replay`.
+
+mod ids;
+mod input;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{ArgMatches, Command, value_parser};
+use outboxd::config::{Config, Problems, TableName};
+use outboxd::error::Error;
+use outboxd::outbox::Outbox;
+use outboxd::replay::{self, Replay, Replayed, Stopped};
+use serde_json::{Value, json};
+
+use super::filter::{self, valued};
+use super::report::{self, events};
+use crate::cli::args::{self, examples, switch};
+use crate::cli::exit::Exit;
+use crate::cli::progress::{Progress, Total};
+use crate::cli::{print, settings};
+use input::Failure;
+
+pub(super) fn command() -> Command {
+    let servers = ["database_url", "amqp_url", "table", "time_zone", "open_timeout"];
+    let sending = ["window", "window_bytes", "publish_timeout", "payload_max", "on_dead"];
+    let command = args::settings(Command::new("replay"), &[servers, sending].concat())
+        .about("Send published events again, to one queue alone")
+        .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
+        .arg(filter::rate().help("at most so many events a second"))
+        .arg(switch("allow-nonempty", "begin although the queue holds messages"))
+        .arg(switch("no-deadline", "send them without their deadline, even if it has passed"))
+        .arg(switch("restart", "begin again, not where an interrupted run ended"))
+        .arg(switch("dry-run", "send nothing, say what would be sent"))
+        .arg(switch("print-schema", "print the SQL of the bookmarks' table").conflicts_with("to"))
+        .arg(filter::json());
+    let ids = valued("ids", "ids", "FILE").value_parser(value_parser!(PathBuf)).conflicts_with("filter_id");
+    filter::of_published(command, "filter_id")
+        .arg(
+            ids.help_heading("Which events")
+                .help("the output of audit --json, or one id a line; - is standard input"),
+        )
+        .after_help(examples(
+            "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
+            "outboxd replay --to search.history --type 'order.*' --rate 500",
+        ))
+}
+
+pub(super) fn replay(asked: &ArgMatches, environment: &[(OsString, OsString)]) -> Result<Exit, Problems> {
+    let variables = environment.iter().cloned();
+    let Some(queue) = filter::one::<String>(asked, "to") else {
+        let table = settings::read(asked, variables, |given, _| TableName::from_given(given))?;
+        print::line(replay::schema_sql(&table).trim_end());
+        return Ok(Exit::Done);
+    };
+    let config = settings::read(asked, variables, Config::from_given)?;
+    let mut replay = Replay::to(queue);
+    replay.filter = filter::read(asked);
+    replay.rate = filter::one(asked, "rate");
+    replay.allow_nonempty = asked.get_flag("allow-nonempty");
+    replay.no_deadline = asked.get_flag("no-deadline");
+    replay.restart = asked.get_flag("restart");
+    replay.dry_run = asked.get_flag("dry-run");
+    Ok(super::ended(perform(&config, replay, asked)))
+}
+
+fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
+    let outbox = Outbox::new(config.database.clone(), config.claim.clone());
+    let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
+    let mut not_found = 0;
+    if path.is_some() || !names.is_empty() {
+        match ids::find(outbox, &names, path.as_deref()) {
+            Ok(found) => (replay.rows, not_found) = (Some(found.rows), found.not_found),
+            Err(Failure::Input(why)) => return Ok(report::usage(&format!("--ids: {why}; nothing was sent"))),
+            Err(Failure::Database(error)) => return Err(error),
+        }
+    }
+    let replayed = send(config, &replay)?;
+    let stopped = replayed.stopped.map(|why| explain(why, &replay.queue));
+    if asked.get_flag("json") {
+        let more = json!({ "not_found": not_found, "stopped": stopped.as_ref().map(|it| it.0) });
+        print::line(report::merged(as_json(&replay, &replayed), more));
+    } else {
+        summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
+    }
+    stopped.iter().for_each(|it| print::error(&it.1));
+    Ok(match (replayed.is_complete(), not_found) {
+        (false, _) => Exit::Incomplete,
+        (true, 0) => Exit::Done,
+        (true, _) => Exit::Missing,
+    })
+}
+
+fn send(config: &Config, replay: &Replay) -> Result<Replayed, Error> {
+    let (progress, mut sent) = (Progress::start(if replay.dry_run { "counted" } else { "sent" }), None);
+    let result = replay.run(config, |so_far| {
+        if let (Some(progress), Some(rows), None) = (&progress, &replay.rows, sent) {
+            let left = rows.iter().filter(|row| Some(*row) > so_far.resumed_after).count();
+            progress.count().is_of(Total::About(left as u64));
+        }
+        sent = Some(so_far.sent);
+        progress.iter().for_each(|it| it.count().set(so_far.sent));
+        true
+    });
+    drop(progress);
+    if let Some(sent) = sent.filter(|_| result.is_err() && !replay.dry_run) {
+        print::error(format_args!(
+            "sent {} before it failed; the same command goes on from there",
+            events(sent)
+        ));
+    }
+    result
+}
+
+/// A word for scripts, and a sentence for people.
+fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
+    let (word, why) = match stopped {
+        Stopped::QueueNotEmpty(count) => (
+            "queue_not_empty",
+            format!("still holds messages ({count}), and those are not missing yet: wait, or add --allow-nonempty"),
+        ),
+        Stopped::QueueHidden => (
+            "queue_hidden",
+            "may hold messages; the broker does not tell this user: give it a permission on the queue, or add \
+             --allow-nonempty"
+                .into(),
+        ),
+        Stopped::AnotherReplay => ("another_replay", "is being filled by another replay: wait for its end".into()),
+        Stopped::QueueFull => (
+            "queue_full",
+            "took nothing for publish_timeout; it is full or not available: the same command goes on from here".into(),
+        ),
+        _ => ("other", "did not get all events: the same command goes on from here".into()),
+    };
+    (word, format!("queue {queue:?} {why}"))
+}
+
+fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
+    json!({
+        "command": "replay",
+        "queue": replay.queue,
+        "dry_run": replay.dry_run,
+        "sent": replayed.sent,
+        "expired": replayed.expired,
+        "refused": replayed.refused,
+        "held_back": replayed.held_back,
+        "refusals": Value::from_iter(replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why }))),
+        "postponed": replayed.postponed,
+        "resumed_after": replayed.resumed_after,
+    })
+}
+
+fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> {
+    let would = if replay.dry_run { "would have " } else { "" };
+    let mut lines = vec![format!("{would}sent {} to queue {}", events(replayed.sent), replay.queue)];
+    let resumed =
+        |row| format!("an interrupted run had come to row {row}; --restart sends those events, too");
+    lines.extend(replayed.resumed_after.map(resumed));
+    for (count, why) in [
+        (not_found, "not in the outbox, or not PUBLISHED"),
+        (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
+        (replayed.expired, "past the deadline; --no-deadline sends them"),
+        (replayed.held_back, "an earlier event of the key was refused; --on-dead skip sends them"),
+        (replayed.refused, "refused"),
+    ] {
+        lines.extend((count > 0).then(|| format!("left {}: {why}", events(count))));
+    }
+    lines.extend(replayed.refusals.iter().map(|(row, why)| format!("  row {row}: {why}")));
+    lines
+}

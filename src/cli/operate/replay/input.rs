@@ -1,0 +1,207 @@
+//! Reads what `--ids` is given, one entry at a time: a JSON document with `events`, or one id a line.
+
+use std::cell::Cell;
+use std::fmt;
+use std::io::{self, BufRead, BufReader, Read};
+
+use outboxd::error::Error;
+use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+
+use crate::cli::secrets::why;
+
+/// Most bytes of JSON without an event in them. An audit's list of types has to fit.
+const GAP_MAX: usize = 4 << 20;
+
+/// Most bytes of an id, with its prefix and line end.
+const NAME_MAX: usize = 2048;
+
+/// One event of the input.
+#[derive(Debug, PartialEq)]
+pub(super) struct Entry {
+    /// With a row, its event id. Without one, any name that `--id` takes.
+    pub(super) name: String,
+    pub(super) row: Option<i64>,
+}
+
+#[derive(Debug)]
+pub(super) enum Failure {
+    Input(String),
+    Database(Error),
+}
+
+type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Error>;
+
+/// Gives `each` the entries, and returns the document's `selection`.
+pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Failure> {
+    let mut input = BufReader::new(input);
+    match input.fill_buf().map_err(|it| Failure::Input(why(&it)))?.trim_ascii_start().first() {
+        Some(b'{' | b'[') => read_document(input, each),
+        _ => read_lines(input, each).map(|()| None),
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    text.len() < NAME_MAX && !text.contains('\0')
+}
+
+fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
+    let mut is_empty = true;
+    for number in 1_u64.. {
+        let mut line = String::new();
+        let wrong = |why: &str| Failure::Input(format!("line {number}: {why}"));
+        if input.by_ref().take(NAME_MAX as u64).read_line(&mut line).map_err(|it| wrong(&why(&it)))? == 0 {
+            break;
+        }
+        if !is_name(&line) {
+            return Err(wrong("expected an id"));
+        }
+        // The first half of a row id is the id of another row.
+        if !line.ends_with('\n') {
+            return Err(wrong("it has no line end, so it may be cut off"));
+        }
+        let name = line.trim_end_matches(['\r', '\n']);
+        if !name.is_empty() {
+            is_empty = false;
+            each(Entry { name: name.into(), row: None }).map_err(Failure::Database)?;
+        }
+    }
+    if is_empty {
+        Err(Failure::Input("the input is empty, as after an audit that failed".into()))
+    } else {
+        Ok(())
+    }
+}
+
+fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Failure> {
+    let gap = Cell::new(0);
+    let mut json = serde_json::Deserializer::from_reader(BufReader::new(Limited { input, gap: &gap }));
+    let mut events = Events { each, gap: &gap, failed: None };
+    let read =
+        json.deserialize_map(Document(&mut events)).and_then(|selection| json.end().map(|()| selection));
+    read.map_err(|error| match events.failed {
+        Some(error) => Failure::Database(error),
+        None if error.is_eof() => {
+            Failure::Input("the input is cut off, as after an audit that failed".into())
+        }
+        None => Failure::Input(format!("this is not the output of audit --json: {:.200}", error.to_string())),
+    })
+}
+
+/// Fails when `gap` exceeds [`GAP_MAX`].
+struct Limited<'a, R> {
+    input: R,
+    gap: &'a Cell<usize>,
+}
+
+impl<R: Read> Read for Limited<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.gap.get() > GAP_MAX {
+            return Err(io::Error::other(format!("more than {GAP_MAX} bytes without an event")));
+        }
+        self.input.read(buffer).inspect(|count| self.gap.set(self.gap.get() + count))
+    }
+}
+
+struct Document<'a, 'b>(&'a mut Events<'b>);
+
+impl<'de> Visitor<'de> for Document<'_, '_> {
+    type Value = Option<String>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with events")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let (mut events, mut selection) = (None, None);
+        while let Some(name) = fields.next_key::<String>()? {
+            match name.as_str() {
+                "events" => events = Some(fields.next_value_seed(&mut *self.0)?),
+                "selection" => selection = fields.next_value()?,
+                _ => IgnoredAny = fields.next_value()?,
+            }
+        }
+        events.map(|()| selection).ok_or_else(|| de::Error::missing_field("events"))
+    }
+}
+
+struct Events<'a> {
+    each: Each<'a>,
+    gap: &'a Cell<usize>,
+    /// The error of `each`, which the parser cannot carry.
+    failed: Option<Error>,
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Events<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        json.deserialize_seq(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Events<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of events")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut events: A) -> Result<(), A::Error> {
+        while let Some(event) = events.next_element::<Value>()? {
+            self.gap.set(0);
+            let name = event.get("event_id").and_then(Value::as_str).filter(|it| is_name(it));
+            let (Some(name), Some(row)) = (name, event.get("id").and_then(Value::as_i64)) else {
+                return Err(de::Error::custom("an event needs id and event_id"));
+            };
+            (self.each)(Entry { name: name.into(), row: Some(row) })
+                .map_err(|error| de::Error::custom(self.failed.insert(error)))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entries(input: impl Read) -> Result<(Vec<Entry>, Option<String>), String> {
+        let mut all = Vec::new();
+        let selection = read(input, &mut |entry| {
+            all.push(entry);
+            Ok(())
+        });
+        selection.map(|it| (all, it)).map_err(|it| format!("{it:?}"))
+    }
+
+    #[test]
+    fn a_document_counts_only_if_it_is_whole() {
+        let text = "{\"n\": 1, \"events\": [\n {\"id\": 7,\n \"event_id\": \"12\"}],\n\"selection\": \"s\"}";
+        assert_eq!(
+            entries(text.as_bytes()),
+            Ok((vec![Entry { name: "12".into(), row: Some(7) }], Some("s".into())))
+        );
+        for end in 1..text.len() {
+            assert!(entries(&text.as_bytes()[..end]).unwrap_err().contains("cut off"), "{end}");
+        }
+    }
+
+    #[test]
+    fn bad_input_is_named() {
+        for (text, why) in [
+            ("", "is empty"),
+            ("\n\r\n", "is empty"),
+            ("1\n2", "line 2: it has no line end"),
+            ("a\0\n", "line 1: expected an id"),
+            ("{}", "missing field `events`"),
+            ("[1]", "expected an object"),
+            (r#"{"events":[7]}"#, "needs id and event_id"),
+            (r#"{"events":[]}{"events":[]}"#, "trailing characters"),
+        ] {
+            let error = entries(text.as_bytes()).unwrap_err();
+            assert!(error.contains(why), "{text}: {error}");
+        }
+        assert!(entries(io::repeat(b'a')).unwrap_err().contains("expected an id"));
+        assert!(entries(b"{\"".chain(io::repeat(b'a'))).unwrap_err().contains("bytes without an event"));
+    }
+}

@@ -1,0 +1,109 @@
+//! Reads one consumer's inbox on a session of its own. Its times are converted to the outbox's clock.
+
+use std::collections::HashSet;
+
+use postgres::types::Type;
+
+use super::Audit;
+use crate::error::{Error, Kind, Result};
+use crate::outbox::connect::failure::failure_needing;
+use crate::outbox::connect::session::{DatabaseSession, Opening};
+use crate::outbox::inbox::{check_name, with_inbox_remedy};
+use crate::outbox::operate::query::{Bindings, Fields};
+use crate::outbox::sql::sql;
+use crate::outbox::{Outbox, describe};
+
+const WHAT: &str = "reading event_inbox";
+
+const GRANT: &str = "the role needs this: grant select on event_inbox, event_inbox_purged";
+
+/// Most rows that one statement reads.
+const PAGE_ROWS: i64 = 2_000;
+
+pub(super) struct InboxReader {
+    session: DatabaseSession,
+    consumer: String,
+    /// The database, for errors.
+    place: String,
+    /// By how many seconds the outbox's clock is ahead.
+    skew: f64,
+    records_purges: bool,
+}
+
+impl InboxReader {
+    pub(super) fn open(audit: &Audit, outbox: &mut Outbox) -> Result<Self> {
+        check_name("consumer", &audit.consumer)?;
+        let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
+        let session = Opening::default().open(database)?;
+        let (consumer, place) = (audit.consumer.clone(), describe(database));
+        let mut reader = Self { session, consumer, place, skew: 0.0, records_purges: false };
+        let state = reader.row(sql!("query/inbox_state"), Bindings::default().with(0.0, Type::FLOAT8))?;
+        reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
+        if audit.inbox.is_some() {
+            // In this order, the time between the two answers can only move events to "not known".
+            let theirs: f64 = reader.row(sql!("query/now"), Bindings::default())?.get("now")?;
+            reader.skew = outbox.now()? - theirs;
+        }
+        Ok(reader)
+    }
+
+    /// Returns the time and the event ids of the oldest rows. With `wants_ids`, `each` gets the event ids of each page.
+    pub(super) fn walk(
+        &mut self,
+        wants_ids: bool,
+        mut each: impl FnMut(Vec<String>) -> Result<()>,
+    ) -> Result<(f64, Vec<String>)> {
+        let (mut after, mut oldest) = (String::new(), None);
+        loop {
+            let parameters =
+                self.named().with(after, Type::TEXT).with(PAGE_ROWS, Type::INT8).with(wants_ids, Type::BOOL);
+            let page = self.row(sql!("query/inbox_page"), parameters)?;
+            let Some(last) = page.get("last")? else { break };
+            after = last;
+            let received = page.get::<f64>("oldest")? + self.skew;
+            if oldest.as_ref().is_none_or(|(so_far, _)| received < *so_far) {
+                oldest = Some((received, page.get("oldest_ids")?));
+            }
+            if wants_ids {
+                each(page.get("ids")?)?;
+            }
+        }
+        oldest.ok_or_else(|| {
+            let what =
+                format!("event_inbox in database {} has no row of consumer {:?}", self.place, self.consumer);
+            Error::new(Kind::Configuration, what).with_remedy(
+                "check the name and --inbox-url; a new consumer gets its history with outboxd replay",
+            )
+        })
+    }
+
+    /// Those of these events that the consumer has handled.
+    pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
+        let parameters = self.named().with(event_ids, Type::TEXT_ARRAY);
+        self.row(sql!("query/inbox_handled"), parameters)?.get::<Vec<String>>("ids").map(HashSet::from_iter)
+    }
+
+    /// Up to when the inbox was purged, as far as that was recorded.
+    pub(super) fn purged(&mut self) -> Result<Option<f64>> {
+        if !self.records_purges {
+            return Ok(None);
+        }
+        let purged: Option<f64> = self.row(sql!("query/inbox_purged"), Bindings::default())?.get("purged")?;
+        Ok(purged.map(|it| it + self.skew))
+    }
+
+    fn named(&self) -> Bindings {
+        Bindings::default().with(self.consumer.clone(), Type::TEXT)
+    }
+
+    fn row(&mut self, text: &'static str, parameters: Bindings) -> Result<Fields> {
+        let answer = self.session.within_limits(WHAT, move |client| {
+            client.batch_execute(sql!("query/walk_begin"))?;
+            Ok(client.query_typed_one(text, &parameters.borrowed()))
+        })?;
+        let remedy = "name the consumer's database with --inbox-url, or create it with: outboxd init --inbox";
+        answer
+            .map(Fields)
+            .map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, remedy))
+    }
+}

@@ -1,0 +1,131 @@
+//! Replay: sends PUBLISHED events again, to one queue alone. The outbox's rows stay as they are.
+//!
+//! ```no_run
+//! use outboxd::config::Config;
+//! use outboxd::outbox::{Audit, Outbox};
+//! use outboxd::replay::{Replay, Rows};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
+//! let (audit, mut rows) = (Audit::new("billing"), Rows::default());
+//! Outbox::new(config.database.clone(), config.claim.clone()).audit(&audit, |missing, _| {
+//!     rows.extend(missing.iter().map(|event| event.id));
+//!     true
+//! })?;
+//!
+//! let mut replay = Replay::to("billing");
+//! replay.rows = Some(rows.named(audit.selection()));
+//! let replayed = replay.run(&config, |_| true)?;
+//! println!("sent {}; complete: {}", replayed.sent, replayed.is_complete());
+//! # Ok(())
+//! # }
+//! ```
+
+mod rows;
+mod run;
+mod window;
+
+use crate::config::{Config, TableName};
+use crate::error::Result;
+use crate::outbox::{Bookmark, Filter};
+
+pub use rows::Rows;
+
+/// Which events to send to which queue. Start with [`Replay::to`], then set fields.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Replay {
+    /// The queue. It must exist.
+    pub queue: String,
+    /// Which PUBLISHED events; all by default. Statuses are ignored.
+    pub filter: Filter,
+    /// Only these rows. They take the place of the filter's `events`.
+    pub rows: Option<Rows>,
+    /// At most so many events a second; at least 0.001.
+    pub rate: Option<f64>,
+    /// Begins although the queue holds messages.
+    pub allow_nonempty: bool,
+    /// Sends events without their deadline, even if it has passed.
+    pub no_deadline: bool,
+    /// Begins again, and ignores the bookmark of an interrupted run.
+    pub restart: bool,
+    /// Only counts. Sends and writes nothing.
+    pub dry_run: bool,
+}
+
+/// What a replay did, or would do.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Replayed {
+    /// Confirmed by the broker in this run.
+    pub sent: u64,
+    /// Left out in this run, because their deadline has passed.
+    pub expired: u64,
+    /// Cannot be sent. Includes those of the interrupted runs before.
+    pub refused: u64,
+    /// Not sent, because an earlier event of their key was refused. Includes those of the interrupted runs before.
+    pub held_back: u64,
+    /// The row ids and reasons of this run's first ten refusals.
+    pub refusals: Vec<(i64, String)>,
+    /// The row up to which an interrupted run had come.
+    pub resumed_after: Option<i64>,
+    /// Listed rows that are left for the next replay, because they come after the end of the interrupted one.
+    pub postponed: u64,
+    /// Why it did not reach its end. A dry run says why it would not begin, and still counts.
+    pub stopped: Option<Stopped>,
+}
+
+/// Why a replay did not begin, or ended early. Run it again to go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Stopped {
+    /// The queue holds so many messages.
+    QueueNotEmpty(u32),
+    /// The broker does not tell this user whether the queue is empty.
+    QueueHidden,
+    /// Another replay is sending to the queue.
+    AnotherReplay,
+    /// The broker gave only nacks for `publish_timeout`.
+    QueueFull,
+    /// The caller said so.
+    Asked,
+}
+
+impl Replay {
+    /// A replay of all PUBLISHED events to this queue.
+    pub fn to(queue: impl Into<String>) -> Self {
+        Self {
+            queue: queue.into(),
+            filter: Filter::default(),
+            rows: None,
+            rate: None,
+            allow_nonempty: false,
+            no_deadline: false,
+            restart: false,
+            dry_run: false,
+        }
+    }
+
+    /// Sends the events through the default exchange, as possible duplicates. Events of one key keep their order.
+    ///
+    /// After each [`window`](crate::config::Broker::window) it writes a bookmark into the table of [`schema_sql`], and
+    /// `go_on` may end it. The same replay goes on from there after any interruption, so at most one window arrives twice.
+    ///
+    /// # Errors
+    /// A server cannot be reached or refuses, or the queue does not exist. The bookmark stays.
+    pub fn run(&self, config: &Config, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
+        run::run(self, &config.clone().reconciled(), &mut go_on)
+    }
+}
+
+impl Replayed {
+    /// Whether it reached its end without a refusal.
+    pub fn is_complete(&self) -> bool {
+        self.stopped.is_none() && self.refused == 0
+    }
+}
+
+/// The SQL that creates the bookmarks' table for this outbox. The first replay runs it, if its role may.
+pub fn schema_sql(table: &TableName) -> String {
+    Bookmark::schema_sql(table)
+}

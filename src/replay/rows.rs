@@ -1,0 +1,73 @@
+//! A compact set of row ids. Pure.
+
+use std::collections::BTreeMap;
+
+use crate::outbox::Filter;
+
+/// The rows to replay, in any order and with any repetitions. Ids from a sequence take about two bytes each.
+#[derive(Debug, Clone, Default)]
+pub struct Rows {
+    /// The low 16 bits of the ids, sorted, by their other bits.
+    blocks: BTreeMap<i64, Vec<u16>>,
+    name: Option<String>,
+}
+
+impl Rows {
+    /// Gives the set a name, such as [`Audit::selection`](crate::outbox::Audit::selection). An interrupted replay then
+    /// goes on with any set of that name. Without a name it goes on only with the same rows.
+    #[must_use]
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self { name: Some(name.into()), ..self }
+    }
+
+    /// The row ids, the lowest first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = i64> {
+        self.blocks.iter().flat_map(|(high, lows)| lows.iter().map(move |low| (high << 16) | i64::from(*low)))
+    }
+
+    /// Which bookmark a replay of these rows has.
+    pub(super) fn selection(&self, filter: &Filter) -> String {
+        match &self.name {
+            Some(name) => filter.selection("named".bytes().chain(name.bytes())),
+            None => filter.selection("rows".bytes().chain(self.iter().flat_map(i64::to_le_bytes))),
+        }
+    }
+}
+
+impl Extend<i64> for Rows {
+    fn extend<T: IntoIterator<Item = i64>>(&mut self, ids: T) {
+        for id in ids {
+            let (lows, low) = (self.blocks.entry(id >> 16).or_default(), id as u16);
+            if let Err(place) = lows.binary_search(&low) {
+                lows.insert(place, low);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rows(ids: &[i64]) -> Rows {
+        let mut rows = Rows::default();
+        rows.extend(ids.iter().copied());
+        rows
+    }
+
+    #[test]
+    fn rows_come_out_sorted_and_once() {
+        let all = rows(&[65_536, 7, i64::MAX, -1, 7, 65_535, i64::MIN, 0]);
+        assert_eq!(Vec::from_iter(all.iter()), [i64::MIN, -1, 0, 7, 65_535, 65_536, i64::MAX]);
+    }
+
+    #[test]
+    fn only_the_same_rows_or_the_same_name_share_a_bookmark() {
+        let of = |rows: Rows| rows.selection(&Filter::default());
+        assert_eq!(of(rows(&[1, 2])), of(rows(&[2, 1])));
+        assert_ne!(of(rows(&[1, 2])), of(rows(&[2])));
+        assert_eq!(of(rows(&[1, 2]).named("a")), of(rows(&[2]).named("a")));
+        assert_ne!(of(rows(&[2]).named("a")), of(rows(&[2]).named("b")));
+        assert_ne!(of(rows(&[])), Filter::default().selection([]));
+    }
+}

@@ -1,0 +1,352 @@
+//! The order of a replay's effects: lock the queue; then for each window fetch, send, hear, and move the bookmark.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::window::{Fate, Window};
+use super::{Replay, Replayed, Rows, Stopped};
+use crate::config::{Broker, Config, OnDead};
+use crate::error::{Error, Kind, Result, Server};
+use crate::event::Outcome;
+use crate::message::SHORT_STRING_MAX;
+use crate::outbox::{Bookmark, Filter, Outbox, QueueLock, Reference, ReplayName, Span};
+use crate::publisher::{self, Heard, Job, JobId, Session, State};
+use crate::reason::Reason;
+
+/// How many listed rows one walk takes.
+const ROWS_AT_ONCE: usize = 900;
+
+const REFUSALS_SHOWN: usize = 10;
+
+/// The most keys that a bookmark holds back.
+const HELD_KEYS_MAX: usize = 1_000;
+
+/// How often the lock is renewed. No single wait for the broker or the rate is longer.
+const RENEWAL: Duration = Duration::from_secs(1);
+
+/// The wait before nacked events are sent again.
+const NACK_PAUSE: Duration = Duration::from_millis(200);
+
+const CLOSE_MAX: Duration = Duration::from_secs(2);
+
+/// Under a rate, windows shrink to about this part of a second, so that there are no bursts.
+const BURST_SECONDS: f64 = 0.1;
+
+struct Run<'a> {
+    replay: &'a Replay,
+    config: &'a Config,
+    go_on: &'a mut dyn FnMut(&Replayed) -> bool,
+    name: ReplayName,
+    session: Session,
+    /// A dry run has none.
+    lock: Option<QueueLock>,
+    renew_at: Instant,
+    bookmark: Bookmark,
+    /// Whether the bookmark is stored, by this run or an interrupted one.
+    has_begun: bool,
+    /// When the rate lets the next window go.
+    next_window: Instant,
+    /// Counts the hand-overs to the session, which make job ids unique.
+    waves: u64,
+    replayed: Replayed,
+}
+
+pub(super) fn run(
+    replay: &Replay,
+    config: &Config,
+    go_on: &mut dyn FnMut(&Replayed) -> bool,
+) -> Result<Replayed> {
+    let name = name(replay, config)?;
+    let outbox = &mut Outbox::new(config.database.clone(), config.claim.clone());
+    let mut session = open(config)?;
+    let lock = if replay.dry_run { None } else { outbox.lock_queue(&name)? };
+    if lock.is_none() && !replay.dry_run {
+        session.close(CLOSE_MAX);
+        return Ok(Replayed { stopped: Some(Stopped::AnotherReplay), ..Replayed::default() });
+    }
+    let objection = objection(&mut session, &replay.queue)?;
+    let stored = outbox.bookmark(&name)?;
+    let (was_stored, stored) = (stored.is_some(), stored.filter(|_| !replay.restart));
+    let has_begun = stored.is_some();
+    // An interrupted replay finds its own messages in the queue.
+    let objection = objection.filter(|_| !has_begun && !replay.allow_nonempty);
+    let bookmark = stored.map_or_else(|| span(replay, outbox).map(Bookmark::new), Ok)?;
+    let Bookmark { span, refused, held_back, .. } = bookmark;
+    let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
+    let replayed =
+        Replayed { postponed, refused, held_back, resumed_after: span.after, ..Replayed::default() };
+    let (renew_at, next_window) = (Instant::now(), Instant::now());
+    let mut run = Run {
+        replay,
+        config,
+        go_on,
+        name,
+        session,
+        lock,
+        renew_at,
+        bookmark,
+        has_begun,
+        next_window,
+        waves: 0,
+        replayed,
+    };
+    let reached_end = walk(replay, outbox, span, |outbox, rows| {
+        // With nothing to send, a busy queue is no problem.
+        if objection.is_some() && !rows.is_empty() {
+            run.replayed.stopped = objection;
+        }
+        Ok(!run.is_stopped() && run.page(outbox, rows)?)
+    });
+    run.session.close(CLOSE_MAX);
+    if reached_end? && (was_stored || run.has_begun) && !replay.dry_run {
+        outbox.delete_bookmark(&run.name)?;
+    }
+    Ok(run.replayed)
+}
+
+/// With one channel, a window of the replay is a window of the broker's.
+fn open(config: &Config) -> Result<Session> {
+    Session::open(&Broker { workers: 1, ..config.broker.clone() })
+}
+
+/// Checks what was asked for, and names its bookmark.
+fn name(replay: &Replay, config: &Config) -> Result<ReplayName> {
+    let Replay { queue, filter, rows, rate, .. } = replay;
+    // The broker strips line ends when it is asked for a queue, but not when it routes.
+    if queue.is_empty() || queue.len() > SHORT_STRING_MAX || queue.contains(['\0', '\r', '\n']) {
+        let what =
+            format!("the queue's name must have 1 to {SHORT_STRING_MAX} bytes, and no NUL or line end");
+        return Err(Error::new(Kind::Invalid, what));
+    }
+    if rate.is_some_and(|rate| !(0.001..).contains(&rate)) {
+        return Err(Error::new(Kind::Invalid, "the rate must be at least 0.001 events a second"));
+    }
+    let mut selection = rows.as_ref().map_or_else(|| filter.selection([]), |rows| rows.selection(filter));
+    if replay.no_deadline {
+        selection.push_str(" no-deadline");
+    }
+    Ok(ReplayName { vhost: publisher::vhost(config.broker.url.expose()), queue: queue.clone(), selection })
+}
+
+/// Why a new replay should not send to this queue.
+fn objection(session: &mut Session, queue: &str) -> Result<Option<Stopped>> {
+    match session.queue_depth(queue)? {
+        Ok(Some(0)) => Ok(None),
+        Ok(Some(count)) => Ok(Some(Stopped::QueueNotEmpty(count))),
+        Ok(None) => Ok(Some(Stopped::QueueHidden)),
+        Err(why) => Err(no_queue(queue, &why)),
+    }
+}
+
+fn no_queue(queue: &str, why: &str) -> Error {
+    Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}"))
+        .with_remedy("check its name, or have the consumer declare it")
+}
+
+/// What a new replay covers. Its end is fixed now, so that going on never adds events that still wait in the queue.
+fn span(replay: &Replay, outbox: &mut Outbox) -> Result<Span> {
+    let last = match &replay.rows {
+        Some(rows) => rows.iter().next_back(),
+        None => outbox.id_range()?.map(|range| *range.end()),
+    };
+    Ok(Span { began: outbox.now()?, after: None, last: last.unwrap_or(i64::MIN) })
+}
+
+/// Gives `each` the rows to send, page by page. Returns false once `each` does.
+fn walk(
+    replay: &Replay,
+    outbox: &mut Outbox,
+    span: Span,
+    mut each: impl FnMut(&mut Outbox, &[i64]) -> Result<bool>,
+) -> Result<bool> {
+    let mut through =
+        |filter: &Filter| outbox.walk_published(filter, span, |outbox, rows, _| each(outbox, rows));
+    let Some(rows) = &replay.rows else { return through(&replay.filter) };
+    let mut left = rows.iter().filter(|row| Some(*row) > span.after).map(Reference::Row).peekable();
+    while left.peek().is_some() {
+        if !through(&Filter { events: left.by_ref().take(ROWS_AT_ONCE).collect(), ..replay.filter.clone() })?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+impl Run<'_> {
+    fn is_stopped(&self) -> bool {
+        self.replayed.stopped.is_some_and(|why| why == Stopped::Asked || !self.replay.dry_run)
+    }
+
+    /// Sends these rows, window by window. Returns whether to go on.
+    fn page(&mut self, outbox: &mut Outbox, rows: &[i64]) -> Result<bool> {
+        self.keep_lock()?;
+        let Broker { window, window_bytes, .. } = self.config.broker;
+        let rate = self.replay.rate.filter(|_| !self.replay.dry_run).unwrap_or(f64::INFINITY);
+        for rows in rows.chunks(window.min((rate * BURST_SECONDS) as usize).max(1)) {
+            for rows in outbox.by_size(rows, window_bytes)? {
+                self.pause_until(self.next_window)?;
+                let (began, sent) = (Instant::now(), self.replayed.sent);
+                self.window(outbox, &rows)?;
+                self.next_window = began + Duration::from_secs_f64((self.replayed.sent - sent) as f64 / rate);
+                if self.is_stopped() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    fn window(&mut self, outbox: &mut Outbox, rows: &[i64]) -> Result<()> {
+        if !self.has_begun && !self.replay.dry_run {
+            // Before the first message, so that the next run accepts the queue wherever this one dies.
+            outbox.prepare_bookmarks()?;
+            outbox.save_bookmark(&self.name, &self.bookmark)?;
+            self.has_begun = true;
+        }
+        let (mut window, fetched) = (Window::new(outbox.refetch(rows)?), Instant::now());
+        // If the process dies between here and the bookmark, the next run sends this window again.
+        let mut sent = self.send(&mut window, fetched);
+        if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
+            && !matches!(self.session.state(), State::Blocked { .. })
+        {
+            // A long replay outlives tokens and nodes, so each window gets a second connection.
+            sent = open(self.config).and_then(|session| {
+                self.session = session;
+                self.send(&mut window, fetched)
+            });
+        }
+        let counted = self.count(window);
+        if !(self.go_on)(&self.replayed) {
+            self.replayed.stopped = Some(Stopped::Asked);
+        }
+        // Without the lock, the bookmark may be another run's by now.
+        if let Some(lock) = &mut self.lock {
+            lock.renew()?;
+            outbox.save_bookmark(&self.name, &self.bookmark)?;
+        }
+        sent.and(counted)
+    }
+
+    /// Sends until each event has its fate, or the queue stays full.
+    fn send(&mut self, window: &mut Window, fetched: Instant) -> Result<()> {
+        let mut last_progress = Instant::now();
+        loop {
+            let ready = window.ready(self.replay, self.config, &self.bookmark.held_keys, fetched.elapsed());
+            let count = ready.len();
+            if count == 0 {
+                return Ok(());
+            }
+            if self.replay.dry_run {
+                self.replayed.sent += count as u64;
+                ready.iter().for_each(|(row, _)| window.decide(*row, Fate::Sent));
+                continue;
+            }
+            self.waves += 1;
+            let job = |(row, message)| Job::new(JobId { claim: self.waves, row }, message);
+            self.session.send(ready.into_iter().map(job).collect());
+            let mut nacks = 0;
+            for _ in 0..count {
+                match self.hear()? {
+                    (row, Some(fate)) => {
+                        self.replayed.sent += u64::from(fate == Fate::Sent);
+                        window.decide(row, fate);
+                        last_progress = Instant::now();
+                    }
+                    (_, None) => nacks += 1,
+                }
+            }
+            if last_progress.elapsed() > self.config.broker.publish_timeout {
+                self.replayed.stopped = Some(Stopped::QueueFull);
+                return Ok(());
+            }
+            if nacks > 0 {
+                self.pause_until(Instant::now() + NACK_PAUSE)?;
+            }
+        }
+    }
+
+    /// The next outcome; no fate for a nack. What would hit all other events too is an error.
+    fn hear(&mut self) -> Result<(i64, Option<Fate>)> {
+        // An open session gives up by itself when confirms stay away.
+        let (id, attempt) = loop {
+            self.keep_lock()?;
+            if let Some(Heard::Attempt(id, attempt)) = self.session.hear(Instant::now() + RENEWAL) {
+                break (id, attempt);
+            }
+            self.check_broker()?;
+        };
+        let queue = &self.replay.queue;
+        let failed =
+            |kind, why: &str| Error::new(kind, format!("replaying to queue {queue:?} failed: {why}"));
+        let fate = match (attempt.outcome, attempt.reason) {
+            (Outcome::Confirmed(_), _) => Some(Fate::Sent),
+            (Outcome::Busy(_), _) => None,
+            (_, Some(Reason::Unroutable)) => return Err(no_queue(queue, "the queue is gone")),
+            (Outcome::Refused(why), Some(Reason::Denied)) => {
+                let remedy = "the broker's user needs the write permission on amq.default";
+                return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(remedy));
+            }
+            (Outcome::Refused(why) | Outcome::Invalid(why), _) => Some(Fate::Refused(why)),
+            (Outcome::Unknown(why), _) => return Err(failed(Kind::Unavailable(Server::Broker), &why)),
+            (Outcome::Unsent, _) => self.check_broker().map(|()| None)?,
+        };
+        Ok((id.row, fate))
+    }
+
+    fn check_broker(&mut self) -> Result<()> {
+        match self.session.state() {
+            State::Lost(why) => Err(publisher::lost(why)),
+            State::Blocked { since, reason } if since.elapsed() > self.config.broker.publish_timeout => {
+                Err(publisher::blocked(reason))
+            }
+            State::Open | State::Blocked { .. } => Ok(()),
+        }
+    }
+
+    /// Moves the bookmark past the window's finished events.
+    fn count(&mut self, window: Window) -> Result<()> {
+        let Self { bookmark, replayed, config, .. } = self;
+        for (event, fate) in window.finished() {
+            match fate {
+                Fate::Sent => {}
+                Fate::Expired => replayed.expired += 1,
+                Fate::HeldBack => replayed.held_back += 1,
+                Fate::Refused(why) => {
+                    let key = event.ordering_key.filter(|_| config.claim.on_dead == OnDead::Block);
+                    if key.is_some() && bookmark.held_keys.len() >= HELD_KEYS_MAX {
+                        let what = format!(
+                            "events of over {HELD_KEYS_MAX} keys were refused; row {}: {why}",
+                            event.id
+                        );
+                        return Err(Error::new(Kind::Configuration, what)
+                            .with_remedy("fix the cause and add --restart, or go on with --on-dead skip"));
+                    }
+                    bookmark.held_keys.extend(key);
+                    replayed.refused += 1;
+                    if replayed.refusals.len() < REFUSALS_SHOWN {
+                        replayed.refusals.push((event.id, why));
+                    }
+                }
+            }
+            bookmark.span.after = Some(event.id);
+            (bookmark.refused, bookmark.held_back) = (replayed.refused, replayed.held_back);
+        }
+        Ok(())
+    }
+
+    fn pause_until(&mut self, end: Instant) -> Result<()> {
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            thread::sleep(left.min(RENEWAL));
+            self.keep_lock()?;
+        }
+        Ok(())
+    }
+
+    fn keep_lock(&mut self) -> Result<()> {
+        if let Some(lock) = self.lock.as_mut().filter(|_| self.renew_at <= Instant::now()) {
+            lock.renew()?;
+            self.renew_at = Instant::now() + RENEWAL;
+        }
+        Ok(())
+    }
+}

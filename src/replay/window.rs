@@ -1,0 +1,134 @@
+//! One window of a replay: which events may leave now, and what became of each. Pure.
+//!
+//! As in a drain, an event leaves only after the one before it of its key is confirmed.
+
+use std::collections::{BTreeSet, HashSet};
+use std::time::Duration;
+
+use super::Replay;
+use crate::config::{Config, OnDead};
+use crate::event::{Event, Outcome, Payload};
+use crate::message::{Message, POSSIBLE_DUPLICATE};
+use crate::outbox::Refetched;
+
+/// What became of an event.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Fate {
+    Sent,
+    Expired,
+    Refused(String),
+    HeldBack,
+}
+
+pub(super) struct Window {
+    /// In id order. An event without a fate is still to be sent.
+    slots: Vec<(Refetched, Option<Fate>)>,
+}
+
+impl Window {
+    pub(super) fn new(events: Vec<Refetched>) -> Self {
+        Self { slots: events.into_iter().map(|event| (event, None)).collect() }
+    }
+
+    /// The messages that may leave together now, by row; none when all events have their fate. `age` is the time since
+    /// they were fetched.
+    pub(super) fn ready(
+        &mut self,
+        replay: &Replay,
+        config: &Config,
+        held_keys: &BTreeSet<String>,
+        age: Duration,
+    ) -> Vec<(i64, Message)> {
+        let (mut ready, mut leaving, mut refused) = (Vec::new(), HashSet::new(), HashSet::new());
+        for ((event, payload), fate) in &mut self.slots {
+            let key = event.ordering_key.as_ref();
+            if fate.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
+                let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
+                let made = match payload {
+                    _ if is_held && config.claim.on_dead == OnDead::Block => Err(Fate::HeldBack),
+                    Ok(payload) => message(event, payload, replay, config, age),
+                    Err(why) => Err(Fate::Refused(format!("its row cannot be read: {why}"))),
+                };
+                match made {
+                    Ok(message) => {
+                        leaving.extend(key);
+                        ready.push((event.id, message));
+                    }
+                    Err(ended) => *fate = Some(ended),
+                }
+            }
+            if matches!(fate, Some(Fate::Refused(_))) {
+                refused.extend(key);
+            }
+        }
+        ready
+    }
+
+    pub(super) fn decide(&mut self, row: i64, decided: Fate) {
+        let place = self.slots.binary_search_by_key(&row, |((event, _), _)| event.id);
+        if let Some((_, fate)) = place.ok().and_then(|place| self.slots.get_mut(place)) {
+            *fate = Some(decided);
+        }
+    }
+
+    /// The events before the first one without a fate. A bookmark may move past these.
+    pub(super) fn finished(self) -> impl Iterator<Item = (Event, Fate)> {
+        self.slots.into_iter().map_while(|((event, _), fate)| Some((event, fate?)))
+    }
+}
+
+/// The event's message as a relay makes it, for the replay's queue alone.
+fn message(
+    event: &Event,
+    payload: &Payload,
+    replay: &Replay,
+    config: &Config,
+    age: Duration,
+) -> Result<Message, Fate> {
+    let expires_in = event.expires_in.filter(|_| !replay.no_deadline).map(|left| left.saturating_sub(age));
+    if expires_in == Some(Duration::ZERO) {
+        return Err(Fate::Expired);
+    }
+    let (exchange, routing_key) = (Some(String::new()), Some(replay.queue.clone()));
+    let event = Event { exchange, routing_key, expires_in, ..event.clone() };
+    let mut message =
+        Message::of(&event, payload.clone(), &config.routing).map_err(|it| match it.outcome {
+            Outcome::Refused(why) | Outcome::Invalid(why) => Fate::Refused(why),
+            other => Fate::Refused(format!("{other:?}")),
+        })?;
+    // Whatever its route accepts, a queue that is gone must be noticed.
+    message.mandatory = true;
+    // The default exchange would deliver it to the queues that these headers name.
+    message.headers.remove("CC");
+    message.headers.remove("BCC");
+    message.headers.insert(POSSIBLE_DUPLICATE.into(), true.into());
+    Ok(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_waits_for_the_confirm_of_the_one_before_it() {
+        let config = Config::new("postgres://h/d", "amqp://h").unwrap();
+        let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
+        let mut window = Window::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
+            (
+                Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") },
+                Ok(Payload::Stored(vec![])),
+            )
+        })));
+        let ready = |window: &mut Window| {
+            let ready = window.ready(&Replay::to("q"), &config, &["held".into()].into(), Duration::ZERO);
+            Vec::from_iter(ready.iter().map(|it| it.0))
+        };
+        assert_eq!(ready(&mut window), [1, 3, 4, 5]);
+        window.decide(3, Fate::Sent);
+        window.decide(5, Fate::Refused("too large".into()));
+        assert_eq!(ready(&mut window), [1, 4], "these two were nacked");
+        window.decide(1, Fate::Sent);
+        assert_eq!(ready(&mut window), [2, 4]);
+        assert_eq!(Vec::from_iter(window.finished().map(|it| it.0.id)), [1]);
+    }
+}

@@ -1,0 +1,173 @@
+//! `outboxd audit`: which published events a consumer never handled.
+
+use std::time::Duration;
+use std::{env, fs};
+
+use outboxd::inbox;
+use outboxd::outbox::{Audit, Outbox};
+use serde_json::json;
+
+use super::shop::{AUDIT, Shop, missing, named, pipe};
+use crate::harness::{Servers, unique};
+use crate::world::World;
+
+#[test]
+fn each_event_is_handled_missing_on_its_way_or_not_known() {
+    let mut shop = Shop::with(9);
+    shop.sql("delete from event_outbox where id = 1");
+    shop.set("published_at = now() - interval '1 day' where id = 2");
+    shop.handled("id = 3");
+    shop.set(r"ordering_key = E'k\x1b', expired_at = now() where id = 5");
+    shop.set("published_at = now() where id = 6");
+    shop.set("event_type = 'user.made' where id = 7");
+    shop.set("status = 'DEAD', published_at = null where id >= 8");
+    shop.sql("insert into event_inbox values ('search', 'e4', '2000-01-01'), ('search', 'e7', now())");
+    // Neither the relay's grace nor locked rows concern an audit.
+    shop.world.configure("grace = '1s'");
+    shop.sql("begin; select from event_outbox for update; select from event_inbox for update");
+
+    let audit = "outboxd audit --consumer billing";
+    let counts = json!({ "types": ["order.paid"], "checked": 5, "handled": 1, "missing": 2, "expired": 1,
+        "on_their_way": 1, "not_known": 1, "first_row": 2, "next_after": null });
+    assert_eq!(missing(shop.json(75, audit, counts)), named([4, 5]));
+    let words = [
+        "billing: 2 missing",
+        "handled: order.paid",
+        "not known: 1 event",
+        "last 1m",
+        "at row 2",
+        r"k\u{1b}",
+    ];
+    shop.says(75, audit, &words);
+    for (flags, rows) in [
+        ("", &[4, 5, 6][..]),
+        ("--type 'user.*'", &[7]),
+        (r"--key $'k\e'", &[5]),
+        // The types are known although nothing was handled within this time.
+        ("--since 30m", &[6]),
+        ("--until 30m", &[4, 5]),
+    ] {
+        assert_eq!(missing(shop.json(75, &format!("{AUDIT} {flags}"), json!({}))), named(rows.to_vec()));
+    }
+    shop.json(0, &format!("{audit} --grace 2h"), json!({ "events": [], "on_their_way": 3 }));
+}
+
+#[test]
+fn a_long_audit_comes_in_pages_and_goes_on_where_it_ended() {
+    let mut shop = Shop::with(5200);
+    // The oldest row, and the only one of its type, are on the inbox's last page.
+    shop.set("event_id = 'z', event_type = 'rare' where id = 1");
+    shop.handled("id % 2 = 1");
+    let part = json!({ "next_after": 2200, "types": ["order.paid", "rare"] });
+    let mut found = missing(shop.json(75, &format!("{AUDIT} --limit 1100"), part));
+    found.extend(missing(shop.json(75, &format!("{AUDIT} --after 2200"), json!({ "next_after": null }))));
+    assert_eq!(found, named((2..=5200).step_by(2)));
+
+    let config = shop.config();
+    let audited =
+        Outbox::new(config.database, config.claim).audit(&Audit::new("billing"), |_, _| false).unwrap();
+    assert_eq!((audited.missing, audited.next_after), (500, Some(1000)));
+}
+
+/// The inbox's oldest row is then that of an old event, and the rows of its successors are gone.
+#[test]
+fn a_purge_after_a_replay_makes_nothing_missing() {
+    let mut shop = Shop::with(5);
+    shop.handled("id <= 4");
+    shop.sql("update event_inbox set received_at = now() - interval '1 hour' where event_id <> 'e1'");
+    shop.set("created_at = now(), published_at = now() where id = 5");
+    for (minutes, purged) in [(30, 3), (600, 0)] {
+        assert_eq!(inbox::purge(&mut shop.world.client, Duration::from_secs(60 * minutes), 9), Ok(purged));
+        assert_eq!(missing(shop.json(75, AUDIT, json!({ "not_known": 3 }))), named([5]));
+    }
+}
+
+#[test]
+fn an_inbox_in_another_database_is_read_and_its_password_kept() {
+    let (mut shop, theirs) = (Shop::with(3), super::consumer());
+    let mut url = url::Url::parse(&theirs.url).unwrap();
+    let password = url.password().unwrap_or("hunter2").to_owned();
+    url.set_password(Some(&password)).unwrap();
+    shop.says(78, &format!("INBOX_URL={url} {AUDIT}"), &["has no row of consumer \"billing\"", &theirs.name]);
+    shop.sql("insert into event_inbox values ('billing', 'purged long ago')");
+    shop.says(78, AUDIT, &["no event that is still in event_outbox", "--type"]);
+    shop.sql("drop table event_inbox");
+    super::receive(&mut theirs.connect(), "billing", "e1");
+    for (code, before, flags, words) in [
+        (78, String::new(), String::new(), "--inbox-url"),
+        (75, format!("INBOX_URL={url}"), String::new(), "2 missing"),
+        (75, format!("echo {url} | INBOX_URL_FILE=/dev/stdin"), String::new(), "2 missing"),
+        (75, String::new(), format!("--inbox-url {url}"), "holds a password"),
+        (78, format!("INBOX_URL={url}_none"), String::new(), "in INBOX_URL"),
+        (78, format!("INBOX_URL={url}?sslmode=x"), String::new(), "INBOX_URL: "),
+        (78, format!("INBOX_URL_FILE={url}"), String::new(), "cannot read it"),
+        (78, String::new(), "--inbox-url ''".into(), "expected one line"),
+    ] {
+        let said = shop.says(code, &format!("{before} {AUDIT} {flags}"), &[words]);
+        assert!(!said.contains(&format!(":{password}@")), "{said}");
+    }
+}
+
+#[test]
+fn the_metrics_file_has_the_counts_or_the_failure() {
+    let mut shop = Shop::with(3);
+    let file = env::temp_dir().join(unique("audit.prom"));
+    let audit = format!("{AUDIT} --metrics-file {file:?}; cat {file:?}");
+    let failed = shop.says(0, &audit, &["outboxd_audit_success{consumer=\"billing\"} 0\n"]);
+    assert!(!failed.contains("missing_events"), "{failed}");
+    shop.handled("id = 1");
+    shop.says(
+        0,
+        &audit,
+        &["_success{consumer=\"billing\"} 1\n", "_missing_events{consumer=\"billing\"} 2\n"],
+    );
+    fs::remove_file(&file).unwrap();
+    shop.run(75, &format!("OUTBOXD_METRICS_FILE={file:?} {AUDIT}"));
+    assert!(!file.exists(), "that is the relay's file");
+}
+
+#[test]
+fn the_original_table_and_an_older_inbox_are_audited_and_replayed() {
+    let mut shop = Shop::on(World::on(Servers::shared().database(), Servers::shared().amqp_url()));
+    shop.sql(
+        "drop table event_inbox_purged;
+         create table event_outbox (
+             id serial primary key, event_id char(26), event_type varchar(400), payload jsonb, status varchar(20),
+             created_at timestamp, last_retried_at timestamp, expired_at timestamp, fail_count bigint);
+         insert into event_outbox (event_id, event_type, payload, status, created_at)
+         select nullif('e' || n, 'e4'), 't', '{}', 'PUBLISHED', case when n < 5 then now() - interval '1 hour' end
+         from generate_series(1, 5) as n",
+    );
+    shop.handled("id = 1");
+    assert_eq!(inbox::purge(&mut shop.world.client, Duration::from_secs(600), 9), Ok(0));
+    shop.says(78, AUDIT, &["init"]);
+    shop.run(0, "outboxd init");
+    shop.json(75, &format!("{AUDIT} --since 2h"), json!({ "handled": 1, "missing": 2 }));
+    shop.json(75, AUDIT, json!({ "missing": 2, "not_known": 2 }));
+    shop.run(0, &format!("{} --since 2h", pipe()));
+    assert_eq!(shop.arrivals(), named([2, 3]));
+}
+
+#[test]
+fn the_grants_of_the_manual_are_enough() {
+    let mut shop = Shop::with(3);
+    shop.handled("id = 1");
+    let role = unique("auditor").replace(['-', '.'], "_");
+    shop.sql(&format!("create role {role}; revoke create on schema public from public"));
+    let as_role = |line: &str| format!("export PGOPTIONS='-c role={role}'; {line}");
+    let grants = include_str!("../../../docs/audit.md").lines().filter(|it| it.starts_with("grant "));
+    let grants = Vec::from_iter(grants.map(|it| it.replace("outbox_auditor", &role)));
+    shop.sql(&grants[0]);
+    shop.says(77, &as_role(AUDIT), &["grant select on event_inbox"]);
+    shop.sql(&grants[1]);
+    shop.says(77, &as_role(&pipe()), &["replay --print-schema"]);
+    shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
+    shop.says(77, &as_role(&pipe()), &["grant select, insert, update, delete"]);
+    shop.sql(&grants[2]);
+    shop.run(0, &as_role(&pipe()));
+    assert_eq!(shop.arrivals(), named([2, 3]));
+    // A role that may not record its purge still purges.
+    shop.sql(&format!("grant delete, update on event_inbox to {role}; set role {role}"));
+    assert_eq!(inbox::purge(&mut shop.world.client, Duration::ZERO, 9), Ok(1));
+    shop.sql(&format!("reset role; drop owned by {role}; drop role {role}"));
+}
