@@ -115,3 +115,8 @@ pub mod testing;
 
 pub use event::NewEvent;
 pub use outbox::{Writer, append, append_all, inbox, postgres};
+
+/// Has the manual's examples compiled.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/rust.md")]
+struct Manual;

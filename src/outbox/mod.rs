@@ -44,7 +44,7 @@ pub use table::schema::{Initialised, init, init_notify, schema_sql};
 #[doc(hidden)]
 pub use {
     append::enqueue,
-    claim::batch::{Left, Scope},
+    claim::batch::Left,
     claim::lease::Claim,
     claim::order::Chain,
     inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts, Suggestion},
@@ -54,13 +54,13 @@ pub use {
         DEPTH_MAX, KEYS_MAX, OldSnapshot, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE,
         SNAPSHOT_TRANSACTIONS,
     },
-    released::{Claimed, Look, LostClaim},
+    released::{Claimed, Look, LostClaim, Scope},
     settle::apart::{Settled, Unsettled},
     settle::late::{Confirmed, Late},
     table::advice::advice,
 };
 
-pub(crate) use claim::batch::{Batch, Identity, PassedOver, Wanted};
+pub(crate) use claim::batch::{Area, Batch, Identity, PassedOver, Wanted};
 pub(crate) use claim::search::BARRED_MAX;
 pub(crate) use operate::{Bookmark, QueueLock, Refetched, ReplayName, Span};
 pub(crate) use settle::{Settling, apart::confirms};

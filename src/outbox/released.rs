@@ -7,7 +7,25 @@ use crate::error::{Error, Result};
 use crate::event::{Event, Payload};
 use crate::policy::Settlement;
 
-use super::{Batch, Chain, Claim, Left, Outbox, Scope, Settled, Wanted, confirms};
+use super::{Area, Batch, Chain, Claim, Left, Outbox, Settled, Wanted, confirms};
+
+/// Where a claim looks for due events.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Scope {
+    /// Along the table in id order.
+    Walk {
+        /// After this row. `i64::MIN` means from the first row on.
+        after: i64,
+        /// Whether this is a walk's first claim, which also looks for keys that are held back.
+        fresh: bool,
+        /// Keys to leave out.
+        barred: Vec<String>,
+    },
+    /// The next events of these keys.
+    Keys(Vec<String>),
+    /// These events, by their event ids.
+    Events(Vec<String>),
+}
 
 /// What a claim saw.
 #[derive(Debug)]
@@ -55,7 +73,12 @@ impl Outbox {
     #[doc(hidden)]
     pub fn claim(&mut self, scope: &Scope, drain_age: Duration) -> Result<Look> {
         let began = Instant::now().checked_sub(drain_age).unwrap_or_else(Instant::now);
-        let (claim, batch) = self.claim_batch(&Wanted::new(scope.clone(), self.claim.batch_rows, began))?;
+        let area = match scope.clone() {
+            Scope::Walk { after, fresh, barred } => Area::Walk { after, fresh, barred },
+            Scope::Keys(keys) => Area::Keys(keys),
+            Scope::Events(event_ids) => Area::Events(event_ids),
+        };
+        let (claim, batch) = self.claim_batch(&Wanted::new(area, self.claim.batch_rows, began))?;
         let Batch { events, chains, withheld, barred, unasked, left, more_after, .. } = batch;
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
         Ok(Look { claimed, barred, unasked, left, more_after })

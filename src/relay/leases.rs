@@ -55,7 +55,7 @@ impl<T: Table> Leases<T> {
         let began = clock::now();
         wanted.passed_over = self.owed.passed_over(&mut self.table)?;
         // An open claim may have lost its locks without our knowing yet. Its rows must not be sent twice.
-        wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.scope)));
+        wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.area)));
         let (claim, mut batch) = self.table.claim_batch(&wanted)?;
         let Some(mut claim) = claim else { return Ok((None, batch)) };
         self.owed.check_writable::<T>(&mut claim)?;

@@ -13,7 +13,7 @@ use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Event, Tally};
 use crate::outbox::{
-    Batch, Confirmed, Identity, Late, Left, PassedOver, Scope, Settled, Unsettled, Wanted, confirms,
+    Area, Batch, Confirmed, Identity, Late, Left, PassedOver, Settled, Unsettled, Wanted, confirms,
 };
 use crate::policy::{self, Settlement};
 use crate::publisher::JobId;
@@ -113,12 +113,12 @@ impl ClaimedRows {
         self.identities.len()
     }
 
-    /// Its rows that a claim of this scope could meet. A key is never claimed by name while it is in flight.
-    pub(super) fn within(&self, scope: &Scope) -> impl Iterator<Item = i64> {
-        self.identities.keys().copied().filter(move |row| match scope {
-            Scope::Walk { after, .. } => row >= after,
-            Scope::Keys(_) => false,
-            Scope::Events(_) => true,
+    /// Its rows that a claim of this area could meet. A key is never claimed by name while it is in flight.
+    pub(super) fn within(&self, area: &Area) -> impl Iterator<Item = i64> {
+        self.identities.keys().copied().filter(move |row| match area {
+            Area::Walk { after, .. } => row >= after,
+            Area::Keys(_) => false,
+            Area::Newest { .. } | Area::Events(_) => true,
         })
     }
 }
@@ -198,7 +198,7 @@ impl Owed {
 
     /// A claim by event ids passes over nothing in the server. What is confirmed or in flight must not be sent again.
     pub(super) fn leave_out_sent(&self, batch: &mut Batch, wanted: &Wanted) {
-        let Scope::Events(_) = wanted.scope else { return };
+        let Area::Events(_) = wanted.area else { return };
         let mut busy_keys = HashSet::new();
         batch.events.retain(|(event, _)| {
             let key = &event.ordering_key;

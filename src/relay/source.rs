@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::event::{Event, Tally};
-use crate::outbox::{Batch, Scope};
+use crate::outbox::{Area, Batch};
 use crate::policy::Settlement;
 
 use super::followers::Leftover;
@@ -13,13 +13,13 @@ pub(super) trait Source {
     fn begin(&mut self);
 
     /// Where to claim up to `rows_max` events; none if there is no such place now. `busy` are the keys in flight.
-    fn next(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: Vec<String>) -> Option<Scope>;
+    fn next(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: Vec<String>) -> Option<Area>;
 
     /// What the claim there brought.
-    fn saw(&mut self, scope: &Scope, batch: &Batch, took: Duration);
+    fn saw(&mut self, area: &Area, batch: &Batch, took: Duration);
 
     /// The claim there failed, and is to be tried again.
-    fn missed(&mut self, scope: Scope);
+    fn missed(&mut self, area: Area);
 
     /// What becomes of an event. It is not written yet.
     fn decided(&mut self, _event: &Event, _settlement: &Settlement) {}

@@ -3,15 +3,18 @@
 //! A key whose events just went through is continued by name, since the pass may be far beyond its next event. Keys that
 //! are held back are left out. The walk is over when a whole pass has found nothing.
 
+mod newest;
+
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::event::Tally;
-use crate::outbox::{BARRED_MAX, Batch, Scope};
+use crate::outbox::{Area, BARRED_MAX, Batch};
 
 use super::followers::{Leftover, Remaining};
 use super::source::Source;
+use newest::Newest;
 
 /// Before the first row. Ids may be negative.
 pub(super) const START: i64 = i64::MIN;
@@ -32,6 +35,7 @@ pub(super) struct Walk {
     /// Keys whose next events may be claimed.
     resumed: VecDeque<String>,
     turn: Turn,
+    newest: Newest,
 }
 
 /// Once along the table.
@@ -112,7 +116,13 @@ impl Walk {
     pub(super) fn new() -> Self {
         let search = Scan::Done { began: clock::now(), took: Duration::ZERO };
         let shortcut = Shortcut { last: START, next: None, search };
-        Self { pass: Pass::after(START), shortcut, resumed: VecDeque::new(), turn: Turn::Keys }
+        Self {
+            pass: Pass::after(START),
+            shortcut,
+            resumed: VecDeque::new(),
+            turn: Turn::Keys,
+            newest: Newest::default(),
+        }
     }
 
     /// Starts over for what has become due meanwhile. A running search goes on instead, or a relay with short beats would
@@ -142,6 +152,9 @@ impl Walk {
 
 impl Source for Walk {
     fn begin(&mut self) {
+        if self.is_over() {
+            self.newest = Newest::default();
+        }
         self.turn = Turn::Keys;
         self.resumed.clear();
         self.shortcut.last = self.shortcut.next.take().unwrap_or(self.shortcut.last);
@@ -151,10 +164,13 @@ impl Source for Walk {
         self.start_over();
     }
 
-    fn next(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: Vec<String>) -> Option<Scope> {
+    fn next(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: Vec<String>) -> Option<Area> {
+        if self.newest.is_due() && !self.is_over() && self.pass.repeat != Repeat::Never {
+            return Some(Area::Newest { barred: self.resumed.iter().cloned().chain(busy).collect() });
+        }
         if !self.resumed.is_empty() && (self.turn == Turn::Keys || self.pass.position == Position::End) {
             self.turn = Turn::Pass;
-            return Some(Scope::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
+            return Some(Area::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
         }
         self.turn = Turn::Keys;
         match (self.pass.position, self.pass.repeat) {
@@ -168,12 +184,18 @@ impl Source for Walk {
             Position::Searching(row) | Position::Claiming(row) => (row, false),
             Position::End => return None,
         };
-        Some(Scope::Walk { after, fresh, barred: self.pass.barred.iter().cloned().chain(busy).collect() })
+        Some(Area::Walk { after, fresh, barred: self.pass.barred.iter().cloned().chain(busy).collect() })
     }
 
-    fn saw(&mut self, scope: &Scope, batch: &Batch, took: Duration) {
+    fn saw(&mut self, area: &Area, batch: &Batch, took: Duration) {
+        if matches!(area, Area::Newest { .. }) {
+            return self.newest.claimed_newest(took);
+        }
+        if !batch.events.is_empty() {
+            self.newest.claimed_backlog();
+        }
         batch.barred.iter().for_each(|key| self.pass.bar(key.clone()));
-        if !matches!(scope, Scope::Walk { .. }) {
+        if !matches!(area, Area::Walk { .. }) {
             return self.resumed.extend(batch.unasked.iter().cloned());
         }
         let first = batch.events.first().map(|(event, _)| event.id).into_iter().chain(batch.withheld).min();
@@ -192,9 +214,11 @@ impl Source for Walk {
         }
     }
 
-    fn missed(&mut self, scope: Scope) {
-        if let Scope::Keys(keys) = scope {
-            self.resumed.extend(keys);
+    fn missed(&mut self, area: Area) {
+        match area {
+            Area::Keys(keys) => self.resumed.extend(keys),
+            Area::Newest { .. } => self.newest = Newest::default(),
+            Area::Walk { .. } | Area::Events(_) => {}
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::outbox::Scope;
+use crate::outbox::Area;
 use crate::publisher::{State, blocked, lost};
 
 use super::Stop;
@@ -119,14 +119,14 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    pub(super) fn claim_failed(&mut self, scope: Scope, error: Error) {
+    pub(super) fn claim_failed(&mut self, area: Area, error: Error) {
         self.keep_claims_alive();
         match self.phase {
             // The server may only lack room for a second session.
             Phase::Claiming { .. } if error.is_transient() && self.open_claims() > 0 => {
                 self.phase = Phase::Claiming { flights_max: 1 };
                 self.report.narrowed(&error);
-                self.source.missed(scope);
+                self.source.missed(area);
             }
             _ => self.fail(error),
         }

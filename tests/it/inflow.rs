@@ -172,3 +172,38 @@ fn a_row_that_waits_for_someone_keeps_the_others_of_its_kind_waiting_for_a_momen
     world.client.batch_execute("select pg_advisory_unlock(7)").unwrap();
     assert_eq!(outbox.settle_late(&open).unwrap().written, [waits]);
 }
+
+/// The table's trigger makes the backlog last for minutes. The beat is far away, so only the busy drain can find the new events.
+#[test]
+fn new_events_pass_a_backlog_unless_their_key_is_in_it() {
+    for key in ["null", "'old ' || n % 7", "'old ' || n / 3"] {
+        let mut world = World::new();
+        let queue = world.queue();
+        let backlog = format!(
+            "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key)
+             select n, '{queue}', '{{}}', now() - interval '1 hour', case when n % 5 = 0 then 'late' else {key} end
+             from generate_series(1, 20000) as n;
+             create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return new; end';
+             create trigger slow before update on event_outbox for each row execute function slow()"
+        );
+        world.client.batch_execute(&backlog).unwrap();
+        let _relay = world.start(&["--interval", "1h", "--min-age", "10m", "--batch-rows", "10"]);
+        wait_until("the drain has begun", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+        let [late, plain, first, second] = ["'late'", "null", "'new'", "'new'"].map(|key| {
+            world.insert_with(
+                &queue,
+                "{}",
+                "ordering_key, created_at",
+                &format!("{key}, now() - interval '1 hour'"),
+            )
+        });
+        let young = format!("select outbox_append('{queue}', '{{}}') from generate_series(1, 50)");
+        world.client.batch_execute(&young).unwrap();
+        wait_until("the new events are PUBLISHED", DEADLINE, || {
+            [plain, first, second].iter().all(|id| world.row(*id).status == "PUBLISHED").then_some(())
+        });
+        assert!(world.count("WAITING") > 15_000, "{key}");
+        let sql = "select count(*) from event_outbox where (id = $1 or id > $2) and status = 'WAITING'";
+        assert_eq!(world.client.query_one(sql, &[&late, &second]).unwrap().get::<_, i64>(0), 51, "{key}");
+    }
+}

@@ -12,7 +12,7 @@ use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{Statements, sql};
 use crate::{clock, config};
 
-use super::batch::{Left, Scope, Wanted};
+use super::batch::{Area, Left, Wanted};
 use super::fetch::{self, Fetched};
 use super::order::Locked;
 use super::search::{Ask, BARRED_MAX, SPAN_ROWS, count};
@@ -68,13 +68,13 @@ impl Ask for Asker<'_> {
         self.execute("rollback")
     }
 
-    fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>> {
-        if matches!(scope, Scope::Walk { fresh: true, .. } | Scope::Keys(_)) {
-            return self.lock_within("{lock}", scope, rows_max, locked);
+    fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
+        if matches!(area, Area::Walk { fresh: true, .. } | Area::Newest { .. } | Area::Keys(_)) {
+            return self.lock_within("{lock}", area, rows_max, locked);
         }
         let share = self.config.batch_bytes / rows_max.max(1);
         let along = sql!("query/claim_along").replace("{share}", &share.to_string());
-        let rows = self.lock_within(&along, scope, rows_max, |row| {
+        let rows = self.lock_within(&along, area, rows_max, |row| {
             let fits: bool = row.try_get(row.len() - 3)?;
             Ok((locked(row)?, fits.then(|| fetch::read(row)).transpose()?))
         })?;
@@ -158,18 +158,18 @@ impl<'a> Asker<'a> {
         Self { client, statements, config, wanted, fetched: Vec::new(), failed: None }
     }
 
-    /// Runs `outer` with the parameters of this scope. `{lock}` in it stands for the statement that locks its rows.
+    /// Runs `outer` with the parameters of this area. `{lock}` in it stands for the statement that locks its rows.
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
-        scope: &Scope,
+        area: &Area,
         rows_max: usize,
         read: Read<T>,
     ) -> Result<Vec<T>> {
         let passed_over = &self.wanted.passed_over.rows;
         let mut lock = |sql: &str, own: &Parameters| self.query_due(&outer.replace("{lock}", sql), own, read);
-        match scope {
-            Scope::Walk { after, barred, fresh } => {
+        match area {
+            Area::Walk { after, barred, fresh } => {
                 let from = if *after == i64::MIN { *after } else { after.saturating_add(1) };
                 let own: &Parameters = &[
                     (&integer(rows_max), Type::INT4),
@@ -179,13 +179,21 @@ impl<'a> Asker<'a> {
                 ];
                 lock(if *fresh { sql!("query/claim_walk") } else { sql!("query/claim_backlog") }, own)
             }
-            Scope::Keys(keys) => {
+            Area::Newest { barred } => {
+                let own: &Parameters = &[
+                    (&integer(rows_max), Type::INT4),
+                    (barred, Type::TEXT_ARRAY),
+                    (passed_over, Type::INT8_ARRAY),
+                ];
+                lock(sql!("query/claim_newest"), own)
+            }
+            Area::Keys(keys) => {
                 let each = integer((rows_max / keys.len().max(1)).max(1));
                 let own: &Parameters =
                     &[(&each, Type::INT4), (keys, Type::TEXT_ARRAY), (passed_over, Type::INT8_ARRAY)];
                 lock(sql!("query/claim_keys"), own)
             }
-            Scope::Events(event_ids) => lock(sql!("query/claim_events"), &[(event_ids, Type::TEXT_ARRAY)]),
+            Area::Events(event_ids) => lock(sql!("query/claim_events"), &[(event_ids, Type::TEXT_ARRAY)]),
         }
     }
 
@@ -217,9 +225,9 @@ impl<'a> Asker<'a> {
     }
 
     fn min_age(&self) -> f64 {
-        match self.wanted.scope {
+        match self.wanted.area {
             // Stage 1 also takes an event that its application's clock has dated ahead.
-            Scope::Events(_) if self.config.min_age.is_zero() => -60.0,
+            Area::Events(_) if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }
     }

@@ -11,7 +11,7 @@ use super::order::Chain;
 /// What to claim.
 #[derive(Debug, Clone)]
 pub(crate) struct Wanted {
-    pub(crate) scope: Scope,
+    pub(crate) area: Area,
     pub(crate) rows_max: usize,
     /// Events that were tried since then are left for the next drain.
     pub(crate) drain_began: Instant,
@@ -19,14 +19,14 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    pub(crate) fn new(scope: Scope, rows_max: usize, drain_began: Instant) -> Self {
-        Self { scope, rows_max, drain_began, passed_over: PassedOver::default() }
+    pub(crate) fn new(area: Area, rows_max: usize, drain_began: Instant) -> Self {
+        Self { area, rows_max, drain_began, passed_over: PassedOver::default() }
     }
 }
 
 /// Where a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Scope {
+pub(crate) enum Area {
     /// Along the table in id order.
     Walk {
         /// After this row. `i64::MIN` means from the first row on.
@@ -36,6 +36,8 @@ pub enum Scope {
         /// Keys to leave out.
         barred: Vec<String>,
     },
+    /// From the newest end, without these keys.
+    Newest { barred: Vec<String> },
     /// The next events of these keys.
     Keys(Vec<String>),
     /// These events, by their event ids.
@@ -69,9 +71,9 @@ pub(crate) struct Batch {
     pub(crate) withheld: Option<i64>,
     /// Keys whose first event is locked elsewhere, not due, or DEAD.
     pub(crate) barred: Vec<String>,
-    /// Keys or event ids of the scope for which the bounds left no room.
+    /// Keys or event ids of the area for which the bounds left no room.
     pub(crate) unasked: Vec<String>,
-    /// Event ids of the scope that were not taken, and why.
+    /// Event ids of the area that were not taken, and why.
     pub(crate) left: Vec<(String, Left)>,
     /// The last row that was looked at, if a bound stopped the claim before the table's end.
     pub(crate) more_after: Option<i64>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::config;
 use crate::error::{Error, Kind, Result};
 
-use super::batch::{Batch, Left, Scope, Wanted};
+use super::batch::{Area, Batch, Left, Wanted};
 use super::fetch::Fetched;
 use super::order::{Locked, Ours};
 
@@ -29,8 +29,8 @@ pub(crate) trait Ask {
     /// Opens the transaction, and lists the keys that are held back for a while.
     fn begin_walk(&mut self) -> Result<Vec<String>>;
     fn rollback(&mut self) -> Result<()>;
-    /// Locks the next due rows of the scope.
-    fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>>;
+    /// Locks the next due rows of the area.
+    fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>>;
     /// The first unfinished rows of each key, one more than are locked: the key's place, and the row's id.
     fn order(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches locked rows. Both lists are in id order.
@@ -44,7 +44,7 @@ pub(crate) trait Ask {
 /// One claim's search for rows.
 #[derive(Clone)]
 pub(crate) struct Search {
-    scope: Scope,
+    area: Area,
     pub(super) rows_max: usize,
     bytes_max: usize,
     tries: usize,
@@ -54,7 +54,7 @@ pub(crate) struct Search {
 impl Search {
     pub(crate) fn new(wanted: &Wanted, config: &config::Claim, rows_fitting: usize) -> Self {
         Self {
-            scope: wanted.scope.clone(),
+            area: wanted.area.clone(),
             rows_max: wanted.rows_max,
             bytes_max: config.batch_bytes,
             tries: 0,
@@ -63,7 +63,7 @@ impl Search {
     }
 
     pub(super) fn begin(&mut self, ask: &mut impl Ask) -> Result<()> {
-        let Scope::Walk { fresh: true, barred, .. } = &mut self.scope else { return ask.begin() };
+        let Area::Walk { fresh: true, barred, .. } = &mut self.area else { return ask.begin() };
         self.batch.barred = ask.begin_walk()?;
         barred.extend(self.batch.barred.iter().cloned());
         Ok(())
@@ -73,10 +73,10 @@ impl Search {
     pub(super) fn lock(&mut self, ask: &mut impl Ask) -> Result<Vec<Locked>> {
         loop {
             let asked = self.rows_max.min(self.batch.rows_fitting);
-            if let Scope::Keys(names) | Scope::Events(names) = &mut self.scope {
+            if let Area::Keys(names) | Area::Events(names) = &mut self.area {
                 self.batch.unasked.extend(names.drain(asked.min(names.len())..));
             }
-            let mut rows = ask.lock(&self.scope, asked)?;
+            let mut rows = ask.lock(&self.area, asked)?;
             rows.sort_by_key(|row| row.id);
             let (fit, bytes) = within(&rows, self.bytes_max);
             // One event id may name several rows, and less than one cannot be asked for.
@@ -118,7 +118,7 @@ impl Search {
         self.batch.barred.extend(barred.iter().cloned());
         self.explain_left(ask)?;
         ask.rollback()?;
-        let (Scope::Walk { after, barred: known, .. }, Some(last)) = (&mut self.scope, self.batch.more_after)
+        let (Area::Walk { after, barred: known, .. }, Some(last)) = (&mut self.area, self.batch.more_after)
         else {
             return Ok(false);
         };
@@ -139,7 +139,7 @@ impl Search {
 
     /// Stage 1 tells its callers why their events were not taken.
     fn explain_left(&mut self, ask: &mut impl Ask) -> Result<()> {
-        let Scope::Events(event_ids) = &self.scope else { return Ok(()) };
+        let Area::Events(event_ids) = &self.area else { return Ok(()) };
         let taken: HashSet<&String> = self.batch.events.iter().map(|(event, _)| &event.event_id).collect();
         let others: Vec<String> = event_ids.iter().filter(|id| !taken.contains(id)).cloned().collect();
         if !others.is_empty() {

@@ -13,7 +13,7 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::sql;
 
 use super::ask::{Asker, locked};
-use super::batch::{Batch, Left, Scope};
+use super::batch::{Area, Batch, Left};
 use super::fetch::{Fetched, lossy};
 use super::order::Locked;
 use super::search::{Ask, Search};
@@ -53,7 +53,7 @@ struct Careful<'a> {
     asker: Asker<'a>,
     /// By row, with the reason.
     unreadable: HashMap<i64, String>,
-    /// Event ids of the scope that the database's encoding cannot hold.
+    /// Event ids of the area that the database's encoding cannot hold.
     unstorable: Vec<String>,
 }
 
@@ -101,18 +101,18 @@ impl Ask for Careful<'_> {
         self.asker.rollback()
     }
 
-    fn lock(&mut self, scope: &Scope, rows_max: usize) -> Result<Vec<Locked>> {
-        let blind = |asker: &mut Asker<'_>, scope: &Scope| -> Result<Vec<i64>> {
-            asker.lock_within(sql!("query/claim_blind"), scope, rows_max, |row| row.try_get(0))
+    fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
+        let blind = |asker: &mut Asker<'_>, area: &Area| -> Result<Vec<i64>> {
+            asker.lock_within(sql!("query/claim_blind"), area, rows_max, |row| row.try_get(0))
         };
-        let ids = match scope {
-            Scope::Events(all) => {
+        let ids = match area {
+            Area::Events(all) => {
                 let (ids, bad) =
-                    self.in_halves(all, |asker, part| blind(asker, &Scope::Events(part.into())))?;
+                    self.in_halves(all, |asker, part| blind(asker, &Area::Events(part.into())))?;
                 self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
                 ids
             }
-            _ => blind(&mut self.asker, scope)?,
+            _ => blind(&mut self.asker, area)?,
         };
         let (mut rows, bad) = self.in_halves(&ids, |asker, ids| {
             asker.query_due(sql!("query/claim_sizes"), &[(&ids, Type::INT8_ARRAY)], locked)

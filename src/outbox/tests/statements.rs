@@ -10,7 +10,7 @@ use super::sessions::Wire;
 use crate::outbox::claim::fetch::Fetched;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::search::{Ask, SPAN_ROWS};
-use crate::outbox::{Left, PassedOver, Scope, Wanted};
+use crate::outbox::{Area, Left, PassedOver, Wanted};
 
 pub(super) struct Asker<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
@@ -48,7 +48,7 @@ impl Ask for Asker<'_, '_> {
         })
     }
 
-    fn lock(&mut self, scope: &Scope, asked: usize) -> Result<Vec<Locked>> {
+    fn lock(&mut self, area: &Area, asked: usize) -> Result<Vec<Locked>> {
         let (config, session, drain_age) =
             (&self.wire.config, self.session, micros(clock::since(self.wanted.drain_began)));
         let (relay, passed_over) = (self.wire.relay, &self.wanted.passed_over.rows);
@@ -56,30 +56,41 @@ impl Ask for Asker<'_, '_> {
         let seen = |rows: &mut Rows| {
             let is_due = |it: &&Row| it.is_due(config, rows.now, drain_age);
             let due = rows.rows.iter().filter(is_due);
-            let seen: Vec<(i64, Option<&'static str>)> = match scope {
-                Scope::Walk { after, barred, .. } => {
+            let seen: Vec<(i64, Option<&'static str>)> = match area {
+                Area::Walk { after, barred, .. } => {
                     let is_barred = |it: &&Row| it.key.is_some_and(|key| barred.iter().any(|it| it == key));
                     due.filter(|it| it.id > *after && !is_barred(it) && !passed_over.contains(&it.id))
                         .map(|it| (it.id, it.key))
                         .collect()
                 }
-                Scope::Keys(keys) => due
+                Area::Newest { barred } => {
+                    let is_head =
+                        |key, id| rows.holding(key, config.on_dead).next().is_some_and(|it| it.id == id);
+                    due.rev()
+                        .filter(|it| !passed_over.contains(&it.id))
+                        .filter(|it| {
+                            it.key.is_none_or(|key| !barred.contains(&key.into()) && is_head(key, it.id))
+                        })
+                        .map(|it| (it.id, it.key))
+                        .collect()
+                }
+                Area::Keys(keys) => due
                     .filter(|it| keys.iter().any(|key| it.key == Some(key)))
                     .filter(|it| !passed_over.contains(&it.id))
                     .map(|it| (it.id, it.key))
                     .collect(),
-                Scope::Events(ids) => {
+                Area::Events(ids) => {
                     due.filter(|it| ids.contains(&it.event_id())).map(|it| (it.id, it.key)).collect()
                 }
             };
             (rows.now, seen)
         };
         let (began, seen) = self.wire.begin_to_ask(session, seen)?;
-        let each = match scope {
-            Scope::Keys(keys) => (asked / keys.len().max(1)).max(1),
+        let each = match area {
+            Area::Keys(keys) => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,
         };
-        let most = if matches!(scope, Scope::Walk { .. }) { asked } else { usize::MAX };
+        let most = if matches!(area, Area::Walk { .. } | Area::Newest { .. }) { asked } else { usize::MAX };
         let lock = |rows: &mut Rows| {
             let mut locked: Vec<Locked> = Vec::new();
             for (id, key) in seen {

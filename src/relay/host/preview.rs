@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::error::Result;
 use crate::event::{Event, Payload};
 use crate::message::Message;
-use crate::outbox::{Claim, Outbox, Scope, Wanted};
+use crate::outbox::{Area, Claim, Outbox, Wanted};
 use crate::policy::{Settlement, end, settlement};
 
 use crate::relay::walk::START;
@@ -79,8 +79,8 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
     let mut seen = Preview { more: true, ..Preview::default() };
     let (mut after, mut barred) = (START, Vec::new());
     for look in 0..LOOKS_MAX {
-        let scope = Scope::Walk { after, fresh: look == 0, barred: barred.clone() };
-        let (claim, mut batch) = outbox.claim_batch(&Wanted::new(scope, limit, std::time::Instant::now()))?;
+        let area = Area::Walk { after, fresh: look == 0, barred: barred.clone() };
+        let (claim, mut batch) = outbox.claim_batch(&Wanted::new(area, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;
         barred.extend(batch.barred);
         for (event, payload) in batch.events {

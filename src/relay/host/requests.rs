@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::event::{Event, Tally};
-use crate::outbox::{Batch, Left, Scope};
+use crate::outbox::{Area, Batch, Left};
 use crate::policy::Settlement;
 
 use super::stage1::Answer;
@@ -130,7 +130,7 @@ impl Source for Requests {
         self.began = Instant::now();
     }
 
-    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy: Vec<String>) -> Option<Scope> {
+    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy: Vec<String>) -> Option<Area> {
         while self.waiting.len() < rows_max && self.began.elapsed() < DRAIN_MAX {
             match self.inbox.try_recv() {
                 Ok(request) => self.take_in(request),
@@ -140,10 +140,10 @@ impl Source for Requests {
         self.busy = busy.into_iter().collect();
         let firsts = std::iter::from_fn(|| self.waiting.pop_first());
         let event_ids: Vec<String> = firsts.map(|(_, event_id)| event_id).take(rows_max).collect();
-        (!event_ids.is_empty()).then_some(Scope::Events(event_ids))
+        (!event_ids.is_empty()).then_some(Area::Events(event_ids))
     }
 
-    fn saw(&mut self, _: &Scope, batch: &Batch, _: Duration) {
+    fn saw(&mut self, _: &Area, batch: &Batch, _: Duration) {
         self.look_again(batch.unasked.iter().cloned());
         for (event, _) in &batch.events {
             if let Some(open) = self.open.get_mut(&event.event_id) {
@@ -168,8 +168,8 @@ impl Source for Requests {
         }
     }
 
-    fn missed(&mut self, scope: Scope) {
-        if let Scope::Events(event_ids) = scope {
+    fn missed(&mut self, area: Area) {
+        if let Area::Events(event_ids) = area {
             self.look_again(event_ids);
         }
     }

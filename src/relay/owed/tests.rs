@@ -133,7 +133,7 @@ fn a_confirm_is_good_for_one_event_and_one_retry() {
         [(7, first, 0), (8, first, 1), (7, Some("re-sent by hand; was FAILED"), 1)]
     {
         let mut batch = batch(1, identity, last_error);
-        owed.leave_out_sent(&mut batch, &Wanted::new(Scope::Events(vec![]), 1, clock::now()));
+        owed.leave_out_sent(&mut batch, &Wanted::new(Area::Events(vec![]), 1, clock::now()));
         assert_eq!((batch.events.len(), batch.left.len()), (sent, 1 - sent), "{identity} {last_error:?}");
     }
 }
@@ -194,7 +194,7 @@ fn stage_1_leaves_a_row_and_its_followers_to_the_lost_claim_that_is_still_sendin
         (Event { ordering_key: Some(key.into()), ..Event::new(id, "01", "t") }, Payload::Missing)
     };
     let mut batch = Batch { events: vec![event(1, "a"), event(2, "a"), event(3, "b")], ..Batch::default() };
-    let mut wanted = Wanted::new(Scope::Events(vec![]), 3, clock::now());
+    let mut wanted = Wanted::new(Area::Events(vec![]), 3, clock::now());
     wanted.passed_over.rows.push(1);
     owing(0).leave_out_sent(&mut batch, &wanted);
     assert_eq!((batch.events, batch.left.len()), (vec![event(3, "b")], 2));

@@ -10,17 +10,17 @@ use crate::outbox::Chain;
 const BEAT: Duration = Duration::from_secs(3600);
 
 /// A look that goes on behind a row.
-fn walked(after: i64, barred: &[&str]) -> Option<Scope> {
-    Some(Scope::Walk { after, fresh: false, barred: strings(barred) })
+fn walked(after: i64, barred: &[&str]) -> Option<Area> {
+    Some(Area::Walk { after, fresh: false, barred: strings(barred) })
 }
 
 /// The first look of a walk, behind a row.
-fn began(after: i64, barred: &[&str]) -> Option<Scope> {
-    Some(Scope::Walk { after, fresh: true, barred: strings(barred) })
+fn began(after: i64, barred: &[&str]) -> Option<Area> {
+    Some(Area::Walk { after, fresh: true, barred: strings(barred) })
 }
 
-fn keys(keys: &[&str]) -> Option<Scope> {
-    Some(Scope::Keys(strings(keys)))
+fn keys(keys: &[&str]) -> Option<Area> {
+    Some(Area::Keys(strings(keys)))
 }
 
 fn strings(keys: &[&str]) -> Vec<String> {
@@ -49,33 +49,33 @@ fn sight(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
 struct Tested {
     walk: Walk,
     /// Where it looked last.
-    scope: Option<Scope>,
+    area: Option<Area>,
 }
 
 impl Tested {
     fn new() -> Self {
-        Self { walk: Walk::new(), scope: None }
+        Self { walk: Walk::new(), area: None }
     }
 
     /// The next look while nothing is in flight.
-    fn look(&mut self) -> Option<Scope> {
+    fn look(&mut self) -> Option<Area> {
         self.look_at(BEAT, 100, false, &[])
     }
 
     /// The next look while claims are in flight, with these keys.
-    fn look_beside(&mut self, busy: &[&str]) -> Option<Scope> {
+    fn look_beside(&mut self, busy: &[&str]) -> Option<Area> {
         self.look_at(BEAT, 100, true, busy)
     }
 
-    fn look_at(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: &[&str]) -> Option<Scope> {
-        self.scope = sorted(self.walk.next(beat, rows_max, in_flight, strings(busy)));
-        self.scope.clone()
+    fn look_at(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: &[&str]) -> Option<Area> {
+        self.area = sorted(self.walk.next(beat, rows_max, in_flight, strings(busy)));
+        self.area.clone()
     }
 
     /// The last look brought this, and took as long.
     fn saw(&mut self, sight: Batch, took: Duration) {
-        let scope = self.scope.take().expect("there was a look");
-        self.walk.saw(&scope, &sight, took);
+        let area = self.area.take().expect("there was a look");
+        self.walk.saw(&area, &sight, took);
     }
 
     /// The last look brought events of these keys, the first of them in this row.
@@ -115,11 +115,11 @@ impl Tested {
     }
 }
 
-fn sorted(scope: Option<Scope>) -> Option<Scope> {
-    scope.map(|it| match it {
-        Scope::Walk { after, fresh, mut barred } => {
+fn sorted(area: Option<Area>) -> Option<Area> {
+    area.map(|it| match it {
+        Area::Walk { after, fresh, mut barred } => {
             barred.sort();
-            Scope::Walk { after, fresh, barred }
+            Area::Walk { after, fresh, barred }
         }
         keys => keys,
     })
@@ -334,10 +334,10 @@ fn a_walk_from_the_start_that_took_long_is_rare() {
 fn a_walk_that_has_found_nothing_yet_goes_on_in_the_next_tick() {
     let mut walk = Walk::new();
     walk.begin();
-    let scope = walk.next(BEAT, 100, false, Vec::new());
-    assert_eq!(scope, began(START, &[]));
+    let area = walk.next(BEAT, 100, false, Vec::new());
+    assert_eq!(area, began(START, &[]));
     let nothing = &sight(None, Some(70));
-    walk.saw(&scope.unwrap(), nothing, Duration::ZERO);
+    walk.saw(&area.unwrap(), nothing, Duration::ZERO);
     walk.begin();
     assert_eq!(walk.next(Duration::ZERO, 100, false, Vec::new()), walked(70, &[]));
     // Once it has come to the end, the next one starts over.

@@ -119,16 +119,18 @@ impl Simulation {
         }
         let busy = relay.flights.iter().flat_map(|it| &it.chains).map(|it| it.key.to_owned()).collect();
         let (batch, in_flight) = (relay.batch, !relay.flights.is_empty());
-        let Some(scope) = relay.walk.next(self.beat, batch, in_flight, busy) else {
+        let Some(area) = relay.walk.next(self.beat, batch, in_flight, busy) else {
             relay.over = !in_flight && relay.walk.is_over();
             return;
         };
-        let (walked, mut after, mut barred, asked) = match scope.clone() {
-            Scope::Walk { after, barred, .. } => (true, after, barred, vec![]),
-            Scope::Keys(keys) => (false, 0, vec![], keys),
-            Scope::Events(_) => panic!("a walk names no events"),
+        let (walked, mut after, mut barred, asked) = match area.clone() {
+            Area::Walk { after, barred, .. } => (true, after, barred, vec![]),
+            Area::Keys(keys) => (false, 0, vec![], keys),
+            // Only after a second of real time. The relay's own simulation models it.
+            Area::Newest { .. } => (false, 0, vec![], vec![]),
+            Area::Events(_) => panic!("a walk names no events"),
         };
-        if matches!(scope, Scope::Walk { fresh: true, .. }) {
+        if matches!(area, Area::Walk { fresh: true, .. }) {
             relay.seen = self.rows.len();
         }
         let mut found = Vec::new();
@@ -152,7 +154,7 @@ impl Simulation {
         let keys: Option<Vec<&str>> = flight.as_ref().map(|it| it.chains.iter().map(|it| it.key).collect());
         let batch = Batch { barred: found, ..sight(first.zip(keys.as_deref()), more_after) };
         let took = if self.flights % 4 == 0 { BEAT } else { Duration::ZERO };
-        relay.walk.saw(&scope, &batch, took);
+        relay.walk.saw(&area, &batch, took);
         relay.flights.extend(flight);
     }
 
