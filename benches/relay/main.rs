@@ -2,7 +2,8 @@
 //!
 //! Rates depend on the machine, so each figure stands beside one that was measured in the same run. The run ends with one
 //! table of them all, which is in `benches/FIGURES.md` then. Words after `cargo bench --bench relay --` choose groups of
-//! figures: `versus`, `drain`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `curves`; `plots` measures nothing and
+//! figures: `versus`, `drain`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `writers`, `curves`;
+//! `plots` measures nothing and
 //! draws the curves that were measured last. With `OUTBOXD_BENCH_FULL=1` the slow link carries all of its 1,000 events, which takes 100 s instead of
 //! 20 s, and the table holds 7 million rows instead of 700,000, which takes some minutes and 5 GB.
 
@@ -35,6 +36,7 @@ mod order;
 mod restart;
 mod table;
 mod versus;
+mod writers;
 
 use ground::Ground;
 use page::Page;
@@ -42,7 +44,7 @@ use page::Page;
 /// Measures one group of figures, and puts them onto the page.
 type Measure = fn(&Ground, &mut Page);
 
-const GROUPS: [(&str, Measure); 9] = [
+const GROUPS: [(&str, Measure); 10] = [
     ("versus", versus::measure),
     ("drain", drain::measure),
     ("table", table::measure),
@@ -51,6 +53,7 @@ const GROUPS: [(&str, Measure); 9] = [
     ("restart", restart::measure),
     ("network", network::measure),
     ("embedded", embedded::measure),
+    ("writers", writers::measure),
     ("curves", curves::measure),
 ];
 
