@@ -68,7 +68,7 @@ fn has_pages_and_links(root: &Path, listing: &str) {
 }
 
 fn cargo(arguments: &[&str]) -> String {
-    succeeds(Command::new(env!("CARGO")).args(arguments).arg("--frozen"))
+    succeeds(Command::new(env!("CARGO")).args(arguments).arg("--locked"))
 }
 
 #[test]
