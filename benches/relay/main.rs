@@ -2,7 +2,7 @@
 //!
 //! Rates depend on the machine, so each figure stands beside one that was measured in the same run. The run ends with one
 //! table of them all, which is in `benches/FIGURES.md` then. Words after `cargo bench --bench relay --` choose groups of
-//! figures: `versus`, `drain`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `writers`, `curves`;
+//! figures: `versus`, `drain`, `backlog`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `writers`, `curves`;
 //! `plots` measures nothing and
 //! draws the curves that were measured last. With `OUTBOXD_BENCH_FULL=1` the slow link carries all of its 1,000 events, which takes 100 s instead of
 //! 20 s, and the table holds 7 million rows instead of 700,000, which takes some minutes and 5 GB.
@@ -24,6 +24,7 @@ mod harness;
 mod page;
 
 mod account;
+mod backlog;
 mod bare;
 mod cpu;
 mod curves;
@@ -44,9 +45,10 @@ use page::Page;
 /// Measures one group of figures, and puts them onto the page.
 type Measure = fn(&Ground, &mut Page);
 
-const GROUPS: [(&str, Measure); 10] = [
+const GROUPS: [(&str, Measure); 11] = [
     ("versus", versus::measure),
     ("drain", drain::measure),
+    ("backlog", backlog::measure),
     ("table", table::measure),
     ("order", order::measure),
     ("deletion", deletion::measure),
