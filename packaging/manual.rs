@@ -54,7 +54,8 @@ fn command_page(command: &Command, folder: &Path) -> io::Result<()> {
     man.render(&mut file)?;
     let mut page = Roff::new();
     let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    verbatim(&mut page, "EXAMPLES", after_help.trim_start_matches("Examples:\n"));
+    let examples = after_help.trim_start_matches("Examples:\n").split("\n\nManual:").next();
+    verbatim(&mut page, "EXAMPLES", examples.unwrap_or_default());
     see_also(&mut page, "outboxd.toml(5)", "Exit codes and JSON fields", "commands.md");
     page.to_writer(&mut file)
 }
