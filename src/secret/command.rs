@@ -80,6 +80,10 @@ impl PasswordCommand {
         let unusable = |why: &str| {
             self.error(Kind::Denied(server), why).with_remedy("its first line must be the password alone")
         };
+        let failed = |why: &str| {
+            self.error(Kind::Unavailable(server), &format!("{why}{}", said()))
+                .with_remedy("try it by hand, as the relay's user")
+        };
         match ran.end {
             End::TimedOut => Err(self.timed_out(server, &said())),
             End::TooMuchOutput => Err(unusable(&format!("printed more than {OUTPUT_MAX} bytes"))),
@@ -87,9 +91,9 @@ impl PasswordCommand {
             End::Exited(status) if status.code() == Some(NOT_FOUND) => Err(self
                 .error(Kind::Denied(server), "names a program that was not found")
                 .with_remedy("install it, or give its full path")),
-            End::Exited(status) if !status.success() => Err(self
-                .error(Kind::Unavailable(server), &format!("failed ({status}){}", said()))
-                .with_remedy("try it by hand, as the relay's user")),
+            End::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
+            // In `curl | jq`, a server that is down leaves no exit code.
+            End::Exited(_) if ran.stdout.trim_ascii().is_empty() => Err(failed("printed no password")),
             End::Exited(_) => {
                 first_line(&ran.stdout).map_err(|why| unusable(&format!("printed {why}{}", said())))
             }
@@ -116,7 +120,7 @@ fn first_line(output: &[u8]) -> std::result::Result<String, String> {
     let line = output.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
     let line = std::str::from_utf8(line).map_err(|_| "a line that is not UTF-8")?;
     match line.trim_start_matches('\u{feff}') {
-        "" => Err("no password".into()),
+        "" => Err("an empty first line".into()),
         "{" | "[" => Err("JSON".into()),
         line if line.len() > PASSWORD_MAX => Err(format!("a line of more than {PASSWORD_MAX} bytes")),
         line if line.contains(['\0', '\u{1b}']) => Err("a line with control characters".into()),

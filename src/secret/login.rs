@@ -8,6 +8,10 @@ use crate::error::{Error, Kind, Result, Server};
 use super::Secret;
 use super::command::expiry;
 
+/// RabbitMQ 3.10 closes the connection, as for a wrong password, if the login's frame has more than 4096 bytes. About 200
+/// of them are not the password's.
+const LONG_TOKEN: usize = 3800;
+
 /// The current URL and password.
 pub(crate) struct Login {
     pub(crate) url: String,
@@ -67,6 +71,12 @@ impl Login {
         } else if self.source.file.as_ref().is_some_and(|it| it.is_copy()) {
             login.push_str("; if they have changed, restart the service, so that systemd copies them again");
         }
+        let bytes = self.password.as_deref().or(password_in(&self.url)).map_or(0, str::len);
+        if self.server == Server::Broker && bytes > LONG_TOKEN {
+            login = format!(
+                "{login}; a token of {bytes} bytes may be too long for it (its log: frame_too_large)"
+            );
+        }
         let renamed = |text: &str| {
             let usual = format!("user and password in {variable}");
             let parts =
@@ -101,6 +111,16 @@ mod tests {
     use base64::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_refused_token_is_suspected_of_its_length() {
+        for (bytes, expected) in [(3000, false), (5000, true)] {
+            let secret = Secret::new(format!("amqp://u:{}@mq", "x".repeat(bytes)));
+            let login = secret.login(Server::Broker, Duration::ZERO).unwrap();
+            let refused = Error::new(Kind::Denied(Server::Broker), "check user and password in AMQP_URL");
+            assert_eq!(login.explain(refused).what().contains("too long"), expected);
+        }
+    }
 
     #[test]
     fn only_systemds_copy_needs_a_restart() {

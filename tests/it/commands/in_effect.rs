@@ -10,7 +10,7 @@ fn each_setting_is_shown_with_the_origin_that_wins() {
     let folder = Folder::new();
     let file =
         folder.write("o.toml", "workers = 1\nwindow = 7\n[[route]]\nevent_type = 'a.*'\nexchange = 'x'");
-    let amqp = folder.write("amqp", &format!("amqp://app:{PASSWORD}@127.0.0.1:1/shop"));
+    let amqp = folder.write("amqp", &format!("amqp://app:{PASSWORD}@127.0.0.1:1,[::1]:2/shop"));
     let command = format!("echo {PASSWORD} >{}", folder.path("ran"));
     let environment = [
         ("OUTBOXD_CONFIG", file.as_str()),
@@ -28,7 +28,7 @@ fn each_setting_is_shown_with_the_origin_that_wins() {
     let json: Value = ends(0, &["config", "--listen", "--json"], &environment).stdout.parse().unwrap();
     for (name, value, origin) in [
         ("database_url", "127.0.0.1:1/app", Some("PGHOST")),
-        ("amqp_url", "127.0.0.1:1/shop", Some(&format!("AMQP_URL_FILE ({amqp})"))),
+        ("amqp_url", "127.0.0.1:1,[::1]:2/shop", Some(&format!("AMQP_URL_FILE ({amqp})"))),
         ("amqp_password_command", "(hidden)", Some("AMQP_PASSWORD_COMMAND")),
         ("PGPASSWORD", "(hidden)", Some("PGPASSWORD")),
         ("workers", "3", Some("OUTBOXD_WORKERS")),

@@ -18,7 +18,7 @@ fn a_failure_is_told_in_the_commands_words_and_without_its_output() {
         ("set -x; test PW = x", 69, "failed (exit status: 1)"),
         ("echo PW; kill -s KILL $$", 69, "SIGKILL"),
         ("PW", 77, "names a program that was not found"),
-        ("cat", 77, "printed no password"),
+        ("cat", 69, "printed no password"),
         ("echo {; echo PW", 77, "printed JSON"),
         ("yes PW", 77, "printed more than"),
         ("yes PW >&2", 77, "printed more than"),
