@@ -8,7 +8,7 @@ use crate::clock;
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// After a slow one the pause is so many times its duration.
-const REST: u32 = 30;
+const REST: u32 = 20;
 
 /// The backlog gets at least so many claims in between, however slow they are.
 const CLAIMS_BETWEEN: u32 = 3;
