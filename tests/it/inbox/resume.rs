@@ -7,7 +7,7 @@ use outboxd::route::Unroutable;
 use serde_json::json;
 
 use super::shop::{AUDIT, REPLAY, Shop, named, pipe};
-use crate::harness::{AmqpValue, Direction, Proxy, wait_until};
+use crate::harness::{AmqpValue, Direction, Pooler, Proxy, wait_until};
 use crate::world::DEADLINE;
 
 fn with_window(shop: &Shop, window: usize) -> Config {
@@ -23,10 +23,13 @@ fn proxied(shop: &Shop) -> (Proxy, String) {
     (proxy, url.into())
 }
 
+/// Through a transaction pooler, where a session's lock would outlive its owner.
 #[test]
 fn a_killed_replay_goes_on_and_keeps_others_out_while_it_lives() {
     let mut shop = Shop::with(1000);
     shop.handled("id <= 300");
+    let pooler = Pooler::to(url::Url::parse(&shop.world.database.url).unwrap().port().unwrap(), &[]);
+    shop.world.database.url = pooler.url(&shop.world.database.name);
     let (proxy, url) = proxied(&shop);
     let flags = "--window 10 --rate 100 --publish-timeout 5m";
     let replay = shop.start(&format!("AMQP_URL={url} exec {REPLAY} {flags} --ids <({AUDIT} --json)"));
