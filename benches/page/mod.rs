@@ -29,12 +29,14 @@ const MEASURED: &str = "**<br>";
 const GROUP_END: &str = " | | | | | |";
 
 /// The page's order; what is not in here comes last.
-const ORDER: [&str; 11] = [
+const ORDER: [&str; 13] = [
     "versus",
     "drain",
     "curves",
     "table",
     "order",
+    "writers",
+    "backlog",
     "deletion",
     "restart",
     "network",
