@@ -1,7 +1,5 @@
 //! The outbox's sessions: reused while they are young, and opened ahead for a backlog.
 
-pub(super) mod peers;
-
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,6 +10,7 @@ use crate::config::{Claim as ClaimConfig, Database};
 use crate::error::Result;
 
 use super::connect::session::{DatabaseSession, Opening};
+use super::inspect::Peer;
 use super::sql::Statements;
 use super::{Outbox, table};
 
@@ -32,8 +31,8 @@ pub(super) struct Pool {
     /// Counts the sessions wherever they are: each holds a weak reference.
     members: Arc<()>,
     /// What sessions show to other relays, and what the last one saw of them.
-    facts: Vec<String>,
-    peers: Option<Vec<peers::Peer>>,
+    pub(super) facts: Vec<String>,
+    pub(super) peers: Option<Vec<Peer>>,
 }
 
 /// A session on a table that was looked at, with the statements that fit it.
@@ -41,7 +40,7 @@ pub(super) struct Ready {
     pub(super) session: DatabaseSession,
     pub(super) statements: Arc<Statements>,
     opened: Instant,
-    has_met_peers: bool,
+    pub(super) has_met_peers: bool,
     _member: Weak<()>,
 }
 

@@ -1,7 +1,8 @@
-//! The questions that `check` asks the database. Writes nothing, decides nothing.
+//! The questions that `check` asks the database, and one that relays ask too. Writes nothing, decides nothing.
 //!
 //! Unlike the outbox itself it does not need the table to be there, or complete.
 
+mod peers;
 mod rows;
 mod server;
 mod table;
@@ -16,6 +17,7 @@ use super::sql::Fit;
 use super::table::Queried;
 
 pub use super::table::advice::Suggestion;
+pub(super) use peers::Peer;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 

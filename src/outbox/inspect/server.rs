@@ -9,9 +9,9 @@ use crate::error::{Kind, Result};
 use crate::outbox::table::Queried;
 
 use super::Inspector;
+use super::peers::{self, Peer};
 use crate::outbox::connect::session::Opening;
 use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
-use crate::outbox::pool::peers::{self, Peer};
 use crate::outbox::sql::{limits_begin, quoted_table, sql};
 
 /// How often the clock is read. The fastest answer is the most exact.

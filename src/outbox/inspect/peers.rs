@@ -4,11 +4,9 @@ use postgres::Client;
 use postgres::types::Type;
 
 use crate::error::Result;
-use crate::outbox::Outbox;
 use crate::outbox::sql::{quoted_table, sql};
 use crate::outbox::table::Queried;
-
-use super::Ready;
+use crate::outbox::{Outbox, Ready};
 
 /// Another session in words, and for each of our facts whether it shows the same.
 pub(crate) type Peer = (String, Vec<bool>);
@@ -24,7 +22,7 @@ impl Outbox {
         self.pool.peers.take()
     }
 
-    pub(super) fn meet_peers(&mut self, ready: &mut Ready) -> Result<()> {
+    pub(in crate::outbox) fn meet_peers(&mut self, ready: &mut Ready) -> Result<()> {
         if self.pool.facts.is_empty() || std::mem::replace(&mut ready.has_met_peers, true) {
             return Ok(());
         }
@@ -38,7 +36,7 @@ impl Outbox {
 }
 
 /// Without an `application_name` the session shows nothing itself.
-pub(in crate::outbox) fn read(
+pub(super) fn read(
     client: &mut Client,
     table: &str,
     facts: &[String],
