@@ -19,7 +19,7 @@ use super::health;
 use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
 use plot::Plot;
-use verdict::Banner;
+use verdict::{Banner, Severity};
 use words::{ago, clock, count, escape, rate, time};
 
 const STYLE: &str = include_str!("page/style.css");
@@ -306,6 +306,10 @@ impl Page<'_> {
             html += "<div class=\"commands\">";
             it.commands.iter().for_each(|line| html += &copyable(line));
             html += "</div></section>";
+        }
+        if verdicts.iter().any(|it| it.level != Severity::Good) {
+            html += "<p class=\"faint note\">Run commands with this relay's <code>--config</code> and URLs. Without them \
+                they use <code>/etc/outboxd/outboxd.toml</code>, which may be another relay's.</p>";
         }
         html
     }

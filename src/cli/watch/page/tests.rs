@@ -106,6 +106,7 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
         "outboxd retry --id row:7",
         "<p>refused</p><p>Nothing is lost. The relay goes on by itself",
         "--head</code><span class=\"faint\">gives it up: the event is never sent",
+        "with this relay's <code>--config</code>",
         "12,345",
         "back 2 times",
     ] {
