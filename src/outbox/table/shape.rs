@@ -221,7 +221,11 @@ impl Shape {
     }
 
     pub(crate) fn fit(&self) -> Fit {
-        Fit { payload_text: self.payload().as_text(), last_error_max: self.last_error_max() }
+        Fit {
+            payload_text: self.payload().as_text(),
+            last_error_max: self.last_error_max(),
+            ..Fit::default()
+        }
     }
 
     fn lacking(&self, wanted: &[(&'static str, &[&str])]) -> Vec<&'static str> {
