@@ -33,6 +33,7 @@ const CHANNEL_MAX: u16 = 64;
 const CLIENT_MARGIN: Duration = Duration::from_secs(5);
 
 /// RabbitMQ refuses a login by closing the connection after three silent seconds.
+const REFUSAL_MIN: Duration = Duration::from_millis(2500);
 const REFUSAL_MAX: Duration = Duration::from_secs(4);
 
 /// What is the same for every node.
@@ -59,9 +60,9 @@ impl Handshake {
         let kill = Arc::new(KillSwitch::new(&socket).map_err(broken)?);
         let (greeting, (sender, connected)) = (Arc::new(Greeting::new()), bounded(1));
         let work = {
-            let (this, host, deadline) = (self.clone(), host.clone(), share.deadline);
+            let (this, host, share) = (self.clone(), host.clone(), *share);
             let (kill, greeting) = (Arc::clone(&kill), Arc::clone(&greeting));
-            move || drop(sender.send(this.log_in(&host, socket, kill, &greeting, deadline)))
+            move || drop(sender.send(this.log_in(&host, socket, kill, &greeting, share)))
         };
         thread::Builder::new().name("outboxd-broker-open".into()).spawn(work).map_err(no_thread)?;
         let mut result = connected.recv_deadline(share.until);
@@ -81,9 +82,9 @@ impl Handshake {
         socket: TcpStream,
         kill: Arc<KillSwitch>,
         greeting: &Arc<Greeting>,
-        deadline: Instant,
+        share: Share,
     ) -> Result<Client> {
-        let address = &self.address;
+        let (address, began) = (&self.address, Instant::now());
         let stream: Box<dyn Plain> = Box::new(socket.try_clone().map_err(broken)?);
         // Our stream has to stand above TLS, so the handshake is ours too. It may block here.
         #[cfg(feature = "tls")]
@@ -104,11 +105,19 @@ impl Handshake {
             .channel_max(CHANNEL_MAX)
             .frame_max(FRAME_MAX)
             // Our deadline must come first: the client would report a silent broker as a refused login.
-            .connection_timeout(Some(deadline.saturating_duration_since(Instant::now()) + CLIENT_MARGIN));
+            .connection_timeout(Some(share.deadline.saturating_duration_since(began) + CLIENT_MARGIN));
         let tuning = ConnectionTuning::default().mem_channel_bound(FRAMES_QUEUED_MAX);
         Connection::insecure_open_stream(guard, options, tuning)
             .and_then(|connection| Client::new(connection, kill, greeting.frame_max.load(Ordering::Relaxed)))
-            .map_err(|error| opening_failed(address, &error))
+            .map_err(|error| match error {
+                // Too soon for a refusal: this node is going down, and another may work.
+                amiquip::Error::InvalidCredentials
+                    if !share.is_only_node && began.elapsed() < REFUSAL_MIN =>
+                {
+                    unavailable("failed: it ended the connection during the login".into())
+                }
+                error => opening_failed(address, &error),
+            })
     }
 }
 

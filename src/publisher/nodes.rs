@@ -62,7 +62,7 @@ pub(super) struct Share {
     /// The end for all nodes together.
     pub(super) deadline: Instant,
     open_timeout: Duration,
-    is_only_node: bool,
+    pub(super) is_only_node: bool,
 }
 
 impl Share {

@@ -43,6 +43,8 @@ pub enum Behaviour {
     StallAfterStart,
     /// Sends Connection.Start, waits for the answer, sends Connection.Tune, then says nothing.
     StallAfterTune,
+    /// Sends Connection.Start, waits for the answer, and closes.
+    HangUpInLogin,
     /// Answers as a web server does, and closes.
     Garbage,
     /// Closes at once.
@@ -148,6 +150,10 @@ impl Shared {
                 return stream.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n");
             }
             Behaviour::StallAfterStart => stream.write_all(&start())?,
+            Behaviour::HangUpInLogin => {
+                stream.write_all(&start())?;
+                return self.hear(stream, HEADER + 1);
+            }
             Behaviour::StallAfterTune => {
                 stream.write_all(&start())?;
                 // The client's header, and the first byte of its answer; a frame comes in one piece or soon.

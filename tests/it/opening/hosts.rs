@@ -62,6 +62,16 @@ fn when_no_node_answers_the_error_has_the_reason_of_each() {
     assert!(told.contains(&format!(":{closed}: Connection refused")), "{told}");
 }
 
+#[test]
+fn a_node_that_goes_down_during_the_login_is_passed_over() {
+    let (mut world, dying) = (World::new(), Hostile::start(Behaviour::HangUpInLogin));
+    world.amqp_url = with_ports(&world.amqp_url, &[dying.port(), address_of(&world.amqp_url).port()]);
+    wait_until("it was tried first", DEADLINE, || {
+        Session::open(&config(&world).broker).unwrap().close(DEADLINE);
+        (dying.accepted() > 0).then_some(())
+    });
+}
+
 /// Each node's share of the time is shorter than the three seconds that the refusal takes.
 #[test]
 fn a_refused_login_is_tried_on_one_node() {
