@@ -7,7 +7,7 @@ use crate::config::{Broker, Parts};
 use crate::error::{Kind, Result};
 use crate::outbox::Inspector;
 use crate::problem::split;
-use crate::publisher::{self, Alarms, BrokerInfo, Presence, Session, Site, Survey};
+use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
 use crate::remedy;
 
 use super::routing::{Routed, There};
@@ -15,9 +15,6 @@ use super::{Finding, State, database};
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "3.10, 4.0 and 4.3";
-
-/// The longest wait for the connection to close.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Warns if a frozen relay can lose its claim and still keep its connection to the broker.
 pub(super) fn short_claim(parts: &Parts) -> Option<Finding> {

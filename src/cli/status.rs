@@ -1,12 +1,10 @@
 //! `outboxd status`: what the table holds, and whether both servers are there.
 
-use std::time::Duration;
-
 use outboxd::config::{Config, TableName};
 use outboxd::error::{Error, Result};
 use outboxd::outbox::{self, Backlog, Outbox, ServerInfo, StatusCount};
 use outboxd::problem::{Condition, Observed, Problem};
-use outboxd::publisher::{self, Alarms, BrokerInfo, Session};
+use outboxd::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use outboxd::remedy;
 use serde_json::{Map, Value, json};
 
@@ -16,9 +14,6 @@ use super::trouble::{self, Warnings};
 
 /// The statuses in the order of an event's life; others that the table holds follow.
 const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
-
-/// The longest wait for the broker's goodbye.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 struct Overview {
     table: TableName,

@@ -58,6 +58,9 @@ use crate::message::{Message, POSSIBLE_DUPLICATE};
 use crate::policy;
 use crate::reason::{Attempt, Reason};
 
+/// How long to wait for the broker's goodbye in [`Session::close`].
+pub const CLOSE_MAX: Duration = Duration::from_secs(2);
+
 /// Which event of which claim a message carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId {

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::problem::split;
-use crate::publisher::{Heard, State};
+use crate::publisher::{CLOSE_MAX, Heard, State};
 
 use super::drain::{Drain, drain};
 use super::leases::Leases;
@@ -18,7 +18,7 @@ use super::servers::{Broker, Connection, Rabbit, Table};
 use super::source::Source;
 use super::watch::{End, Phase};
 use super::{Stop, Tick, Trouble};
-use link::{CLOSE_MAX, Link};
+use link::Link;
 
 /// How often a tick replaces a connection that is lost under way. The events that were in flight go alone on the next one.
 const RECONNECTS: u32 = 3;

@@ -1,15 +1,10 @@
 //! The connection to the broker from drain to drain: when another one is opened, and where.
 
-use std::time::Duration;
-
 use crate::clock;
 use crate::config;
 use crate::error::Result;
-use crate::publisher::{Order, State, blocked};
+use crate::publisher::{CLOSE_MAX, Order, State, blocked};
 use crate::relay::servers::{Broker, Connection};
-
-/// The longest wait for the broker's goodbye.
-pub(super) const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Link<B: Broker> {
     broker: B,
