@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 /// The least time between two tries. Tools hand out a cached token until shortly before its end.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
+/// How often to look whether the next session is open.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Term {
     pub(crate) renew_at: Instant,
@@ -16,6 +19,11 @@ impl Term {
     pub(super) fn new(now: Instant, expires: Instant) -> Self {
         let left = expires.saturating_duration_since(now).max(PAUSE_MIN);
         Self { renew_at: now + (left / 3 * 2).max(PAUSE_MIN), ends: now + left }
+    }
+
+    /// The next session is being opened.
+    pub(crate) fn look_again(&mut self, now: Instant) {
+        self.renew_at = self.ends.min(now + LOOK_EVERY);
     }
 
     /// The session could not be replaced now.

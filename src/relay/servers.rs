@@ -2,6 +2,7 @@
 //! are [`Outbox`] and the publisher's [`Session`], where each method is documented.
 
 use std::collections::HashMap;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::clock;
@@ -45,6 +46,15 @@ pub(super) trait Broker {
     /// A model has one node.
     fn open_in(&self, config: &config::Broker, _order: Order) -> Result<Self::Connection> {
         self.open(config)
+    }
+
+    /// Opens on another thread, if there is one to be had.
+    fn open_aside(
+        &self,
+        _config: &config::Broker,
+        _order: Order,
+    ) -> Option<JoinHandle<Result<Self::Connection>>> {
+        None
     }
 }
 
@@ -139,6 +149,14 @@ impl Broker for Rabbit {
 
     fn open_in(&self, config: &config::Broker, order: Order) -> Result<Session> {
         Session::open_in(config, order)
+    }
+
+    fn open_aside(&self, config: &config::Broker, order: Order) -> Option<JoinHandle<Result<Session>>> {
+        let config = config.clone();
+        thread::Builder::new()
+            .name("outboxd-broker-open".into())
+            .spawn(move || Session::open_in(&config, order))
+            .ok()
     }
 }
 

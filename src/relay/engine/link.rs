@@ -1,43 +1,60 @@
 //! The connection to the broker from drain to drain: when another one is opened, and where.
 
+use std::thread::JoinHandle;
+
 use crate::clock;
 use crate::config;
 use crate::error::Result;
-use crate::publisher::{CLOSE_MAX, Order, State, blocked};
+use crate::publisher::{CLOSE_MAX, Order, State, Term, blocked};
 use crate::relay::servers::{Broker, Connection};
 
 pub(super) struct Link<B: Broker> {
     broker: B,
     pub(super) connection: Option<B::Connection>,
+    /// Opened on a thread of its own, so that a slow password command delays neither events nor a stop.
+    successor: Option<JoinHandle<Result<B::Connection>>>,
     order: Order,
 }
 
 impl<B: Broker> Link<B> {
     pub(super) fn to(broker: B) -> Self {
-        Self { broker, connection: None, order: Order::Random }
+        Self { broker, connection: None, successor: None, order: Order::Random }
     }
 
-    /// Replaces a connection whose token ends soon. If no other can be opened, it is kept until that end.
+    /// Replaces a connection whose token ends soon. It serves until its successor is open, or until that end.
     pub(super) fn renew(&mut self, config: &config::Broker) {
         // A blocked one holds messages whose confirms are still to come.
         let is_due =
             |it: &mut B::Connection| it.needs_renewal() && !matches!(it.state(), State::Blocked { .. });
-        let Some(mut old) = self.connection.take_if(is_due) else { return };
-        let is_valid = |it: &mut B::Connection| it.term().is_some_and(|term| clock::now() < term.ends);
-        if is_valid(&mut old) && *old.state() == State::Open && !old.awaits_late() {
-            let order = old.site().map_or(Order::Random, |it| Order::First(it.node.clone()));
-            match self.broker.open_in(config, order) {
-                Ok(new) => self.connection = Some(new),
-                Err(error) => log::warn!("the broker's session is kept until its password expires: {error}"),
+        // A loop, because a successor can grow old while a host does not tick.
+        while let Some(mut old) = self.connection.take_if(is_due) {
+            let is_valid = old.term().is_some_and(|term| clock::now() < term.ends);
+            if !old.awaits_late() {
+                if is_valid && self.successor.is_none() {
+                    let order = old.site().map_or(Order::Random, |it| Order::First(it.node.clone()));
+                    self.successor = self.broker.open_aside(config, order);
+                }
+                self.connection = self.take_successor();
             }
-        }
-        if self.connection.is_none() && is_valid(&mut old) {
-            old.term().into_iter().for_each(|term| term.postpone(clock::now()));
-            self.connection = Some(old);
-        } else {
+            if self.connection.is_none() && is_valid {
+                let wait = if self.successor.is_some() { Term::look_again } else { Term::postpone };
+                old.term().into_iter().for_each(|term| wait(term, clock::now()));
+                self.connection = Some(old);
+                return;
+            }
             log::debug!("closing a session on the broker because its password expires");
+            self.successor = None;
             old.close(CLOSE_MAX);
         }
+    }
+
+    fn take_successor(&mut self) -> Option<B::Connection> {
+        let opened = self.successor.take_if(|it| it.is_finished())?.join().ok()?;
+        opened
+            .inspect_err(|error| {
+                log::warn!("the broker's session is kept until its password expires: {error}")
+            })
+            .ok()
     }
 
     /// The live connection, or a new one. A blocked one is kept, to hear when the alarm ends.
@@ -48,6 +65,7 @@ impl<B: Broker> Link<B> {
                 log::debug!("the broker's connection was lost: {reason}");
                 let node = self.connection.take().and_then(|it| Some(it.site()?.node.clone()));
                 self.order = node.map_or(Order::Random, Order::Last);
+                self.successor = None;
             }
             Some(State::Open) | None => {}
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 use std::{env, fs};
 
 use outboxd::config::Config;
-use outboxd::relay::{Answer, Stage1};
+use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use super::{address_of, with_port};
 use crate::harness::{Direction, Proxy, unique, wait_until};
@@ -63,4 +63,41 @@ fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() 
         wait_until("the password's end", DEADLINE, || Some(publish()).filter(|it| *it != Answer::Published));
     assert!(matches!(&last, Answer::Left(why) if why.to_lowercase().contains("command")), "{last:?}");
     wait_until("the session is closed", DEADLINE, || (proxy.live() == 0).then_some(()));
+}
+
+/// The password command hangs until the test lets it go, which is after a tick has published.
+#[test]
+fn a_slow_password_command_delays_no_event() {
+    let (mut world, proxy) = counted();
+    let (queue, gate) = (world.queue(), env::temp_dir().join(unique("outboxd-test-gate")));
+    let password = url::Url::parse(&world.amqp_url).unwrap().password().unwrap().to_owned();
+    let command = format!(
+        "while [ -e {0} ]; do echo waits >>{0}.seen; sleep 0.05; done; echo {password}",
+        gate.display()
+    );
+    let seen = format!("{}.seen", gate.display());
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    config.broker.url =
+        config.broker.url.with_password_command(command).with_password_lifetime(Duration::from_secs(9));
+    let mut relay = Relay::new(config);
+    let mut publish = || {
+        world.insert(&queue, "{}");
+        let tick = relay.tick(&Stop::new());
+        assert!(tick.trouble.is_none() && tick.tally.published == 1, "{tick:?}");
+    };
+    publish();
+    fs::write(&gate, "").unwrap();
+    wait_until("the command hangs", DEADLINE, || {
+        publish();
+        fs::metadata(&seen).ok()
+    });
+    publish();
+    fs::remove_file(&gate).unwrap();
+    wait_until("the successor is open", DEADLINE, || (proxy.live() == 2).then_some(()));
+    wait_until("it takes over", DEADLINE, || {
+        publish();
+        (proxy.live() == 1).then_some(())
+    });
+    assert_eq!(proxy.accepted(), 2);
+    fs::remove_file(&seen).unwrap();
 }
