@@ -220,8 +220,10 @@ fn resolve(host: &Host, share: Share) -> Result<Vec<SocketAddr>> {
 }
 
 fn reach(address: SocketAddr, share: Share) -> Result<TcpStream> {
+    // One of several nodes is named in front of its error.
+    let at = if share.is_only_node { format!("{address}: ") } else { String::new() };
     socket::connect(address, share.left()).map_err(|error| match share.left().is_zero() {
         true => share.timed_out("its address to answer"),
-        false => unavailable(format!("failed: {address}: {error}")).with_remedy(IS_IT_RUNNING),
+        false => unavailable(format!("failed: {at}{error}")).with_remedy(IS_IT_RUNNING),
     })
 }

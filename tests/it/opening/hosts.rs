@@ -59,7 +59,7 @@ fn when_no_node_answers_the_error_has_the_reason_of_each() {
     let url = format!("amqp://app:{PASSWORD}@127.0.0.1:{},127.0.0.1:{closed}", garbage.port());
     let told = once(&world.database.url, &url, &[], 69).stderr;
     assert!(told.contains(&format!(":{} failed: what answers there", garbage.port())), "{told}");
-    assert!(told.contains(&format!(":{closed}: Connection refused")), "{told}");
+    assert!(told.contains(&format!(":{closed} failed: Connection refused")), "{told}");
 }
 
 #[test]
