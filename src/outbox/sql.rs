@@ -21,6 +21,8 @@ const PARTS: &[(&str, &str)] = &[
     ("due", sql!("part/due")),
     ("size", sql!("part/size")),
     ("identity", sql!("part/identity")),
+    ("twin", sql!("part/twin")),
+    ("ambiguous", sql!("part/ambiguous")),
     ("fetched", sql!("part/fetched")),
     ("confirmed", sql!("part/confirmed")),
     ("held", sql!("part/held")),
@@ -45,11 +47,13 @@ pub(super) struct Fit {
     pub(super) payload_text: &'static str,
     /// How many characters `last_error` takes.
     pub(super) last_error_max: usize,
+    /// Whether the table lets an id repeat, or be null.
+    pub(super) loose_ids: bool,
 }
 
 impl Default for Fit {
     fn default() -> Self {
-        Self { payload_text: "payload", last_error_max: 1 << 30 }
+        Self { payload_text: "payload", last_error_max: 1 << 30, loose_ids: false }
     }
 }
 
@@ -68,6 +72,7 @@ impl Statements {
             ("holding", holding(on_dead).into()),
             ("payload_text", fit.payload_text.into()),
             ("last_error_max", fit.last_error_max.to_string()),
+            ("loose_ids", fit.loose_ids.to_string()),
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];

@@ -74,10 +74,8 @@ pub(super) fn all() -> Arg {
 pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> outboxd::error::Result<Vec<String>> {
     let names: Vec<String> = filter.events.iter().map(ToString::to_string).collect();
     let rows = outbox.named(&names)?;
-    // If none was found, the names stay: a filter without events would match every event.
-    if rows.iter().any(|it| !it.is_empty()) {
-        filter.events = rows.concat().into_iter().map(Reference::Row).collect();
-    }
+    // The names stay: they tell rows with one id apart, and a filter without events would match every event.
+    filter.events.extend(rows.concat().into_iter().map(Reference::Row));
     let missing = names.iter().zip(rows).filter(|(_, rows)| rows.is_empty());
     Ok(missing.map(|(name, _)| super::report::missing(outbox, name)).collect())
 }
