@@ -132,5 +132,5 @@ pub fn build() {
     fs::write(copy.join("Cargo.toml"), format!("{package}\n{own}")).unwrap();
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(&copy).args(["build", "--offline", "--example", "defective-relay", "--target-dir"]);
-    run(cargo.arg(binary().ancestors().nth(2).unwrap()));
+    run(cargo.arg(binary().ancestors().nth(3).unwrap()));
 }
