@@ -1,4 +1,4 @@
-//! Consumers: one at a time for each queue. What comes is in the ledger before it is acknowledged.
+//! Consumers: one at a time for each queue. What comes is in the ledger and the inbox before it is acknowledged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use amiquip::{AmqpValue, Connection, ConsumerMessage, ConsumerOptions, Delivery};
 use crossbeam_channel::RecvTimeoutError;
+use postgres::Client;
 use sha2::{Digest, Sha256};
 
+use crate::inbox;
 use crate::ledger::{Entry, Ledger, Receipt, now};
+use crate::world::World;
 use crate::writers::hex;
 
 /// How many messages are on their way to a consumer, and the most in one entry of the ledger.
@@ -18,13 +21,14 @@ const PREFETCH: u16 = 100;
 const PATROL: Duration = Duration::from_millis(200);
 
 /// Consumes until the end. Whatever goes wrong, it begins anew, on the next node.
-pub fn consume(urls: &[String], queue: &str, ledger: &Ledger, end: &AtomicBool) {
-    for url in urls.iter().cycle().take_while(|_| !end.load(Ordering::Relaxed)) {
+pub fn consume(world: &World, queue: &str, ledger: &Ledger, end: &AtomicBool) {
+    let mut client = world.inbox.database.connect();
+    for url in world.broker_urls.iter().cycle().take_while(|_| !end.load(Ordering::Relaxed)) {
         // A broker that is frozen is given up after two heartbeats.
         if let Ok(mut connection) =
             Connection::insecure_open(&format!("{url}?heartbeat=5&connection_timeout=10000"))
         {
-            let _ = session(&mut connection, queue, ledger, end);
+            let _ = session(&mut connection, &mut client, queue, ledger, end);
             let _ = connection.close();
         }
         thread::sleep(PATROL);
@@ -33,6 +37,7 @@ pub fn consume(urls: &[String], queue: &str, ledger: &Ledger, end: &AtomicBool) 
 
 fn session(
     connection: &mut Connection,
+    client: &mut Client,
     queue: &str,
     ledger: &Ledger,
     end: &AtomicBool,
@@ -47,18 +52,19 @@ fn session(
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
         };
         let mut last = None;
-        let mut entries = Vec::new();
+        let mut receipts = Vec::new();
         let mut ended = false;
         for message in std::iter::once(first).chain(consumer.receiver().try_iter()) {
             match message {
                 ConsumerMessage::Delivery(delivery) => {
-                    entries.push(Entry::Receipt(receipt(queue, &delivery)));
+                    receipts.push(receipt(queue, &delivery));
                     last = Some(delivery);
                 }
                 _ => ended = true,
             }
         }
-        ledger.append(&entries);
+        inbox::handle(client, &receipts);
+        ledger.append(&receipts.into_iter().map(Entry::Receipt).collect::<Vec<_>>());
         if let Some(delivery) = last {
             delivery.ack_multiple(&channel)?;
         }

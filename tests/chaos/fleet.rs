@@ -115,7 +115,7 @@ impl<'a> Fleet<'a> {
     }
 
     /// Runs a command that ends by itself: `once`, or an operator's. `number` is who it is in the ledger.
-    pub fn command(&self, number: usize, arguments: &[&str]) {
+    pub fn command(&self, number: usize, arguments: &[&str]) -> Output {
         let (from, mut process) = (now(), self.spawn(number, arguments));
         let (pid, began) = (process.id(), Instant::now());
         while process.is_running() && began.elapsed() < COMMAND_DEADLINE {
@@ -123,12 +123,14 @@ impl<'a> Fleet<'a> {
         }
         let ship = Ship { relay: number, process: None, from };
         let waited_ms = began.elapsed().as_millis() as u64;
-        if process.is_running() {
-            self.note(&ship, pid, End::Stuck { waited_ms }, &process.kill());
+        let (end, output) = if process.is_running() {
+            (End::Stuck { waited_ms }, process.kill())
         } else {
             let output = process.wait(Duration::from_secs(10));
-            self.note(&ship, pid, End::Done { code: output.code }, &output);
-        }
+            (End::Done { code: output.code }, output)
+        };
+        self.note(&ship, pid, end, &output);
+        output
     }
 
     fn note(&self, ship: &Ship, pid: u32, end: End, output: &Output) {

@@ -29,6 +29,22 @@ pub enum Entry {
     Life(Life),
     /// How a relay got over the loss of its node in a cluster.
     Failover(Failover),
+    /// What `outboxd audit` said when all was over.
+    Audit(Audit),
+}
+
+/// The audit of one consumer.
+#[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
+pub struct Audit {
+    /// Its event types begin with its name.
+    pub consumer: String,
+    /// When it wrote its first inbox row.
+    pub inbox_began: Millis,
+    /// Event ids.
+    pub missing: Vec<String>,
+    pub not_known: usize,
+    pub handled: usize,
+    pub code: Option<i32>,
 }
 
 /// One measurement of the stopwatch.
@@ -106,6 +122,13 @@ pub struct Receipt {
     /// The broker handed it out before, and says so: not a copy of the relay's making.
     pub redelivered: bool,
     pub at: Millis,
+}
+
+impl Receipt {
+    /// Whether its consumer acknowledges it without handling it. That is one event in 16, with all its copies.
+    pub fn is_dropped(&self) -> bool {
+        self.sha256.starts_with('0')
+    }
 }
 
 /// A fault, and whom it struck.

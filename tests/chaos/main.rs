@@ -34,6 +34,7 @@ mod defects;
 mod dice;
 mod faults;
 mod fleet;
+mod inbox;
 mod ledger;
 mod mutants;
 mod run;

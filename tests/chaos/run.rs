@@ -13,7 +13,7 @@ use crate::consumers::consume;
 use crate::dice::Dice;
 use crate::faults::{Injector, Kind, clean_up, restore};
 use crate::fleet::Fleet;
-use crate::ledger::{Ledger, Millis, now};
+use crate::ledger::{Entry, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS};
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
@@ -153,7 +153,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             writers.push(scope.spawn(move || writer.run()));
         }
         for queue in QUEUES {
-            scope.spawn(|| consume(&world.broker_urls, queue, ledger, &end_consuming));
+            scope.spawn(|| consume(world, queue, ledger, &end_consuming));
         }
         scope.spawn(|| fleet.watch(&healed, &end_watching));
 
@@ -220,6 +220,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         while !is_consumed(&world.broker_urls[0], ledger) && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(500));
         }
+        ledger.append(&QUEUES.map(|queue| Entry::Audit(world.inbox.audit(&fleet, queue))));
         healed_at
     })
 }

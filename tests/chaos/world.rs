@@ -13,6 +13,7 @@ use amiquip::{
 use postgres::{Client, NoTls};
 
 use crate::harness::{Database, Nodes, Postgres, PostgresOptions, Proc, Proxy, Rabbit};
+use crate::inbox::Inbox;
 use crate::setting::{self, BRITTLE, BROKER_PASSWORD, BROKER_USER, DATABASE_PASSWORD, DIRECT, FULL, KEPT};
 use crate::setting::{RELAYS, VOLATILE};
 
@@ -27,6 +28,7 @@ pub struct World {
     pub postgres: Mutex<Postgres>,
     pub nodes: Mutex<Nodes>,
     pub database: Database,
+    pub inbox: Inbox,
     /// One for each node.
     pub broker_urls: Vec<String>,
     pub node_ports: Vec<u16>,
@@ -50,10 +52,11 @@ impl World {
         // The checker takes the order of commits from their timestamps.
         let config = vec!["synchronous_commit = on".into(), "track_commit_timestamp = on".into()];
         let options = PostgresOptions { config, ..PostgresOptions::default() };
-        let (postgres, nodes) = std::thread::scope(|scope| {
+        let (postgres, nodes, inbox) = std::thread::scope(|scope| {
             let postgres = scope.spawn(|| Postgres::start(&options));
             let nodes = scope.spawn(|| Nodes::start(nodes));
-            (postgres.join().expect("PostgreSQL"), nodes.join().expect("RabbitMQ"))
+            let inbox = Inbox::start();
+            (postgres.join().expect("PostgreSQL"), nodes.join().expect("RabbitMQ"), inbox)
         });
         let rabbit = &nodes.all[0];
         rabbit.ctl(&["add_user", BROKER_USER, BROKER_PASSWORD]);
@@ -72,6 +75,7 @@ impl World {
             node_ports: nodes.all.iter().map(Rabbit::port).collect(),
             nodes: Mutex::new(nodes),
             database,
+            inbox,
             folder,
         }
     }

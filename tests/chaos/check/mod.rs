@@ -16,7 +16,9 @@
 //! | I11 | no password and no payload is in a log | `processes` |
 //! | I12 | a server that is down is left alone as the back-off says | `processes` |
 //! | I13 | a relay whose node is gone soon publishes through another one | `failover` |
+//! | I14 | `outboxd audit` names exactly what was published and not handled | `audit` |
 
+pub mod audit;
 pub mod changes;
 pub mod copies;
 pub mod delivery;
@@ -30,7 +32,7 @@ mod samples;
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::ledger::{Attempt, Entry, Failover, Fault, Life, Millis, Outcome, Receipt, Sample};
+use crate::ledger::{Attempt, Audit, Entry, Failover, Fault, Life, Millis, Outcome, Receipt, Sample};
 
 /// A change of a row, as the table's history tells of it.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -58,6 +60,7 @@ pub struct Facts {
     pub faults: Vec<Fault>,
     pub samples: Vec<Sample>,
     pub lives: Vec<Life>,
+    pub audits: Vec<Audit>,
     pub failovers: Vec<Failover>,
     /// When each relay, by its name, had events PUBLISHED, in the order of time.
     pub published: BTreeMap<String, Vec<Millis>>,
@@ -110,6 +113,7 @@ impl Facts {
                 Entry::Fault(fault) => facts.faults.push(fault),
                 Entry::Sample(sample) => facts.samples.push(sample),
                 Entry::Life(life) => facts.lives.push(life),
+                Entry::Audit(audit) => facts.audits.push(audit),
                 Entry::Failover(failover) => facts.failovers.push(failover),
             }
         }
@@ -144,6 +148,7 @@ impl Facts {
         changes::judge(self, &mut violations);
         processes::judge(self, &mut violations);
         failover::judge(self, &mut violations);
+        audit::judge(self, &mut violations);
         violations
     }
 

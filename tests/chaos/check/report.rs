@@ -35,6 +35,8 @@ pub struct Report {
     /// Events received from writers that locked nothing: by SQL, and by Rust.
     pub unlocked: [usize; 2],
     pub stuck: usize,
+    /// Events that the audits named as missing.
+    pub unhandled: usize,
     pub published: usize,
     /// PUBLISHED and never received: to nobody, where its route allows that, or into a queue that was deleted.
     pub nobodys: usize,
@@ -57,6 +59,7 @@ impl Report {
                 .map(|way| received().filter(|it| it.attempt.event_type == way).count()),
             bound: bound(&facts.faults),
             compared: compared(facts),
+            unhandled: facts.audits.iter().map(|audit| audit.missing.len()).sum(),
             failovers: facts.failovers.clone(),
             memory: (0..RELAYS).filter_map(|relay| memory(relay, facts)).collect(),
             ..Report::default()
@@ -108,6 +111,9 @@ impl Report {
         if self.unlocked.contains(&0) {
             return Some("nothing was received from the ordered append in SQL, or from that in Rust".into());
         }
+        if self.unhandled == 0 {
+            return Some("no audit named an event".into());
+        }
         (self.received == 0 || self.compared == 0)
             .then(|| "nothing was received, or nothing of it had an order to compare".into())
     }
@@ -143,6 +149,7 @@ impl fmt::Display for Report {
             "unlocked     {:>7}   ordered by the append alone: {sql} by SQL, {rust} by Rust",
             sql + rust
         )?;
+        writeln!(f, "unhandled    {:>7}   named by `outboxd audit`", self.unhandled)?;
         writeln!(f, "stuck        {:>7}", self.stuck)?;
         let ends: Vec<String> = self.ends.iter().map(|(end, count)| format!("{count} {end}")).collect();
         writeln!(
@@ -209,6 +216,8 @@ mod tests {
         assert_eq!(report.faults["Once"], [None]);
         assert!(report.too_little(8).is_some_and(|text| text.contains("ordered append")));
         let report = Report { unlocked: [1, 1], ..report };
+        assert!(report.too_little(8).is_some_and(|text| text.contains("audit")));
+        let report = Report { unhandled: 1, ..report };
         assert_eq!(report.too_little(8), None);
         assert!(report.too_little(40).is_some_and(|text| text.contains("only 3 kinds")));
         let shown = report.to_string();
@@ -219,6 +228,6 @@ mod tests {
     fn a_run_without_faults_or_order_proves_too_little() {
         assert!(Report::default().too_little(1).is_some());
         let report = Report { faults: [("Once".to_owned(), vec![Some(1)])].into(), ..Report::default() };
-        assert!(report.too_little(1).is_some());
+        assert!(Report { unlocked: [1, 1], unhandled: 1, ..report }.too_little(1).is_some());
     }
 }
