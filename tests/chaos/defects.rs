@@ -53,6 +53,11 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "let _ = SockRef::from(&self.stream).set_linger(",
         r#"if crate::defect("kill-switch-off") { return; }"#,
     ),
+    (
+        "outbox/operate/audit.rs",
+        "let handled = inbox.handled(",
+        r#"if crate::defect("audit-skips-a-row") { rows.pop(); }"#,
+    ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (
         "relay/leases.rs",

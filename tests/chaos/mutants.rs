@@ -28,7 +28,7 @@ struct Mutant {
 }
 
 /// The last one is the relay as it is, under the faults of all the others: it must not be caught.
-const MUTANTS: [Mutant; 9] = [
+const MUTANTS: [Mutant; 10] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -91,6 +91,14 @@ const MUTANTS: [Mutant; 9] = [
         what: "writers that lock nothing use the plain append",
         breaks: &["I6"],
         kinds: &[BrokerRoad(Reset), BrokerRoad(Slow)],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
+        name: "audit-skips-a-row",
+        what: "the audit skips the last row of each page",
+        breaks: &["I14"],
+        kinds: &[Kind::QueueGone],
         poison_percent: 6,
         long_percent: 0,
     },
