@@ -59,8 +59,12 @@ impl World {
             (postgres.join().expect("PostgreSQL"), nodes.join().expect("RabbitMQ"), inbox)
         });
         let rabbit = &nodes.all[0];
-        rabbit.ctl(&["add_user", BROKER_USER, BROKER_PASSWORD]);
-        rabbit.ctl(&["set_permissions", BROKER_USER, ".*", ".*", ".*"]);
+        // `rabbitmqctl` would take a second for each of these.
+        rabbit.eval(&format!(
+            r#"User = <<"{BROKER_USER}">>, All = <<".*">>,
+            ok = rabbit_auth_backend_internal:add_user(User, <<"{BROKER_PASSWORD}">>, User),
+            ok = rabbit_auth_backend_internal:set_permissions(User, <<"/">>, All, All, All, User)."#
+        ));
         let database = postgres.database();
         prepare(&database);
         topology(&rabbit.url())
