@@ -66,7 +66,11 @@ fn end(nodes: &mut Nodes, fault: NodeFault, node: usize) {
     match fault {
         Kill => nodes.all[node].restart(),
         Drain => nodes.all[node].upgrade("revive"),
-        Silent => nodes.all[node].thaw(),
+        // A node that is thawed after its peers gave it up would stay partitioned.
+        Silent => {
+            nodes.all[node].kill_frozen();
+            nodes.all[node].restart();
+        }
         Partition => nodes.heal(),
         RollingRestart => {}
         TwoDown => on_the_others(nodes, node, Rabbit::restart),

@@ -15,8 +15,8 @@ use crate::world::{self, DEADLINE, OUTBOXD, World, lock};
 /// The pause between two events.
 const BEAT: Duration = Duration::from_millis(50);
 
-/// How long the next publish is waited for.
-const PATIENCE: Duration = Duration::from_secs(45);
+/// How long the next publish is waited for: longer than RabbitMQ waits for a silent peer by default.
+const PATIENCE: Duration = Duration::from_secs(120);
 
 pub struct Stopwatch<'a> {
     world: &'a World,

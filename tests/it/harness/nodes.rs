@@ -16,6 +16,9 @@ use super::wait::wait_until;
 
 const DEADLINE: Duration = Duration::from_secs(180);
 
+/// After about so many seconds the nodes give up a silent peer, unless the variable of this name says otherwise.
+const NET_TICKTIME: u32 = 10;
+
 /// Running nodes. They end on drop.
 pub struct Nodes {
     pub all: Vec<Rabbit>,
@@ -47,8 +50,13 @@ impl Nodes {
                 mappers: vec![],
             };
         }
+        let tick = std::env::var("NET_TICKTIME").unwrap_or_else(|_| NET_TICKTIME.to_string());
         let options = RabbitOptions {
-            config: vec!["cluster_partition_handling = pause_minority".into()],
+            config: vec![
+                format!("net_ticktime = {tick}"),
+                "cluster_name = tests".into(),
+                "cluster_partition_handling = pause_minority".into(),
+            ],
             files: vec![(".erlang.cookie".into(), ulid::Ulid::generate().to_string())],
         };
         let mappers: Vec<Mapper> = (0..count).map(|_| Mapper::start()).collect();

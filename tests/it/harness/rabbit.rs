@@ -181,6 +181,11 @@ impl Rabbit {
         self.server.kill();
     }
 
+    /// Ends a frozen broker with SIGKILL.
+    pub fn kill_frozen(&mut self) {
+        self.server.kill();
+    }
+
     /// Stops the broker's processes, so that it holds its connections open but does nothing.
     pub fn freeze(&self) {
         self.server.guard().signal_all("STOP");
