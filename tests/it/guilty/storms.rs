@@ -99,7 +99,7 @@ fn a_storm_of_nacks_kills_no_event_and_ends_when_there_is_room() {
     let mut world = world();
     let (healthy, full) = (world.queue(), unique("full"));
     let room = [
-        ("x-max-length", AmqpValue::LongLongInt(10)),
+        ("x-max-length", AmqpValue::LongLongInt(50)),
         ("x-overflow", AmqpValue::LongString("reject-publish".into())),
     ];
     world.broker.declare_queue(&full, &room);
