@@ -14,7 +14,7 @@ use outboxd::outbox::{Audit, Audited, Missing, Outbox};
 use serde_json::{Value, json};
 
 use super::filter::{self, valued};
-use super::report::events;
+use super::report::{events, usage};
 use crate::cli::args::{examples, settings};
 use crate::cli::exit::Exit;
 use crate::cli::print::{self, one_line};
@@ -55,6 +55,9 @@ pub(super) fn audit(
 ) -> std::result::Result<Exit, Problems> {
     let mut audit = Audit::new(filter::one::<String>(asked, "consumer").unwrap_or_default());
     audit.filter = filter::read(asked);
+    if let Some(why) = filter::refuse_times(&audit.filter) {
+        return Ok(usage(why));
+    }
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
     (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
     let operator = crate::cli::settings::read(asked, environment.iter().cloned(), Operator::from_given);
@@ -62,14 +65,16 @@ pub(super) fn audit(
         audit.inbox = inbox_url::read(asked, environment, &database)?;
         Ok(list_missing(&mut Outbox::new(database, claim), &audit, asked.get_flag("json")))
     });
-    if let Some(path) = filter::one::<PathBuf>(asked, METRICS_FILE) {
-        metrics::write(&path, &audit.consumer, result.as_ref().ok().and_then(|it| it.as_ref().ok()));
-    }
-    Ok(super::ended(result?.map(|it| if it.missing == 0 { Exit::Done } else { Exit::Incomplete })))
+    let audited = result.as_ref().ok().and_then(|it| it.as_ref().ok());
+    let written = filter::one::<PathBuf>(asked, METRICS_FILE)
+        .map_or(Ok(()), |path| metrics::write(&path, &audit.consumer, audited));
+    let done = written.map_err(print::error).map_or(Exit::Lost, |()| Exit::Done);
+    Ok(super::ended(result?.map(|it| if it.missing == 0 { done } else { Exit::Incomplete })))
 }
 
 /// After a failure the JSON document stays open, so that no reader takes it for the whole result.
 fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Audited> {
+    filter::warn_of_unknown_types(outbox, &audit.filter)?;
     let head = match as_json {
         true => r#"{"command":"audit","events":["#.into(),
         false => columns(["ID", "EVENT ID", "PUBLISHED", "TYPE", "KEY"]),
@@ -109,7 +114,31 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
             summary(audit, &audited).join("\n")
         ));
     }
+    warn_of_doubt(&audited);
     Ok(audited)
+}
+
+/// On standard error, so that it is seen beside a pipe too.
+fn warn_of_doubt(audited: &Audited) {
+    for (count, result, advice) in [
+        (
+            audited.maybe_purged,
+            "missing",
+            "if it was purged without a record since then, they may have been handled",
+        ),
+        (
+            audited.maybe_missing,
+            "not known",
+            "if it was not purged since then, they are missing, and --since lists them",
+        ),
+    ] {
+        if count > 0 {
+            print::error(format_args!(
+                "warning: counted {} from before the inbox's oldest row as {result}; {advice}",
+                events(count)
+            ));
+        }
+    }
 }
 
 fn columns([id, event_id, published, event_type, key]: [&str; 5]) -> String {
@@ -143,6 +172,8 @@ fn counts_json(audit: &Audit, audited: &Audited) -> Value {
         "expired": audited.expired,
         "on_their_way": audited.on_their_way,
         "not_known": audited.not_known,
+        "maybe_purged": audited.maybe_purged,
+        "maybe_missing": audited.maybe_missing,
         "known_since": audited.known_since.map(time),
         "first_row": audited.first_row,
         "next_after": audited.next_after,

@@ -1,13 +1,14 @@
 //! The flags that say which events are meant, the same for every command.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use outboxd::config::parse_duration;
-use outboxd::outbox::{Filter, Outbox, Reference, Status, When};
+use outboxd::outbox::{Filter, List, Outbox, Reference, Status, When};
 use outboxd::route::Pattern;
 
 use crate::cli::args::switch;
+use crate::cli::print;
 
 /// The flags of times.
 pub(super) const TIMES: [&str; 4] =
@@ -93,6 +94,30 @@ pub(super) fn read(matches: &ArgMatches) -> Filter {
         published_until: one(matches, "filter_until"),
         error: one(matches, "filter_error"),
     }
+}
+
+/// The error for times between which no event can lie.
+pub(super) fn refuse_times(filter: &Filter) -> Option<&'static str> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+    (filter.published_since?.epoch(now) > filter.published_until?.epoch(now))
+        .then_some("--since is later than --until, so no event can match: swap them")
+}
+
+/// A mistyped pattern would look like an all-clear. The other flags are left out, since a quiet hour is no mistake.
+pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> outboxd::error::Result<()> {
+    for pattern in &filter.event_types {
+        let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
+        if outbox.list(&List { filter, limit: 1, newest: true, after: None })?.events.is_empty() {
+            let text = pattern.to_string();
+            let hint =
+                if text.contains('#') { "; # is no wildcard here, and * matches dots too" } else { "" };
+            print::error(format_args!(
+                "warning: --type {text:?} matches no event in {}{hint}",
+                outbox.table()
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// `--limit`.

@@ -16,7 +16,7 @@ use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
 use crate::outbox::sql::sql;
-use horizon::{Horizon, Publication};
+use horizon::{Horizon, KEPT_SECONDS, Publication};
 use reader::InboxReader;
 
 const WHAT: &str = "auditing events";
@@ -61,6 +61,11 @@ pub struct Audited {
     pub on_their_way: u64,
     /// Not in the inbox, and from before [`known_since`](Self::known_since); or without a readable id or time.
     pub not_known: u64,
+    /// Those of the missing from before the inbox's oldest row. An unrecorded purge may have taken their rows.
+    pub maybe_purged: u64,
+    /// Those of the not known that are missing unless the inbox was purged without a record. They count as missing if
+    /// the filter's `published_since` reaches back to them.
+    pub maybe_missing: u64,
     /// How far back the inbox reaches, by the outbox's clock.
     pub known_since: Option<SystemTime>,
     /// The outbox's lowest row id. Nothing is known about events that were purged from it.
@@ -123,7 +128,7 @@ impl Outbox {
         let range = self.id_range()?;
         let mut inbox = InboxReader::open(audit, self)?;
         let began = self.now()?;
-        let (mut horizon, types) = self.survey(&mut inbox, audit)?;
+        let (mut horizon, types) = self.survey(&mut inbox, audit, began)?;
         let patterns = audit.filter.event_types.iter().map(ToString::to_string);
         let mut audited = Audited {
             types: patterns.chain(types.iter().cloned()).collect(),
@@ -144,12 +149,17 @@ impl Outbox {
             }
             let (mut missing, mut limited_at) = (Vec::new(), None);
             for (event, publication) in rows {
+                let in_doubt = u64::from(publication.is_some_and(|it| horizon.doubts(&it)));
                 match publication.filter(|it| horizon.covers(it)) {
                     _ if handled.contains(&event.event_id) => audited.handled += 1,
-                    None => audited.not_known += 1,
+                    None => {
+                        audited.not_known += 1;
+                        audited.maybe_missing += in_doubt;
+                    }
                     Some(it) if it.published > began - seconds(audit.grace) => audited.on_their_way += 1,
                     Some(it) => {
                         audited.missing += 1;
+                        audited.maybe_purged += in_doubt;
                         audited.expired += u64::from(event.expired);
                         missing.push(event);
                         if audit.limit.is_some_and(|limit| audited.missing >= limit) {
@@ -166,7 +176,12 @@ impl Outbox {
     }
 
     /// Goes through the consumer's inbox once: how far back it reaches, and its types if the audit names none.
-    fn survey(&mut self, inbox: &mut InboxReader, audit: &Audit) -> Result<(Horizon, BTreeSet<String>)> {
+    fn survey(
+        &mut self,
+        inbox: &mut InboxReader,
+        audit: &Audit,
+        now: f64,
+    ) -> Result<(Horizon, BTreeSet<String>)> {
         let by_ids = |text, ids: Vec<String>| {
             Query::new(WHAT, text, Bindings::default().with(ids, Type::VARCHAR_ARRAY)).by_index()
         };
@@ -188,7 +203,10 @@ impl Outbox {
             Some(row) => Some((row.get("id")?, row.get("published")?)),
             None => None,
         };
-        Ok((Horizon { oldest, first, purged: inbox.purged()? }, types))
+        // Who names a beginning vouches for the inbox from then on. The walk leaves out what came earlier.
+        let kept_since =
+            if audit.filter.published_since.is_some() { f64::NEG_INFINITY } else { now - KEPT_SECONDS };
+        Ok((Horizon { oldest, first, purged: inbox.purged()?, kept_since }, types))
     }
 
     /// Reads these rows. One with a damaged value is found by halving, and counted as `unreadable`.

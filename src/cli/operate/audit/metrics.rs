@@ -5,11 +5,10 @@ use std::time::UNIX_EPOCH;
 
 use outboxd::outbox::Audited;
 
-use crate::cli::print;
 use crate::cli::watch::file;
 
-/// An audit that failed has no counts. A failure to write is printed and does not change the exit code.
-pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) {
+/// An audit that failed has no counts.
+pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) -> Result<(), String> {
     let count = |field: fn(&Audited) -> u64| audited.map(field);
     let gauges = [
         ("success", "Whether the last audit ran without an error.", Some(u64::from(audited.is_some()))),
@@ -35,5 +34,5 @@ pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) {
             "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{consumer=\"{consumer}\"}} {value}\n"
         ))
     });
-    file::write(path, &families.collect::<String>()).unwrap_or_else(print::error);
+    file::write(path, &families.collect::<String>())
 }

@@ -5,6 +5,9 @@
 /// Claims are settled side by side. An event may be marked PUBLISHED up to this long before one that left earlier.
 const SETTLE_SECONDS: f64 = 60.0;
 
+/// A purge that leaves no record is taken to spare the rows of the last day.
+pub(super) const KEPT_SECONDS: f64 = 24.0 * 3600.0;
+
 /// A PUBLISHED row's times.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Publication {
@@ -23,11 +26,30 @@ pub(super) struct Horizon {
     pub(super) first: Option<(i64, f64)>,
     /// Rows from before this time were purged.
     pub(super) purged: Option<f64>,
+    /// No unrecorded purge is assumed to have taken rows from after this time.
+    pub(super) kept_since: f64,
+}
+
+impl Publication {
+    /// A consumer may handle an event shortly before it is marked PUBLISHED.
+    fn earliest_receipt(&self) -> f64 {
+        self.created.max(self.published - SETTLE_SECONDS).min(self.published)
+    }
 }
 
 impl Horizon {
     /// Whether the inbox would have a row for this event, had it been handled.
     pub(super) fn covers(&self, event: &Publication) -> bool {
+        self.reaches(event) && event.earliest_receipt() >= self.oldest.min(self.kept_since)
+    }
+
+    /// Whether the event was either never handled, or lost its row to an unrecorded purge. The two look alike.
+    pub(super) fn doubts(&self, event: &Publication) -> bool {
+        self.reaches(event) && event.earliest_receipt() < self.oldest
+    }
+
+    /// Whether the event came after the consumer's beginning, and after each recorded purge.
+    fn reaches(&self, event: &Publication) -> bool {
         let follows_first = self.first.is_some_and(|(id, published)| {
             event.published > published || (event.id > id && event.published > published - SETTLE_SECONDS)
         });
@@ -38,7 +60,8 @@ impl Horizon {
 
     /// From about when on events are covered.
     pub(super) fn since(&self) -> f64 {
-        let first = self.first.map_or(self.oldest, |(_, published)| published.min(self.oldest));
+        let first =
+            self.first.map_or(self.oldest, |(_, published)| published.max(self.kept_since).min(self.oldest));
         self.purged.map_or(first, |purged| purged.max(first))
     }
 }
@@ -46,6 +69,17 @@ impl Horizon {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unrecorded_purge_may_have_cut_through_a_claim() {
+        let horizon = Horizon { oldest: 1000.0, first: Some((10, 1001.0)), purged: None, kept_since: 5000.0 };
+        for (created, published, expected) in
+            [(999.0, 1001.0, false), (1000.0, 1001.0, true), (0.0, 1060.0, true)]
+        {
+            let event = Publication { id: 11, created, published };
+            assert_eq!((horizon.covers(&event), horizon.doubts(&event)), (expected, !expected), "{event:?}");
+        }
+    }
 
     #[test]
     fn the_inbox_speaks_only_for_what_came_after_its_beginning() {
@@ -62,8 +96,10 @@ mod tests {
             (first, Some(900.0), (11, 899.0, 1001.0), false),
             (first, Some(900.0), (11, 900.0, 901.0), true),
         ] {
-            let (horizon, event) =
-                (Horizon { oldest: 1000.0, first, purged }, Publication { id, created, published });
+            let (horizon, event) = (
+                Horizon { oldest: 1000.0, first, purged, kept_since: 0.0 },
+                Publication { id, created, published },
+            );
             assert_eq!(horizon.covers(&event), expected, "{horizon:?} {event:?}");
         }
     }

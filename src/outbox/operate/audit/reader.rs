@@ -25,6 +25,8 @@ pub(super) struct InboxReader {
     consumer: String,
     /// The database, for errors.
     place: String,
+    /// Whether the inbox has a URL of its own.
+    has_url: bool,
     /// By how many seconds the outbox's clock is ahead.
     skew: f64,
     records_purges: bool,
@@ -36,10 +38,17 @@ impl InboxReader {
         let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
         let session = Opening::default().open(database)?;
         let (consumer, place) = (audit.consumer.clone(), describe(database));
-        let mut reader = Self { session, consumer, place, skew: 0.0, records_purges: false };
+        let mut reader = Self {
+            session,
+            consumer,
+            place,
+            has_url: audit.inbox.is_some(),
+            skew: 0.0,
+            records_purges: false,
+        };
         let state = reader.row(sql!("query/inbox_state"), Bindings::default().with(0.0, Type::FLOAT8))?;
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
-        if audit.inbox.is_some() {
+        if reader.has_url {
             // In this order, the time between the two answers can only move events to "not known".
             let theirs: f64 = reader.row(sql!("query/now"), Bindings::default())?.get("now")?;
             reader.skew = outbox.now()? - theirs;
@@ -101,9 +110,15 @@ impl InboxReader {
             client.batch_execute(sql!("query/walk_begin"))?;
             Ok(client.query_typed_one(text, &parameters.borrowed()))
         })?;
-        let remedy = "name the consumer's database with --inbox-url, or create it with: outboxd init --inbox";
+        let other = if self.has_url {
+            "check the inbox's URL"
+        } else {
+            "name the consumer's database with --inbox-url"
+        };
+        let remedy =
+            format!("database {} has no inbox: {other}, or create it with: outboxd init --inbox", self.place);
         answer
             .map(Fields)
-            .map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, remedy))
+            .map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
     }
 }
