@@ -23,7 +23,10 @@
 
 mod rows;
 mod run;
+mod start;
 mod window;
+
+use std::time::Duration;
 
 use crate::config::{Config, TableName};
 use crate::error::Result;
@@ -67,8 +70,17 @@ pub struct Replayed {
     pub held_back: u64,
     /// The row ids and reasons of this run's first ten refusals.
     pub refusals: Vec<(i64, String)>,
+    /// Purged, or no longer PUBLISHED, when their turn came. Counted at the end.
+    pub gone: u64,
+    /// If it goes on with an interrupted run: how long ago that began.
+    pub resumed: Option<Duration>,
     /// The row up to which an interrupted run had come.
     pub resumed_after: Option<i64>,
+    /// Not sent in this run, because the interrupted one had passed them.
+    pub skipped: u64,
+    /// Those of the skipped that may be lost: the queue is not seen to hold so many. Counted only for
+    /// [named](Rows::named) rows, or if the interrupted run began over a day ago.
+    pub unaccounted: u64,
     /// Listed rows that are left for the next replay, because they come after the end of the interrupted one.
     pub postponed: u64,
     /// Why it did not reach its end. A dry run says why it would not begin, and still counts.
@@ -112,16 +124,16 @@ impl Replay {
     /// `go_on` may end it. The same replay goes on from there after any interruption, so at most one window arrives twice.
     ///
     /// # Errors
-    /// A server cannot be reached or refuses, or the queue does not exist. The bookmark stays.
+    /// A server cannot be reached or refuses, or the queue does not exist. Only a missing queue loses its bookmarks.
     pub fn run(&self, config: &Config, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
         run::run(self, &config.clone().reconciled(), &mut go_on)
     }
 }
 
 impl Replayed {
-    /// Whether it reached its end without a refusal.
+    /// Whether it reached its end with no event refused, postponed or unaccounted for.
     pub fn is_complete(&self) -> bool {
-        self.stopped.is_none() && self.refused == 0
+        self.stopped.is_none() && self.refused == 0 && self.postponed == 0 && self.unaccounted == 0
     }
 }
 

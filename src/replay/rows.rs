@@ -25,6 +25,10 @@ impl Rows {
         self.blocks.iter().flat_map(|(high, lows)| lows.iter().map(move |low| (high << 16) | i64::from(*low)))
     }
 
+    pub(super) fn is_named(&self) -> bool {
+        self.name.is_some()
+    }
+
     /// Which bookmark a replay of these rows has.
     pub(super) fn selection(&self, filter: &Filter) -> String {
         match &self.name {

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::start::Start;
 use super::window::{Fate, Window};
 use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::{Broker, Config, OnDead};
@@ -10,7 +11,7 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::message::SHORT_STRING_MAX;
 use crate::outbox::{Bookmark, Filter, Outbox, QueueLock, Reference, ReplayName, Span};
-use crate::publisher::{self, Heard, Job, JobId, Session, State};
+use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
 use crate::reason::Reason;
 
 /// How many listed rows one walk takes.
@@ -27,8 +28,6 @@ const RENEWAL: Duration = Duration::from_secs(1);
 /// The wait before nacked events are sent again.
 const NACK_PAUSE: Duration = Duration::from_millis(200);
 
-const CLOSE_MAX: Duration = Duration::from_secs(2);
-
 /// Under a rate, windows shrink to about this part of a second, so that there are no bursts.
 const BURST_SECONDS: f64 = 0.1;
 
@@ -44,6 +43,9 @@ struct Run<'a> {
     bookmark: Bookmark,
     /// Whether the bookmark is stored, by this run or an interrupted one.
     has_begun: bool,
+    is_queue_gone: bool,
+    /// How many events were read from the outbox.
+    fetched: u64,
     /// When the rate lets the next window go.
     next_window: Instant,
     /// Counts the hand-overs to the session, which make job ids unique.
@@ -58,23 +60,25 @@ pub(super) fn run(
 ) -> Result<Replayed> {
     let name = name(replay, config)?;
     let outbox = &mut Outbox::new(config.database.clone(), config.claim.clone());
-    let mut session = open(config)?;
+    let mut session = open(config, Order::Random)?;
     let lock = if replay.dry_run { None } else { outbox.lock_queue(&name)? };
     if lock.is_none() && !replay.dry_run {
         session.close(CLOSE_MAX);
         return Ok(Replayed { stopped: Some(Stopped::AnotherReplay), ..Replayed::default() });
     }
-    let objection = objection(&mut session, &replay.queue)?;
-    let stored = outbox.bookmark(&name)?;
+    let depth = session.queue_depth(&replay.queue)?;
+    if depth.is_err() && !replay.dry_run {
+        outbox.forget_queue(&name)?;
+    }
+    let depth = depth.map_err(|why| no_queue(&replay.queue, &why))?;
+    let (stored, fresh) = (outbox.bookmark(&name)?, span(replay, outbox)?);
     let (was_stored, stored) = (stored.is_some(), stored.filter(|_| !replay.restart));
-    let has_begun = stored.is_some();
-    // An interrupted replay finds its own messages in the queue.
-    let objection = objection.filter(|_| !has_begun && !replay.allow_nonempty);
-    let bookmark = stored.map_or_else(|| span(replay, outbox).map(Bookmark::new), Ok)?;
+    let resumed = stored.as_ref().map(|it| Duration::from_secs((fresh.began - it.span.began) as u64));
+    let Start { bookmark, objection, skipped_max } = Start::new(replay, stored, fresh, depth);
     let Bookmark { span, refused, held_back, .. } = bookmark;
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
-        Replayed { postponed, refused, held_back, resumed_after: span.after, ..Replayed::default() };
+        Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
     let (renew_at, next_window) = (Instant::now(), Instant::now());
     let mut run = Run {
         replay,
@@ -85,28 +89,29 @@ pub(super) fn run(
         lock,
         renew_at,
         bookmark,
-        has_begun,
+        has_begun: resumed.is_some(),
+        is_queue_gone: false,
+        fetched: 0,
         next_window,
         waves: 0,
         replayed,
     };
-    let reached_end = walk(replay, outbox, span, |outbox, rows| {
-        // With nothing to send, a busy queue is no problem.
-        if objection.is_some() && !rows.is_empty() {
-            run.replayed.stopped = objection;
-        }
-        Ok(!run.is_stopped() && run.page(outbox, rows)?)
-    });
+    let reached_end = run.all(outbox, objection);
+    run.replayed.unaccounted = run.replayed.skipped.saturating_sub(skipped_max);
+    let is_spent =
+        (reached_end == Ok(true) && (was_stored || run.has_begun)) || run.was_in_vain(&reached_end);
     run.session.close(CLOSE_MAX);
-    if reached_end? && (was_stored || run.has_begun) && !replay.dry_run {
+    if run.is_queue_gone {
+        outbox.forget_queue(&run.name)?;
+    } else if is_spent && !replay.dry_run {
         outbox.delete_bookmark(&run.name)?;
     }
-    Ok(run.replayed)
+    reached_end.map(|_| run.replayed)
 }
 
 /// With one channel, a window of the replay is a window of the broker's.
-fn open(config: &Config) -> Result<Session> {
-    Session::open(&Broker { workers: 1, ..config.broker.clone() })
+fn open(config: &Config, order: Order) -> Result<Session> {
+    Session::open_in(&Broker { workers: 1, ..config.broker.clone() }, order)
 }
 
 /// Checks what was asked for, and names its bookmark.
@@ -128,22 +133,13 @@ fn name(replay: &Replay, config: &Config) -> Result<ReplayName> {
     Ok(ReplayName { vhost: publisher::vhost(config.broker.url.expose()), queue: queue.clone(), selection })
 }
 
-/// Why a new replay should not send to this queue.
-fn objection(session: &mut Session, queue: &str) -> Result<Option<Stopped>> {
-    match session.queue_depth(queue)? {
-        Ok(Some(0)) => Ok(None),
-        Ok(Some(count)) => Ok(Some(Stopped::QueueNotEmpty(count))),
-        Ok(None) => Ok(Some(Stopped::QueueHidden)),
-        Err(why) => Err(no_queue(queue, &why)),
-    }
-}
-
 fn no_queue(queue: &str, why: &str) -> Error {
-    Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}"))
-        .with_remedy("check its name, or have the consumer declare it")
+    Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}")).with_remedy(
+        "check its name, or have the consumer declare it; the next replay starts from the beginning",
+    )
 }
 
-/// What a new replay covers. Its end is fixed now, so that going on never adds events that still wait in the queue.
+/// What a new replay covers. Its end is fixed now, so that it ends although the table grows.
 fn span(replay: &Replay, outbox: &mut Outbox) -> Result<Span> {
     let last = match &replay.rows {
         Some(rows) => rows.iter().next_back(),
@@ -162,7 +158,7 @@ fn walk(
     let mut through =
         |filter: &Filter| outbox.walk_published(filter, span, |outbox, rows, _| each(outbox, rows));
     let Some(rows) = &replay.rows else { return through(&replay.filter) };
-    let mut left = rows.iter().filter(|row| Some(*row) > span.after).map(Reference::Row).peekable();
+    let mut left = rows.iter().map(Reference::Row).peekable();
     while left.peek().is_some() {
         if !through(&Filter { events: left.by_ref().take(ROWS_AT_ONCE).collect(), ..replay.filter.clone() })?
         {
@@ -175,6 +171,38 @@ fn walk(
 impl Run<'_> {
     fn is_stopped(&self) -> bool {
         self.replayed.stopped.is_some_and(|why| why == Stopped::Asked || !self.replay.dry_run)
+    }
+
+    /// Sends what comes after the bookmark, and counts the rest. Returns whether it reached the end.
+    fn all(&mut self, outbox: &mut Outbox, objection: Option<Stopped>) -> Result<bool> {
+        let (span, mut expected) = (self.bookmark.span, 0);
+        let reached_end = walk(self.replay, outbox, Span { after: None, ..span }, |outbox, rows| {
+            expected += rows.len() as u64;
+            let (skipped, rows) = rows.split_at(rows.partition_point(|row| Some(*row) <= span.after));
+            self.replayed.skipped += skipped.len() as u64;
+            // With nothing to send, a busy queue is no problem.
+            if objection.is_some() && !rows.is_empty() {
+                self.replayed.stopped = objection;
+            }
+            Ok(!self.is_stopped() && self.page(outbox, rows)?)
+        })?;
+        if reached_end {
+            // With a filter, a listed row that the walk did not find may just not match.
+            if let Some(rows) = self.replay.rows.as_ref().filter(|_| self.replay.filter.is_empty()) {
+                expected = rows.iter().count() as u64 - self.replayed.postponed;
+            }
+            self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
+        }
+        Ok(reached_end)
+    }
+
+    /// Whether the broker turned a new replay away whole. After a lost connection, messages may have arrived unconfirmed.
+    fn was_in_vain(&self, ended: &Result<bool>) -> bool {
+        let is_turned_away = match ended {
+            Ok(_) => self.replayed.stopped == Some(Stopped::QueueFull),
+            Err(error) => error.kind() == Kind::Denied(Server::Broker),
+        };
+        is_turned_away && self.replayed.sent == 0 && self.replayed.resumed.is_none()
     }
 
     /// Sends these rows, window by window. Returns whether to go on.
@@ -203,14 +231,17 @@ impl Run<'_> {
             outbox.save_bookmark(&self.name, &self.bookmark)?;
             self.has_begun = true;
         }
-        let (mut window, fetched) = (Window::new(outbox.refetch(rows)?), Instant::now());
+        let events = outbox.refetch(rows)?;
+        self.fetched += events.len() as u64;
+        let (mut window, fetched) = (Window::new(events), Instant::now());
         // If the process dies between here and the bookmark, the next run sends this window again.
         let mut sent = self.send(&mut window, fetched);
         if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
             && !matches!(self.session.state(), State::Blocked { .. })
         {
             // A long replay outlives tokens and nodes, so each window gets a second connection.
-            sent = open(self.config).and_then(|session| {
+            let order = Order::Last(self.session.site.node.clone());
+            sent = open(self.config, order).and_then(|session| {
                 self.session = session;
                 self.send(&mut window, fetched)
             });
@@ -281,7 +312,10 @@ impl Run<'_> {
         let fate = match (attempt.outcome, attempt.reason) {
             (Outcome::Confirmed(_), _) => Some(Fate::Sent),
             (Outcome::Busy(_), _) => None,
-            (_, Some(Reason::Unroutable)) => return Err(no_queue(queue, "the queue is gone")),
+            (_, Some(Reason::Unroutable)) => {
+                self.is_queue_gone = true;
+                return Err(no_queue(queue, "the queue is gone"));
+            }
             (Outcome::Refused(why), Some(Reason::Denied)) => {
                 let remedy = "the broker's user needs the write permission on amq.default";
                 return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(remedy));

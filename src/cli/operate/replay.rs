@@ -1,5 +1,6 @@
 //! `outboxd replay`.
 
+mod guards;
 mod ids;
 mod input;
 
@@ -8,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Command, value_parser};
 use outboxd::config::{Config, Problems, TableName};
-use outboxd::error::Error;
+use outboxd::error::{Error, Kind};
 use outboxd::outbox::Outbox;
 use outboxd::replay::{self, Replay, Replayed, Stopped};
 use serde_json::{Value, json};
@@ -65,7 +66,17 @@ pub(super) fn replay(asked: &ArgMatches, environment: &[(OsString, OsString)]) -
 }
 
 fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
-    let outbox = Outbox::new(config.database.clone(), config.claim.clone());
+    if let Some(why) = filter::refuse_times(&replay.filter) {
+        return Ok(report::usage(why));
+    }
+    if replay.filter.is_empty() && !asked.contains_id("ids") {
+        guards::refuse_piped_input();
+    }
+    if !replay.dry_run {
+        guards::explain_signals();
+    }
+    let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
+    filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
     let mut not_found = 0;
     if path.is_some() || !names.is_empty() {
@@ -74,8 +85,11 @@ fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Ex
             Err(Failure::Input(why)) => return Ok(report::usage(&format!("--ids: {why}; nothing was sent"))),
             Err(Failure::Database(error)) => return Err(error),
         }
+    } else {
+        drop(outbox); // the replay has sessions of its own
     }
     let replayed = send(config, &replay)?;
+    not_found += replayed.gone;
     let stopped = replayed.stopped.map(|why| explain(why, &replay.queue));
     if asked.get_flag("json") {
         let more = json!({ "not_found": not_found, "stopped": stopped.as_ref().map(|it| it.0) });
@@ -98,18 +112,37 @@ fn send(config: &Config, replay: &Replay) -> Result<Replayed, Error> {
             let left = rows.iter().filter(|row| Some(*row) > so_far.resumed_after).count();
             progress.count().is_of(Total::About(left as u64));
         }
+        if sent.is_none() {
+            say_if_resumed(so_far);
+        }
         sent = Some(so_far.sent);
         progress.iter().for_each(|it| it.count().set(so_far.sent));
         true
     });
     drop(progress);
-    if let Some(sent) = sent.filter(|_| result.is_err() && !replay.dry_run) {
-        print::error(format_args!(
-            "sent {} before it failed; the same command goes on from there",
-            events(sent)
-        ));
+    match (&result, sent) {
+        (Ok(replayed), None) => say_if_resumed(replayed),
+        (Err(error), Some(sent)) if !replay.dry_run => {
+            // These errors say themselves how to go on.
+            let next = if error.kind() == Kind::Configuration {
+                ""
+            } else {
+                "; the same command goes on from there"
+            };
+            print::error(format_args!("sent {} before it failed{next}", events(sent)));
+        }
+        _ => {}
     }
     result
+}
+
+fn say_if_resumed(replayed: &Replayed) {
+    if let Some(age) = replayed.resumed.map(humantime::format_duration) {
+        let place = replayed.resumed_after.map_or("at its start".into(), |row| format!("after row {row}"));
+        print::error(format_args!(
+            "resuming an interrupted replay {place}; it began {age} ago, and --since and --until count from then"
+        ));
+    }
 }
 
 /// A word for scripts, and a sentence for people.
@@ -146,6 +179,9 @@ fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
         "held_back": replayed.held_back,
         "refusals": Value::from_iter(replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why }))),
         "postponed": replayed.postponed,
+        "skipped": replayed.skipped,
+        "unaccounted": replayed.unaccounted,
+        "resumed": replayed.resumed.is_some(),
         "resumed_after": replayed.resumed_after,
     })
 }
@@ -153,11 +189,16 @@ fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
 fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> {
     let would = if replay.dry_run { "would have " } else { "" };
     let mut lines = vec![format!("{would}sent {} to queue {}", events(replayed.sent), replay.queue)];
-    let resumed =
-        |row| format!("an interrupted run had come to row {row}; --restart sends those events, too");
-    lines.extend(replayed.resumed_after.map(resumed));
     for (count, why) in [
         (not_found, "not in the outbox, or not PUBLISHED"),
+        (
+            replayed.skipped - replayed.unaccounted,
+            "the interrupted run had passed them; if the queue lost them, replay with --restart",
+        ),
+        (
+            replayed.unaccounted,
+            "the interrupted run had passed them, but they may be lost; audit and replay again",
+        ),
         (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
         (replayed.expired, "past the deadline; --no-deadline sends them"),
         (replayed.held_back, "an earlier event of the key was refused; --on-dead skip sends them"),

@@ -147,6 +147,16 @@ impl Outbox {
         Query::new(WHAT, sql!("query/replay_save"), parameters).writing().rows(self).map(drop)
     }
 
+    /// Deletes the bookmarks of all replays to this one's queue.
+    pub(crate) fn forget_queue(&mut self, name: &ReplayName) -> Result<()> {
+        if self.has_bookmarks()? {
+            let parameters =
+                Bindings::default().with(name.vhost.clone(), Type::TEXT).with(name.queue.clone(), Type::TEXT);
+            Query::new(WHAT, sql!("query/replay_forget"), parameters).writing().rows(self)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn delete_bookmark(&mut self, name: &ReplayName) -> Result<()> {
         Query::new(WHAT, sql!("query/replay_finish"), name.parameters()).writing().rows(self).map(drop)
     }

@@ -97,6 +97,10 @@ fn ids_mean_exactly_their_events_and_a_broken_pipe_sends_nothing() {
         ("outboxd list --json --newest".into(), 66, "no PUBLISHED event \"e5\"", &["1", "2", "3", "4"]),
         (r#"echo '{"events": [{"id": 1, "event_id": "elsewhere"}]}'"#.into(), 66, "left 1 event", &[]),
         (r"printf 'twin\r\n\nevent:1\n3\n'".into(), 0, "sent 3", &["2", "3", "4"]),
+        (AUDIT.into(), 64, "add --json", &[]),
+        (format!("{AUDIT} --key none"), 64, "add --json", &[]),
+        ("outboxd list".into(), 64, "add --json", &[]),
+        ("outboxd list --json --limit 1".into(), 0, "with --after 1", &["1"]),
         ("echo 1".into(), 64, "the name of two events", &[]),
         ("echo none".into(), 66, "sent 0", &[]),
     ] {
@@ -158,4 +162,28 @@ fn a_row_that_cannot_be_read_stops_no_other() {
     shop.json(75, AUDIT, json!({ "missing": 3, "not_known": 1 }));
     shop.says(75, &pipe(), &["row 4: its row cannot be read"]);
     assert_eq!(shop.arrivals(), named([2, 5]));
+}
+
+#[test]
+fn slips_on_the_command_line_are_named() {
+    let mut shop = Shop::with(2);
+    shop.handled("id = 1");
+    for command in [AUDIT, REPLAY] {
+        let line = format!("{command} --key none --type 'order.#' --type 'order.*'");
+        assert!(!shop.says(0, &line, &["#\" matches no event", "no wildcard"]).contains("*\" matches"));
+        shop.says(64, &format!("{command} --since 1h --until 2h"), &["later than --until"]);
+    }
+    shop.says(74, &format!("{AUDIT} --key none --metrics-file /dev/null/a"), &["/dev/null/a"]);
+    shop.says(64, &format!("{REPLAY} --ids 5"), &["file \"5\"", "use --id"]);
+    shop.says(64, &format!("echo 2 | {REPLAY}"), &["add --ids -"]);
+    shop.json(0, &format!("true | {REPLAY}"), json!({ "sent": 2 }));
+}
+
+#[test]
+fn a_signal_ends_it_with_advice() {
+    let shop = Shop::with(2);
+    let mut replay = shop.start(&format!("exec {REPLAY} --rate 0.01"));
+    shop.world.broker.drain(&shop.queue, 1, DEADLINE);
+    replay.signal("TERM");
+    assert!(replay.wait(DEADLINE).stderr.contains("goes on from here"));
 }

@@ -2,7 +2,8 @@
 
 use outboxd::config::{Config, Secret};
 use outboxd::error::{Kind, Server};
-use outboxd::replay::{Replay, Stopped};
+use outboxd::outbox::Audit;
+use outboxd::replay::{Replay, Rows, Stopped};
 use outboxd::route::Unroutable;
 use serde_json::json;
 
@@ -48,7 +49,7 @@ fn a_killed_replay_goes_on_and_keeps_others_out_while_it_lives() {
     shop.add(1001, 1002);
     shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty" }));
     shop.json(75, &format!("{} --restart", pipe()), json!({ "stopped": "queue_not_empty" }));
-    shop.json(0, &pipe(), json!({ "postponed": 2 }));
+    shop.json(75, &pipe(), json!({ "postponed": 2, "unaccounted": 0 }));
     let rest = shop.take();
     assert!((681..=690).contains(&rest.len()), "{}", rest.len());
     assert_eq!(shop.handle(&rest), named(321..=1000));
@@ -128,5 +129,96 @@ fn a_lost_broker_queue_or_lock_ends_it_and_skips_nothing() {
         true
     });
     assert!(replayed.unwrap().is_complete());
-    assert_eq!(shop.arrivals(), named([5, 6, 5, 6, 7, 8, 9, 10]));
+    assert_eq!(shop.arrivals(), named([1, 2, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]));
+}
+
+/// Sends four events, and leaves a bookmark.
+fn interrupt(shop: &Shop, rows: Option<Rows>) {
+    let mut replay = Replay::to(&shop.queue);
+    replay.rows = rows;
+    assert_eq!(replay.run(&with_window(shop, 4), |_| false).unwrap().sent, 4);
+}
+
+fn audited(ids: impl IntoIterator<Item = i64>) -> Option<Rows> {
+    let mut rows = Rows::default();
+    rows.extend(ids);
+    Some(rows.named(Audit::new("billing").selection()))
+}
+
+#[test]
+fn a_missing_queue_loses_all_its_bookmarks() {
+    let shop = Shop::with(10);
+    interrupt(&shop, None);
+    shop.world.broker.delete_queue(&shop.queue);
+    shop.says(78, &format!("{REPLAY} --type other"), &["from the beginning"]);
+    shop.world.broker.declare_queue(&shop.queue, &[]);
+    shop.json(0, REPLAY, json!({ "sent": 10, "resumed": false }));
+}
+
+#[test]
+fn a_run_that_sent_nothing_leaves_no_bookmark() {
+    let shop = Shop::with(2);
+    shop.world.broker.delete_queue(&shop.queue);
+    let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
+    shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(2)), overflow]);
+    shop.run(0, REPLAY);
+    let forced = format!("{REPLAY} --allow-nonempty --publish-timeout 2s");
+    shop.json(75, &forced, json!({ "sent": 0, "stopped": "queue_full" }));
+    shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty", "resumed": false }));
+}
+
+#[test]
+fn a_resumed_run_says_so_sends_later_events_and_distrusts_an_old_bookmark() {
+    let mut shop = Shop::with(10);
+    interrupt(&shop, None);
+    shop.add(11, 13);
+    shop.says(0, REPLAY, &["resuming an interrupted replay after row 4", "sent 9", "left 4"]);
+    assert_eq!(shop.arrivals(), named(1..=13));
+
+    interrupt(&shop, None);
+    shop.sql("update event_outbox_replays set began_at = now() - interval '2 days'");
+    shop.says(75, REPLAY, &["began 2days", "still holds messages (4)"]);
+    shop.take();
+    shop.json(75, REPLAY, json!({ "sent": 9, "unaccounted": 4 }));
+}
+
+#[test]
+fn what_the_queue_lost_between_two_pipes_is_counted_and_sent_by_the_third() {
+    let mut shop = Shop::with(10);
+    shop.handled("id = 1");
+    interrupt(&shop, audited(2..=10));
+    shop.json(0, &format!("{} --dry-run", pipe()), json!({ "sent": 5, "skipped": 4, "unaccounted": 0 }));
+    shop.take();
+    shop.add(11, 12);
+    shop.json(75, &pipe(), json!({ "sent": 7, "skipped": 4, "unaccounted": 4, "not_found": 0 }));
+    shop.handle(&shop.take());
+    shop.run(0, &pipe());
+    assert_eq!(shop.arrivals(), named(2..=5));
+}
+
+#[test]
+fn events_that_are_purged_meanwhile_are_counted() {
+    let mut shop = Shop::with(6);
+    let mut replay = Replay::to(&shop.queue);
+    replay.rows = audited(1..=7);
+    let replayed = replay.run(&with_window(&shop, 4), |_| {
+        shop.sql("delete from event_outbox where id = 6");
+        true
+    });
+    assert_eq!(replayed.map(|it| (it.sent, it.gone)), Ok((5, 2)));
+}
+
+#[test]
+fn a_lost_node_is_tried_last() {
+    let shop = Shop::with(12);
+    let ((one, url), (other, _), mut config) = (proxied(&shop), proxied(&shop), with_window(&shop, 1));
+    let port = format!(":{}", one.port());
+    config.broker.url = Secret::new(url.replace(&port, &format!("{port},127.0.0.1:{}", other.port())));
+    let replayed = Replay::to(&shop.queue).run(&config, |_| {
+        assert!(one.accepted().abs_diff(other.accepted()) <= 1, "the nodes take turns");
+        one.reset();
+        other.reset();
+        true
+    });
+    assert_eq!(replayed.unwrap().sent, 12);
 }

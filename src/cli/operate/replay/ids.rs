@@ -35,7 +35,17 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
     let selection = match path {
         None => None,
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
-        Some(path) => input::read(File::open(path).map_err(|it| Failure::Input(why(&it)))?, each)?,
+        Some(path) => {
+            let unread = |error| {
+                // A URL in the wrong place may hold a password.
+                let name = path.to_str().filter(|it| !it.contains(['@', '='])).unwrap_or("...");
+                Failure::Input(format!(
+                    "cannot read the file {name:?}: {}; for one event, use --id",
+                    why(&error)
+                ))
+            };
+            input::read(File::open(path).map_err(unread)?, each)?
+        }
     };
     found.add(&mut outbox, batch).map_err(Failure::Database)?;
     if let Some(selection) = selection {

@@ -8,6 +8,7 @@ use outboxd::error::Error;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
+use crate::cli::print;
 use crate::cli::secrets::why;
 
 /// Most bytes of JSON without an event in them. An audit's list of types has to fit.
@@ -45,6 +46,11 @@ fn is_name(text: &str) -> bool {
     text.len() < NAME_MAX && !text.contains('\0')
 }
 
+/// Whether this is the first line of what `audit` or `list` print for people.
+fn is_report(line: &str) -> bool {
+    line.trim_start().starts_with("ID  ") || line.contains(": 0 missing, ")
+}
+
 fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
     let mut is_empty = true;
     for number in 1_u64.. {
@@ -55,6 +61,9 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
         }
         if !is_name(&line) {
             return Err(wrong("expected an id"));
+        }
+        if number == 1 && is_report(&line) {
+            return Err(wrong("this is a report, not an id: add --json to the command that printed it"));
         }
         // The first half of a row id is the id of another row.
         if !line.ends_with('\n') {
@@ -118,6 +127,13 @@ impl<'de> Visitor<'de> for Document<'_, '_> {
             match name.as_str() {
                 "events" => events = Some(fields.next_value_seed(&mut *self.0)?),
                 "selection" => selection = fields.next_value()?,
+                "next_after" => {
+                    if let Some(after) = fields.next_value::<Option<i64>>()? {
+                        print::error(format_args!(
+                            "warning: the input is one page, and there may be more: list them with --after {after}"
+                        ));
+                    }
+                }
                 _ => IgnoredAny = fields.next_value()?,
             }
         }
