@@ -83,6 +83,20 @@ fn a_purge_after_a_replay_makes_nothing_missing() {
 }
 
 #[test]
+fn an_unrecorded_purge_makes_nothing_missing_unless_since_vouches_for_the_inbox() {
+    let mut shop = Shop::with(1000);
+    shop.set("created_at = now() - interval '40 days', published_at = now() - interval '40 days'");
+    shop.sql("insert into event_inbox select 'billing', event_id, published_at from event_outbox");
+    shop.sql("update event_inbox set received_at = now() - interval '29 days' where event_id = 'e5'");
+    shop.sql("delete from event_inbox where received_at < now() - interval '30 days'");
+    shop.json(0, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995 }));
+    shop.says(0, &pipe(), &["sent 0", "warning: counted 995 events", "--since lists them"]);
+    shop.says(75, &format!("{AUDIT} --since 41d"), &["995 missing", "may have been handled"]);
+    shop.set("published_at = now() - interval '28 days' where id = 9");
+    assert_eq!(missing(shop.json(75, AUDIT, json!({ "maybe_purged": 0 }))), named([9]));
+}
+
+#[test]
 fn an_inbox_in_another_database_is_read_and_its_password_kept() {
     let (mut shop, theirs) = (Shop::with(3), super::consumer());
     let mut url = url::Url::parse(&theirs.url).unwrap();
@@ -95,6 +109,7 @@ fn an_inbox_in_another_database_is_read_and_its_password_kept() {
     super::receive(&mut theirs.connect(), "billing", "e1");
     for (code, before, flags, words) in [
         (78, String::new(), String::new(), "--inbox-url"),
+        (78, "INBOX_URL=$DATABASE_URL".into(), String::new(), "has no inbox: check the inbox's URL"),
         (75, format!("INBOX_URL={url}"), String::new(), "2 missing"),
         (75, format!("echo {url} | INBOX_URL_FILE=/dev/stdin"), String::new(), "2 missing"),
         (75, String::new(), format!("--inbox-url {url}"), "holds a password"),
@@ -157,13 +172,13 @@ fn the_grants_of_the_manual_are_enough() {
     let as_role = |line: &str| format!("export PGOPTIONS='-c role={role}'; {line}");
     let grants = include_str!("../../../docs/audit.md").lines().filter(|it| it.starts_with("grant "));
     let grants = Vec::from_iter(grants.map(|it| it.replace("outbox_auditor", &role)));
-    shop.sql(&grants[0]);
+    shop.sql(&grants[..2].join("\n"));
     shop.says(77, &as_role(AUDIT), &["grant select on event_inbox"]);
-    shop.sql(&grants[1]);
+    shop.sql(&grants[2]);
     shop.says(77, &as_role(&pipe()), &["replay --print-schema"]);
     shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
     shop.says(77, &as_role(&pipe()), &["grant select, insert, update, delete"]);
-    shop.sql(&grants[2]);
+    shop.sql(&grants[3]);
     shop.run(0, &as_role(&pipe()));
     assert_eq!(shop.arrivals(), named([2, 3]));
     // A role that may not record its purge still purges.
