@@ -143,11 +143,12 @@ fn told(stderr: &str, secrets: &str) -> String {
     if text.is_empty() { text } else { format!(", and said {:?}", text.trim_end()) }
 }
 
-/// A key, a `name=value`, or a URL with a login.
+/// A key, a `name=value`, a secret in JSON, or a URL with a login.
 fn looks_secret(word: &str) -> bool {
     let mut runs = word.split(|c: char| !c.is_ascii_alphanumeric() && !"+-_%~".contains(c));
     runs.any(|run| run.len() >= KEY_MIN && run.contains(|c: char| c.is_ascii_digit()))
         || word.trim_matches('=').contains('=')
+        || ["password\":\"", "secret\":\"", "token\":\""].iter().any(|it| word.to_lowercase().contains(it))
         || (word.contains("://") && word.contains('@'))
 }
 
@@ -179,6 +180,7 @@ mod tests {
             ("+ key other\nrefused 'hunter2'", "refused (hidden)"),
             ("bad eyJhbGciOiJIUzI1NiJ9.e30.x token", "bad (hidden) token"),
             ("https://a:b@idp secret=x AccessDeniedException", "(hidden) (hidden) AccessDeniedException"),
+            (r#"sent {"Password":"pw"}"#, "sent (hidden)"),
             ("1\n2\n3\n4\n5\n6\u{1b}", "2 3 4 5 6\u{1b}"),
         ] {
             assert_eq!(told(stderr, "hunter2\n"), format!(", and said {expected:?}"));
