@@ -11,7 +11,7 @@ use std::{env, fs, process, thread};
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Happening, Reason, Relay, RelayHandle, Stage1, Stop, Stopped};
 
-use crate::harness::{Proc, Rabbit, RabbitOptions, wait_until};
+use crate::harness::{Proc, Proxy, Rabbit, RabbitOptions, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// A beat that no test waits for.
@@ -208,17 +208,26 @@ fn nothing_panics_within_an_async_runtime() {
 
 #[test]
 fn a_drain_goes_on_over_trouble_that_passes() {
-    let mut rabbit = Rabbit::start(&RabbitOptions::default());
-    let mut world = World::with_broker(&rabbit.url());
+    let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    rabbit.stop();
-    let mut relay = Relay::new(config(&world));
+    let port = url::Url::parse(&world.amqp_url).unwrap().port().unwrap();
+    let proxy = Proxy::to(port);
+    world.amqp_url = world.amqp_url.replace(&format!(":{port}"), &format!(":{}", proxy.port()));
+    proxy.refuse(true);
+    let (failed, failure) = mpsc::channel();
+    let mut relay = Relay::new(config(&world)).observed_by(move |happening| {
+        if let Happening::Ticked { trouble: Some(_), .. } = happening {
+            failed.send(()).unwrap();
+        }
+    });
     let tick = relay.drain(&Stop::new(), Duration::from_millis(300));
+    failure.try_iter().for_each(drop);
     assert!(tick.trouble.is_some() && tick.tally.published == 0, "{tick:?}");
     let drained = thread::scope(|scope| {
         let draining = scope.spawn(|| relay.drain(&Stop::new(), DEADLINE));
-        rabbit.restart();
+        failure.recv_timeout(DEADLINE).unwrap();
+        proxy.refuse(false);
         draining.join().unwrap()
     });
     assert!(drained.trouble.is_none() && drained.tally.published == 1, "{drained:?}");

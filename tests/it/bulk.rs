@@ -136,16 +136,23 @@ fn one_run_takes_as_many_claims_as_it_needs() {
 fn events_written_while_it_drains_are_sent_by_the_same_run() {
     let mut world = World::new();
     let queue = world.queue();
-    world.insert_many(&queue, 3_000);
-    let mut relay =
-        world.start(&["--interval", "1h", "--batch-rows", "10", "--workers", "1", "--window", "1"]);
+    world.insert_many(&queue, 30);
+    // Holds the settles, and with them the drain, until the new events are written.
+    let gate = "create function gate() returns trigger language plpgsql set lock_timeout = 0 as
+            'begin perform pg_advisory_xact_lock_shared(1); return new; end';
+        create trigger gate before update on event_outbox for each row
+            when (new.status = 'PUBLISHED') execute function gate();
+        select pg_advisory_lock(1)";
+    world.client.batch_execute(gate).unwrap();
+    let mut relay = world.start(&["--interval", "1h", "--batch-rows", "5"]);
     world.broker.drain(&queue, 1, DEADLINE);
     // The next beat is an hour away, so what arrives now arrives by this drain.
     world.insert_many(&queue, 100);
-    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 3_100).then_some(()));
+    world.client.batch_execute("select pg_advisory_unlock(1)").unwrap();
+    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 130).then_some(()));
     relay.signal("TERM");
     let output = relay.wait(DEADLINE);
-    assert_eq!((output.code, summed(&output, "published")), (Some(0), 3_100), "{output:?}");
+    assert_eq!((output.code, summed(&output, "published")), (Some(0), 130), "{output:?}");
 }
 
 #[test]
