@@ -165,7 +165,7 @@ fn replica_identity(db: &DbError) -> String {
     }
     format!(
         "a published table needs a replica identity; run: alter table {table} replica identity default \
-         (full, if it has no primary key)"
+         (full, if its primary key is missing or deferrable)"
     )
 }
 
