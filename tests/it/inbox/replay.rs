@@ -98,7 +98,6 @@ fn ids_mean_exactly_their_events_and_a_broken_pipe_sends_nothing() {
         (r#"echo '{"events": [{"id": 1, "event_id": "elsewhere"}]}'"#.into(), 66, "left 1 event", &[]),
         (r"printf 'twin\r\n\nevent:1\n3\n'".into(), 0, "sent 3", &["2", "3", "4"]),
         (AUDIT.into(), 64, "add --json", &[]),
-        (format!("{AUDIT} --key none"), 64, "add --json", &[]),
         ("outboxd list".into(), 64, "add --json", &[]),
         ("outboxd list --json --limit 1".into(), 0, "with --after 1", &["1"]),
         ("echo 1".into(), 64, "the name of two events", &[]),

@@ -46,9 +46,9 @@ fn is_name(text: &str) -> bool {
     text.len() < NAME_MAX && !text.contains('\0')
 }
 
-/// Whether this is the first line of what `audit` or `list` print for people.
+/// Whether this is the heading of the table that `audit` or `list` print for people.
 fn is_report(line: &str) -> bool {
-    line.trim_start().starts_with("ID  ") || line.contains(": 0 missing, ")
+    line.trim_start().starts_with("ID  ")
 }
 
 fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
