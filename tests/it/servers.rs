@@ -12,7 +12,7 @@ fn each_server_comes_from_the_root_that_is_asked_for() {
     let (postgres, rabbit) = servers.versions();
     println!("servers: PostgreSQL {postgres}, RabbitMQ {rabbit}");
     if servers.postgres().is_some() {
-        let major = postgres.split('.').next().unwrap();
+        let major = postgres.split(|c: char| !c.is_ascii_digit()).next().unwrap();
         let binaries = root("OUTBOXD_TEST_POSTGRES_ROOT").join("usr/lib/postgresql").join(major);
         assert!(binaries.is_dir(), "PostgreSQL {postgres} is not from {}", binaries.display());
     }
