@@ -34,11 +34,14 @@ fn printed_sql_works_under_any_search_path() {
 fn a_sequence_that_is_behind_is_advanced_and_never_set_back() {
     let unowned = "create sequence ids increment 10; alter table event_outbox alter id drop identity;
         alter table event_outbox alter id set default nextval('ids')";
+    let domain = "create sequence ids; create domain drawn as bigint default nextval('ids');
+        alter table event_outbox alter id drop identity; alter table event_outbox alter id type drawn";
     for (setup, copied, is_behind, next) in [
         ("", 1, true, 2),
         ("select setval('event_outbox_id_seq', 7)", 500, true, 501),
         ("select setval('event_outbox_id_seq', 900)", 500, false, 901),
         ("", -3, false, 1),
+        (domain, 500, true, 501),
         (unowned, 505, true, 511),
         (&unowned.replace("'ids'", "'ids'::text"), 505, true, 511),
         (&unowned.replace("'ids'", "'public.IDS'::text"), 505, true, 511),

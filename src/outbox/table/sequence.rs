@@ -13,6 +13,10 @@ pub(crate) struct Sequence {
     pub(crate) name: String,
     /// Whether the role may read it. If not, nothing more is known.
     pub(crate) is_readable: bool,
+    /// Whether its increment is negative.
+    falls: bool,
+    /// Its last value, if hardly any ids are left.
+    near_end: Option<i64>,
     /// The table's highest id, if the sequence has not passed it.
     behind: Option<i64>,
     /// The SQL that moves it past that id. `None` if it is ahead, or if that would leave hardly any ids.
@@ -20,8 +24,26 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
-    /// `None` unless it is known to be behind.
+    /// `None` if nothing is known to be wrong.
     pub(crate) fn suggestion(&self, table: &TableName) -> Option<Suggestion> {
+        let name = &self.name;
+        let (what, remedy) = match (self.falls, self.near_end) {
+            (true, _) => (
+                format!("sequence {name} counts down, so new events overtake older ones of their key"),
+                "give it a positive increment, and restart it above the highest id",
+            ),
+            (_, Some(last)) => (
+                format!(
+                    "sequence {name} is at {last}, with hardly any ids left: at its end, appends fail or ids repeat"
+                ),
+                "make the column id and the sequence bigint, or raise the sequence's maxvalue",
+            ),
+            _ => return self.catching_up(table),
+        };
+        Some(Suggestion { about: "sequence", what, remedy: remedy.into() })
+    }
+
+    fn catching_up(&self, table: &TableName) -> Option<Suggestion> {
         let (name, id, init) = (&self.name, self.behind?, init_command(table));
         let what = format!(
             "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
@@ -43,9 +65,14 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Seq
     let Some(row) = rows.first() else { return Ok(None) };
     let (name, is_readable): (String, bool) = (row.try_get("name")?, row.try_get("is_readable")?);
     let question = filled(sql!("query/sequence_behind"), &[("sequence", &name), ("table", &table)]);
-    let answer = if is_readable { client.query_typed(&question, &[])?.pop() } else { None };
+    let (falls, id_bytes): (bool, i16) = (row.try_get("falls")?, row.try_get("id_bytes")?);
+    let mut ask =
+        |sql: &str| if is_readable && !falls { client.query_typed(sql, &[]) } else { Ok(Vec::new()) };
+    let end = filled(sql!("query/sequence_end"), &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
+    let near_end = ask(&end)?.pop().map(|it| it.try_get(0)).transpose()?;
+    let answer = ask(&question)?.pop();
     let has_room = answer.as_ref().map_or(Ok(false), |it| it.try_get("has_room"))?;
     let behind = answer.map(|it| it.try_get("highest")).transpose()?;
     let advance = filled(sql!("query/sequence_advance"), &[("behind", &question), ("table", &table)]);
-    Ok(Some(Sequence { name, is_readable, behind, advance: has_room.then_some(advance) }))
+    Ok(Some(Sequence { name, is_readable, falls, near_end, behind, advance: has_room.then_some(advance) }))
 }
