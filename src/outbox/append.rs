@@ -163,7 +163,8 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         _ if function == Function::AppendBytes && error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => {
             let init = init_command(table);
-            error_of.with_remedy(format!("a binary payload needs a payload column of type bytea; once it is one, run: {init}"))
+            let what = format!("table {table} takes no binary payload");
+            Error::new(error_of.kind(), what).with_remedy(format!("that needs a payload column of type bytea; once it is one, run: {init}"))
         }
         // It is the application's role here, and not the relay's.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(

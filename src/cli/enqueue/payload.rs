@@ -56,8 +56,9 @@ impl Payload {
         let is_argument = matches!(self, Self::Argument(_));
         let fix =
             if is_argument && Path::new(text).is_file() { "send a file with - < FILE" } else { "correct it" };
+        let another = if header(CONTENT_TYPE).is_some() { "another " } else { "" };
         let reason = format!(
-            "the payload is not JSON ({error}), and its content type is {content_type}: {fix}, or give --content-type or --raw"
+            "the payload is not JSON ({error}), and its content type is {content_type}: {fix}, or give {another}--content-type or --raw"
         );
         if header(CONTENT_TYPE).is_some() || is_argument && is_typed_at_a_prompt() {
             Err(reason)
