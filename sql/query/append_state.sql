@@ -4,8 +4,6 @@
 select
     prosrc as body,
     coalesce(proconfig::text like '%search_path=%', false) as has_path,
-    -- Replacing the function would undo these.
-    prosecdef or proconfig is not null as is_altered,
     -- It is ours, for a table that has since been renamed or moved.
     target is not null and to_regclass(target) is null as is_orphan,
     target

@@ -14,7 +14,8 @@ use crate::outbox::sql::{filled, quoted_table, sql, suffixed};
 /// The quotes around a function's body.
 const BODY: &str = "$body$";
 
-/// The append function of the first release. It still works.
+/// The append function of the first release. It is never replaced: that release's `init` would try to put it back, and
+/// fail in an application that does not own it.
 const FIRST_APPEND: &str = sql!("schema/0004_append");
 
 /// A function that `init` makes beside the table.
@@ -31,7 +32,7 @@ pub(crate) enum Function {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FunctionState {
     Current,
-    /// As an earlier release left it. Writers that use nothing newer work.
+    /// An earlier release did not make it. Writers that use nothing newer work.
     Earlier,
     Missing,
     Outdated,
@@ -76,14 +77,15 @@ impl Function {
         }
     }
 
-    fn parameters(self) -> &'static str {
-        match self {
+    fn signature(self, table: &TableName) -> String {
+        let parameters = match self {
             Self::LockKeys => "text[]",
             Self::Append | Self::AppendOrdered => {
                 "text, text, text, jsonb, interval, interval, text, text, text"
             }
             Self::AppendBytes => "text, bytea, text, jsonb, interval, interval, text, text, text",
-        }
+        };
+        format!("{}({parameters})", self.name(table))
     }
 
     fn fill(self, text: &str, table: &TableName, payload: PayloadType) -> String {
@@ -112,7 +114,7 @@ impl Function {
         table: &TableName,
         payload: PayloadType,
     ) -> Queried<FunctionState> {
-        let signature = format!("{}({})", self.name(table), self.parameters());
+        let signature = self.signature(table);
         let rows = client.query_typed(sql!("query/append_state"), &[(&signature, Type::TEXT)])?;
         let Some(row) = rows.first() else {
             return Ok(if self == Self::Append { FunctionState::Missing } else { FunctionState::Earlier });
@@ -126,10 +128,8 @@ impl Function {
         };
         let target: Option<String> = row.try_get("target")?;
         let is_for = |it: String| found.contains(&format!(" into {it} (")) || target == Some(it);
-        Ok(if is_made_by(self.text()) {
+        Ok(if is_made_by(self.text()) || is_made_by(FIRST_APPEND) {
             FunctionState::Current
-        } else if is_made_by(FIRST_APPEND) {
-            if row.try_get("is_altered")? { FunctionState::Current } else { FunctionState::Earlier }
         } else if row.try_get("is_orphan")? || is_for(quoted_table(table)) || is_for(quoted_table(&bare)) {
             FunctionState::Outdated
         } else {
@@ -162,6 +162,18 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
     let what =
         format!("plain appends work, but this version's {} must still be installed", earlier.join(", "));
     Ok((!earlier.is_empty()).then(|| Flaw::new("append", what, format!("as the table's owner, run {init}"))))
+}
+
+/// An application's own function with the name of the append function.
+pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Flaw>> {
+    let ours = Function::Append.signature(&home.table);
+    let rows = client.query_typed(sql!("query/append_overload"), &[(&ours, Type::TEXT)])?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let theirs: &str = row.try_get(0)?;
+    let what = format!(
+        "function {theirs} shares its name with outboxd's, so a call may be ambiguous or reach the wrong one"
+    );
+    Ok(Some(Flaw::new("append", what, "rename it, and its calls")))
 }
 
 #[cfg(test)]

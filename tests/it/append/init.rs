@@ -91,8 +91,12 @@ fn an_earlier_install_works_with_a_warning_until_its_owner_runs_init() {
 
     assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");
     assert_eq!(complaints(&world), "");
-    assert!(definition(&mut world.client).contains("x-outboxd-priority"));
+    assert!(!definition(&mut world.client).contains("x-outboxd-priority"));
     super::append_one(&mut world.client, &event.ordered());
+
+    world.client.batch_execute("drop function outbox_append").unwrap();
+    init(&world, 0);
+    assert!(definition(&mut world.client).contains("x-outboxd-priority"));
 }
 
 #[test]

@@ -146,6 +146,9 @@ fn the_first_relay_works_on_its_own_table_after_todays_init() {
     scene.run(&["init", "--inbox"], 0);
     scene.relay = built::relay();
     assert!(scene.run(&["--version"], 0).contains(built::COMMIT));
+    // Applications call `init` at their start, also with a role that owns nothing.
+    let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
+    scene.run(&["init", "--database-url", &reader], 0);
     scene.opens_whole();
 }
 
