@@ -5,10 +5,12 @@ from {table} as outbox
 join unnest($1, $2, $4, $5) as confirmed (id, retried, age, identity) on confirmed.id = outbox.id
 where coalesce({identity} = confirmed.identity, true)
     and outbox.status in ('WAITING', 'FAILED')
-    and (
-        not coalesce(outbox.last_error collate "C" like any ($3), false)
-        or left(outbox.last_error, 1000) = confirmed.retried
-    )
+    and case
+        -- See `claim/unreadable.rs`. Reading it here would fail all late confirms.
+        when confirmed.retried like '%: last_error cannot be read' then true
+        else not coalesce(outbox.last_error collate "C" like any ($3), false)
+            or left(outbox.last_error, 1000) = confirmed.retried
+    end
     and (
         outbox.status = 'WAITING'
         or outbox.last_retried_at is null

@@ -10,5 +10,6 @@ select
 from {table}
 where event_id = any($7::varchar[])
     and status in ('WAITING', 'FAILED')
+    and (id is not null or not {loose_ids})
     and {due}
 for no key update skip locked

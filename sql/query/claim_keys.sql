@@ -16,6 +16,7 @@ cross join lateral (
     where (ordering_key collate "C") = wanted.key
         and ordering_key is not null
         and status in ('WAITING', 'FAILED')
+        and (id is not null or not {loose_ids})
         and id <> all ($9)
         and {due}
     order by id

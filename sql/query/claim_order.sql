@@ -16,6 +16,7 @@ cross join lateral (
     where (ordering_key collate "C") = claimed.key
         and ordering_key is not null
         and status in ({holding})
+        and (id is not null or not {loose_ids})
         and id <> all ($3)
     order by id
     limit claimed.locked + 1

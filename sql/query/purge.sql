@@ -1,5 +1,5 @@
 -- Deletes finished rows.
--- Parameters: $1 the row ids; $2 the statuses that they must still have; that of `finished_before`.
+-- Parameters: $1 the row ids; $2 the statuses that they must still have; those of `ambiguous` and `finished_before`.
 -- Index: primary key. Locks: the rows. A locked row is passed over.
 --
 -- No index finds old rows, on purpose: every event would pay for it. The walk goes up from the lowest id, and ends at a
@@ -16,6 +16,9 @@ with free as materialized (
 changed as (
     delete from {table} as outbox
     where outbox.id = any(array(select id from free))
+        and status::text = any($2)
+        and (not {loose_ids} or {finished_before})
+        and not ({ambiguous} and status::text = 'DEAD')
     returning outbox.id
 )
 select (select count(*) from free) as free, (select count(*) from changed) as changed

@@ -2,7 +2,8 @@
 -- Parameters: $1 the row ids; $2 the statuses that they must still have; $3 whether last_error can be read; $4 when the
 -- command began, in seconds since 1970; $5 how many events it has changed so far; those of `retryable`, of which $17 is for
 -- an event that may have been delivered; $18 the beginnings of last_error that say so; $19 events a second, or null for
--- all at once; $20 the new deadline in seconds after the due time, or null; $21 whether to drop the deadline.
+-- all at once; $20 the new deadline in seconds after the due time, or null; $21 whether to drop the deadline; that
+-- of `ambiguous`.
 -- Index: primary key. Locks: the rows. A row that a relay is sending is passed over.
 -- Due times grow with the id, so no event of a key is due before its predecessor.
 with free as materialized (
@@ -16,7 +17,7 @@ with free as materialized (
 ),
 spread as materialized (
     select
-        id,
+        id as row_id,
         coalesce(
             to_timestamp($4) + make_interval(secs => ($5 + row_number() over (order by id) - 1) / $19),
             clock_timestamp()
@@ -45,7 +46,9 @@ changed as (
             ) as whole
         )
     from spread
-    where outbox.id = spread.id and outbox.id = any($1)
+    where outbox.id = spread.row_id and outbox.id = any($1)
+        and status::text = any($2)
+        and not {ambiguous}
     returning outbox.id
 )
 select (select count(*) from free) as free, (select count(*) from changed) as changed

@@ -10,4 +10,5 @@ set status = 'EXPIRED',
 from unnest($1, $4) as settled (id, reason)
 where outbox.id = settled.id
     and outbox.status in ('WAITING', 'FAILED')
+    and not {twin}
 returning coalesce(outbox.status = 'EXPIRED', false)

@@ -12,6 +12,17 @@ select
     type.typtype = 'e' or type.oid <> atttypid as is_restricted,
     case when type.oid in ('varchar'::regtype, 'bpchar'::regtype) and base.typmod > 4 then base.typmod - 4 end as length,
     attnotnull as is_not_null,
+    attname = 'id' and exists (
+        select
+        from pg_index
+        where indrelid = attrelid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null
+    ) as is_unique,
+    (
+        select min(oid::regclass::text)
+        from pg_inherits
+        join pg_class on oid = inhrelid
+        where attname = 'id' and inhparent = attrelid and not relispartition
+    ) as child,
     attgenerated <> '' or attidentity <> '' as is_generated,
     coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default_value,
     -- The statuses that an enum, or a CHECK that looks like a list of statuses, does not mention. Only a hint.

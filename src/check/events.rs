@@ -35,7 +35,11 @@ fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
         Some(Finding::warning(ITEM, format!("{what}: {count}"), format!("{remedy}; see: {show}")))
     };
     let kinds = [
-        (strays.without_status, "never sent, because their status is null", "set it to WAITING"),
+        (
+            strays.without_status,
+            "never sent, because their status is null or unknown",
+            "set it to WAITING if they are to be sent",
+        ),
         (strays.future, "dated in the future", "check the writer's clock, the database's, and time_zone"),
     ];
     Ok(kinds.into_iter().filter_map(warning).collect())

@@ -209,7 +209,7 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
         Finding::warning(
             "rows",
             format!("row {row}{event} cannot be read, so it is not sent"),
-            format!("write the value anew and retry the event, or skip it; see: {show}"),
+            format!("write the value anew and retry the event, or skip or delete it; see: {show}"),
         )
     };
     let mut findings: Vec<_> = found.rows.iter().take(NAMED_MAX).map(named).collect();

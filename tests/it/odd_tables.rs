@@ -1,5 +1,7 @@
 //! Tables and rows as applications make them. `init` knows before it alters, and `check` says the same.
 
+mod ids;
+
 use serde_json::Value;
 
 use crate::harness::Servers;
@@ -117,6 +119,8 @@ fn what_hinders_only_appends_or_rare_writes_is_a_warning() {
     let mut world = World::new();
     for (change, words) in [
         ("alter id drop default", "column id: it has no default"),
+        ("drop constraint event_outbox_pkey, add unique (id, event_id)", "covers id alone"),
+        ("alter status set default 'PENDING'", "PENDING"),
         ("add version int not null", "column version: it is required"),
         ("add tenant required", "column tenant: domain required"),
         ("alter event_id type varchar(20)", "too short, so the append function"),
@@ -156,7 +160,8 @@ fn harmless_constraints_and_types_draw_no_complaint() {
             add check (last_retried_at > created_at), add check (event_type like 'type%')",
         "alter status type text collate ci, alter event_type type text collate ci,
             add check (status in ('waiting', 'failed', 'published', 'dead', 'expired', 'skipped'))",
-        "alter status type tiny, alter payload type required, add last_error varchar(255)",
+        "alter status type tiny, alter status set default 'WAITING',
+            alter payload type required, add last_error varchar(255)",
         "rename to t; create schema app; create table app.event_outbox (like t including all);
             do $$ begin execute format('alter database %I set search_path = public, app', current_database()); end $$",
     ] {
@@ -235,9 +240,10 @@ fn check_names_rows_without_a_status_and_from_the_future() {
     table(&mut world, "add x int");
     init(&world, 0);
     world.insert_with("t", "{}", "id", "0");
+    world.insert_with("t", "{}", "status", "'PENDING'");
     world.insert_with("t", "{}", "id, status, created_at", "-4, 'WAITING', now() + interval '1 day'");
     let said = complaints(&world);
-    for words in ["status is null: 1", "show row:0", "in the future: 1", "show row:-4"] {
+    for words in ["status is null or unknown: 2", "show row:0", "in the future: 1", "show row:-4"] {
         assert!(said.contains(words), "{words}: {said}");
     }
 }
@@ -265,8 +271,26 @@ fn check_names_unreadable_rows_and_does_not_fail_over_them() {
             assert!(said.contains(words), "{encoding}, {words}: {said}");
         }
         assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
-        // From SQL_ASCII the relay takes last_error as it is.
+        // The relay can do without last_error.
         world.client.batch_execute(r"update event_outbox set last_error = E'\x81' where id = 9").unwrap();
-        assert_eq!(complaints(&world).contains("row 9 "), encoding == "WIN1252");
+        assert!(!complaints(&world).contains("row 9 "));
+    }
+}
+
+#[test]
+fn an_overload_and_a_sequence_that_ends_or_falls_are_named() {
+    let mut world = World::new();
+    for (change, words) in [
+        (
+            "add x int; create function outbox_append(text, text) returns int language sql as 'select 1'",
+            "ambiguous",
+        ),
+        ("alter id type int; select setval('event_outbox_id_seq', 2147483647)", "hardly any ids left"),
+        ("add x int; alter sequence event_outbox_id_seq maxvalue 9 restart 9", "hardly any ids left"),
+        ("add x int; alter sequence event_outbox_id_seq increment -1", "counts down"),
+    ] {
+        table(&mut world, change);
+        let (warned, checked) = (init(&world, 0), complaints(&world));
+        assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
     }
 }

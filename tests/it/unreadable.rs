@@ -9,6 +9,13 @@ use crate::world::{DEADLINE, World, init};
 /// More than one careful claim takes.
 const GOOD: i64 = 70;
 
+/// Destroys every value that is stored apart from its row.
+const DAMAGE: &str = "create extension pg_surgery;
+    do $$ begin
+        execute (select format('select heap_force_kill(%L, array(select ctid from %1$s))', reltoastrelid::regclass)
+            from pg_class where oid = 'event_outbox'::regclass);
+    end $$";
+
 fn world_in(encoding: &str) -> World {
     let (servers, database) = (Servers::shared(), Servers::shared().database());
     let (other, name) = (servers.database(), &database.name);
@@ -72,27 +79,20 @@ fn a_damaged_value_ends_its_row_and_holds_only_its_key() {
     let queue = world.queue();
     let long = "(select string_agg(md5(n::text), '') from generate_series(1, 500) as n)";
     let (mut bad, mut followers) = (Vec::new(), Vec::new());
-    for (column, value) in
-        [("payload", long), ("headers", &format!("jsonb_build_object('a', {long})")), ("last_error", long)]
-    {
+    for (column, value) in [("payload", long), ("headers", &format!("jsonb_build_object('a', {long})"))] {
         let key = format!("ordering_key = '{column}'");
         odd(&mut world, &queue, &key);
         bad.push(odd(&mut world, &queue, &format!("{key}, {column} = {value}")));
         followers.push(odd(&mut world, &queue, &key));
     }
     world.insert_many(&queue, GOOD);
-    let damage = "create extension pg_surgery;
-        do $$ begin
-            execute (select format('select heap_force_kill(%L, array(select ctid from %1$s))', reltoastrelid::regclass)
-                from pg_class where oid = 'event_outbox'::regclass);
-        end $$";
-    world.client.batch_execute(damage).unwrap();
+    world.client.batch_execute(DAMAGE).unwrap();
     let preview = world.once(&["--dry-run"], 0);
     assert!(preview.stdout.contains("cannot be read"), "{preview:?}");
     let output = world.once(&[], 75);
     assert_eq!(ended(&mut world), bad, "{output:?}");
     assert!(followers.iter().all(|id| world.row(*id).status == "WAITING"));
-    assert_eq!(world.arrivals(&queue).len() as i64, GOOD + 3);
+    assert_eq!(world.arrivals(&queue).len() as i64, GOOD + 2);
 
     world.client.execute("update event_outbox set payload = '{}' where id = $1", &[&bad[0]]).unwrap();
     assert_eq!(world.outboxd(&["retry", "--id", &format!("row:{}", bad[0])]).code, Some(0));
@@ -120,4 +120,29 @@ fn a_reason_with_letters_that_the_database_lacks_is_written_with_escapes() {
     world.once(&["--routing-key", "日本"], 75);
     let row = world.row(id);
     assert!(row.fail_count == 1 && row.last_error.as_ref().unwrap().contains("u{65e5}"), "{row:?}");
+}
+
+#[test]
+fn an_unreadable_last_error_makes_a_possible_duplicate() {
+    let mut world = world_in("WIN1252");
+    let queue = world.queue();
+    world.client.batch_execute("alter table event_outbox alter last_error set storage external").unwrap();
+    odd(&mut world, &queue, "last_error = E'\\x81'");
+    odd(&mut world, &queue, "status = 'FAILED', last_error = repeat('x', 9000)");
+    world.client.batch_execute(DAMAGE).unwrap();
+    assert_eq!(world.once(&[], 0).stdout, "claimed 2: published 2\n");
+    let arrived = format!("{:?}", world.broker.drain_ready(&queue));
+    assert_eq!(arrived.matches("x-outboxd-possible-duplicate").count(), 2, "{arrived}");
+}
+
+#[test]
+fn a_damaged_value_that_forbids_updates_is_not_blamed_on_a_trigger() {
+    let mut world = World::new();
+    let sql = "alter table event_outbox drop event_id, add event_id text unique;
+        alter table event_outbox alter event_id set storage external";
+    world.client.batch_execute(sql).unwrap();
+    odd(&mut world, "t", "event_id = repeat('x', 2300)");
+    world.client.batch_execute(DAMAGE).unwrap();
+    let output = world.once(&[], 75);
+    assert!(output.stderr.contains("or delete the row"), "{output:?}");
 }

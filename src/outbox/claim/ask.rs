@@ -6,10 +6,11 @@ use postgres::fallible_iterator::FallibleIterator;
 use postgres::types::{ToSql, Type};
 use postgres::{Client, Row, SimpleQueryMessage};
 
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
 use crate::message::HEADERS_TEXT_MAX;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{Statements, sql};
+use crate::outbox::table::ids::RENUMBER;
 use crate::{clock, config};
 
 use super::batch::{Area, Left, Wanted};
@@ -34,6 +35,8 @@ pub(super) struct Asker<'a> {
     fetched: Vec<Fetched>,
     /// The server's own error, if the last query failed.
     pub(super) failed: Option<postgres::Error>,
+    /// Whether a fetch was refused, because rows share an id.
+    pub(super) met_twins: bool,
 }
 
 impl Ask for Asker<'_> {
@@ -100,6 +103,11 @@ impl Ask for Asker<'_> {
     }
 
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
+        if let Some(id) = self.twins(ids)?.first() {
+            self.met_twins = true;
+            let what = format!("{WHAT} failed: several unfinished rows have the id {id}");
+            return Err(Error::new(Kind::Configuration, what).with_remedy(RENUMBER));
+        }
         let mut rows = std::mem::take(&mut self.fetched);
         rows.retain(|it| ids.binary_search(&it.event.id).is_ok());
         if rows.len() < ids.len() {
@@ -155,7 +163,15 @@ impl<'a> Asker<'a> {
         config: &'a config::Claim,
         wanted: &'a Wanted,
     ) -> Self {
-        Self { client, statements, config, wanted, fetched: Vec::new(), failed: None }
+        Self { client, statements, config, wanted, fetched: Vec::new(), failed: None, met_twins: false }
+    }
+
+    /// Those of `ids` that several unfinished rows have.
+    pub(super) fn twins(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+        if !self.statements.fit.loose_ids {
+            return Ok(Vec::new());
+        }
+        self.query(sql!("query/claim_twins"), &[(&ids, Type::INT8_ARRAY)], |row| row.try_get(0))
     }
 
     /// Runs `outer` with the parameters of this area. `{lock}` in it stands for the statement that locks its rows.

@@ -1,7 +1,8 @@
 //! From a fetched row to an event.
 //!
 //! To claim another column:
-//! 1. Select it last in `sql/part/fetched.sql`, and name it in `claim_backlog.sql` and `claim_events.sql`.
+//! 1. Select it last in `sql/part/fetched.sql`, and name it in `claim_backlog.sql`, `claim_events.sql` and
+//!    `claim_in_doubt.sql`.
 //! 2. Read it here into `Fetched`, which `unreadable.rs` also makes. `Event` is public and cannot gain a field.
 //! 3. Pass it on as `identity` is: through `Search::found` into the `Batch` that `Flight::new` gets.
 //!

@@ -94,6 +94,8 @@ fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours
         }
     }
     ours.ids.sort_unstable();
+    // Rows that share an id are ended together.
+    ours.ids.dedup();
     ours.withheld = rows.iter().map(|row| row.id).find(|id| ours.ids.binary_search(id).is_err());
     ours
 }

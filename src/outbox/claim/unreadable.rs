@@ -1,5 +1,6 @@
 //! A claim that failed over a value which the server cannot read or send. It is taken again, reading in halves until the
-//! bad rows are found. They are claimed without their values, and end as DEAD.
+//! bad rows are found. They are claimed without their values, and end as DEAD. So do unfinished rows that share an
+//! id, because a confirm for one would mark all of them.
 
 use std::collections::HashMap;
 use std::error::Error as _;
@@ -9,21 +10,25 @@ use postgres::types::Type;
 
 use crate::error::{Error, Result};
 use crate::event::{Event, Payload};
+use crate::last_error::RESENT;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::sql;
+use crate::outbox::table::ids::RENUMBER;
 
 use super::ask::{Asker, locked};
 use super::batch::{Area, Batch, Left};
-use super::fetch::{Fetched, lossy};
+use super::fetch::{self, Fetched, lossy};
 use super::order::Locked;
 use super::search::{Ask, Search};
 
 /// Most rows of such a claim. Each bad row costs a few round trips, and all must fit into the time of one call.
 const ROWS_MAX: usize = 32;
 
-/// Takes the claim again if `error` is about a value. Any other error is returned.
+/// Takes the claim again if `error` is about a value or a shared id. Any other error is returned.
 pub(super) fn take_again(mut asker: Asker<'_>, mut search: Search, error: Error) -> Result<Batch> {
-    why_unreadable(&mut asker).ok_or(error)?;
+    if !asker.met_twins {
+        why_unreadable(&mut asker).ok_or(error)?;
+    }
     asker.rollback()?;
     search.rows_max = search.rows_max.min(ROWS_MAX);
     let mut careful = Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() };
@@ -114,9 +119,14 @@ impl Ask for Careful<'_> {
             }
             _ => blind(&mut self.asker, area)?,
         };
-        let (mut rows, bad) = self.in_halves(&ids, |asker, ids| {
+        let shared = self.asker.twins(&ids)?;
+        let (twins, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
+        let (mut rows, mut bad) = self.in_halves(&ids, |asker, ids| {
             asker.query_due(sql!("query/claim_sizes"), &[(&ids, Type::INT8_ARRAY)], locked)
         })?;
+        bad.extend(
+            twins.iter().map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
+        );
         // Without a key a row is always ours. It leaves a gap in its real key, so its followers wait.
         rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
         self.unreadable.extend(bad);
@@ -131,6 +141,9 @@ impl Ask for Careful<'_> {
         let (mut bad, rest): (Vec<i64>, Vec<i64>) =
             ids.iter().partition(|id| self.unreadable.contains_key(id));
         let (mut rows, failed) = self.in_halves(&rest, |asker, ids| asker.fetch(ids))?;
+        let failed: Vec<i64> = failed.into_iter().map(|(id, _)| id).collect();
+        let (sendable, failed) = self.in_halves(&failed, without_last_error)?;
+        rows.extend(sendable);
         bad.extend(failed.iter().map(|(id, _)| id));
         self.unreadable.extend(failed);
         for values in [3, 2, 1, 0] {
@@ -155,6 +168,16 @@ impl Ask for Careful<'_> {
     fn skip(&mut self, last: i64) -> Result<Option<i64>> {
         self.asker.skip(last)
     }
+}
+
+/// The lost text may have told of an earlier copy, so these go as possible duplicates. `part/confirmed.sql` knows the note.
+fn without_last_error(asker: &mut Asker<'_>, ids: &[i64]) -> Result<Vec<Fetched>> {
+    let note = format!("{RESENT}, perhaps: last_error cannot be read");
+    asker.query_due(
+        sql!("query/claim_in_doubt"),
+        &[(&ids, Type::INT8_ARRAY), (&note, Type::TEXT)],
+        fetch::read,
+    )
 }
 
 /// What is needed to end and to name events whose rows cannot be fetched.

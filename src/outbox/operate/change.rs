@@ -94,7 +94,7 @@ pub struct Changes {
     pub changed: u64,
     /// Left, because their deadline has passed and no new one was given.
     pub overdue: u64,
-    /// Left unchanged because of a trigger, a rule or a damaged value.
+    /// Left unchanged because of a trigger, a rule, a damaged value, or another row with the same id.
     pub kept: u64,
     /// The first ten that were changed or would be, as they were.
     pub examples: Vec<Listed>,
@@ -261,12 +261,17 @@ impl Edit {
     }
 
     fn query(&self, rows: &[i64], reads_last_error: bool, began: f64, changed: u64) -> Query {
+        let event_ids = self.selection.filter.events.iter().filter_map(|it| match it {
+            Reference::Event(name) => Some([name, name.strip_prefix("event:").unwrap_or(name)]),
+            Reference::Row(_) => None,
+        });
         let parameters = Bindings::default()
             .with(rows.to_vec(), Type::INT8_ARRAY)
             .with(self.selection.filter.status_names(), Type::TEXT_ARRAY)
             .with(reads_last_error, Type::BOOL)
             .with(began, Type::FLOAT8)
             .with(bigint(changed), Type::INT8)
+            .with(Vec::from_iter(event_ids.flatten().map(String::from)), Type::VARCHAR_ARRAY)
             .with_from(OWN_FROM, &self.selection.own);
         Query::new(self.selection.what, self.statement, parameters).writing().by_index()
     }

@@ -127,8 +127,11 @@ impl Settle<'_> {
             sql!("query/settle_kept"),
             &[(&ids, Type::INT8_ARRAY), (&fail_counts, Type::INT4_ARRAY), (&reasons, Type::TEXT_ARRAY)],
         )?;
+        let twin = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
         let error = Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
-            .with_remedy("a trigger, rule or policy of the table does so: fix that, or the row");
+            .with_remedy(format!(
+                "a trigger, rule or policy of the table does so{twin}: fix that, or the row"
+            ));
         Ok(unsettled(settlements.iter().filter(|(row, _)| kept.contains(row)), &error, true))
     }
 

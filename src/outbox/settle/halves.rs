@@ -76,7 +76,7 @@ impl Settle<'_> {
                     Ok(written) => tally += written,
                     Err(error) if is_of_the_database(&error) => return Err(failed(error)),
                     Err(error) => {
-                        let remedy = "a trigger or constraint of the table refuses it: fix that, or the row";
+                        let remedy = remedy(&error);
                         suspects.push((part, last_error.insert(failed(error).with_remedy(remedy)).clone()));
                     }
                 }
@@ -175,6 +175,15 @@ fn table_trouble(what: &str, error: &postgres::Error) -> Result<()> {
         Err(ours)
     } else {
         Ok(())
+    }
+}
+
+/// What to do about a row whose update failed so.
+fn remedy(error: &postgres::Error) -> &'static str {
+    if error.code() == Some(&SqlState::DATA_CORRUPTED) {
+        "a damaged value keeps the row from being marked or skipped: write that value anew, or delete the row"
+    } else {
+        "a trigger or constraint of the table refuses it: fix that, or the row"
     }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use postgres::Client;
 
 use super::shape::{Home, Shape, column_names};
-use super::{Queried, function, index, trial};
+use super::{Queried, function, ids, index, trial};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::session::{Opening, within_limits};
@@ -128,8 +128,12 @@ pub(crate) fn flaws(
         if depth == Depth::Full {
             let home = Home::read(client, table)?;
             flaws.extend(function::flaw(client, &shape, &home)?);
+            flaws.extend(function::overload(client, &home)?);
+            flaws.extend(trial::status_default(client, &shape)?);
+            flaws.extend(ids::flaw(&shape));
             indexes.extend(index::for_event_id(client, &shape)?);
         }
+        flaws.extend(ids::rows(client, &shape)?);
         flaws.extend(index::flaws(client, table, &indexes)?);
         Ok(flaws)
     })

@@ -3,6 +3,7 @@
 pub(super) mod advice;
 mod ddl;
 pub(super) mod function;
+pub(super) mod ids;
 mod index;
 pub(super) mod notify;
 pub(super) mod schema;

@@ -99,6 +99,9 @@ pub(super) struct Column {
     /// In characters.
     pub(super) length: Option<usize>,
     pub(super) is_not_null: bool,
+    /// Only for `id`: whether a unique index covers it alone, and a child table, whose rows that index does not cover.
+    pub(super) is_unique: bool,
+    pub(super) child: Option<String>,
     pub(super) is_generated: bool,
     pub(super) default: Option<String>,
     unlisted: Vec<String>,
@@ -114,6 +117,8 @@ impl Column {
             holds_words: row.try_get("holds_words")?,
             is_restricted: row.try_get("is_restricted")?,
             is_not_null: row.try_get("is_not_null")?,
+            is_unique: row.try_get("is_unique")?,
+            child: row.try_get("child")?,
             is_generated: row.try_get("is_generated")?,
             unlisted: row.try_get("unlisted")?,
             default: row.try_get("default_value")?,
@@ -224,7 +229,9 @@ impl Shape {
         Fit {
             payload_text: self.payload().as_text(),
             last_error_max: self.last_error_max(),
-            ..Fit::default()
+            loose_ids: self
+                .column("id")
+                .is_some_and(|it| !it.is_unique || !it.is_not_null || it.child.is_some()),
         }
     }
 

@@ -161,6 +161,21 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     Ok(flaws)
 }
 
+/// A default that the relay never picks up.
+pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Flaw>> {
+    let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
+    let question = filled(sql!("query/trial_status"), &[("default", default), ("type", base)]);
+    let Some(row) = attempt(client, &question, &[])?.unwrap_or_default().pop() else { return Ok(None) };
+    let (table, status): (_, &str) = (&shape.table, row.try_get(0)?);
+    Ok(Some(Flaw::new(
+        "status",
+        format!(
+            "table {table}: column status defaults to {status:?}, and rows with that status are never sent"
+        ),
+        format!("fix it with: alter table {} alter status set default 'WAITING'", quoted_table(table)),
+    )))
+}
+
 fn of_columns<'a>(client: &mut Client, shape: &'a Shape, writes: &'a [Write]) -> Queried<Vec<Objection<'a>>> {
     let mut objections = Vec::new();
     for column in &shape.columns {
@@ -260,6 +275,10 @@ impl Objection<'_> {
         let (about, effect) = match need {
             Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
             Need::Rare => ("columns", format!("the relay cannot mark some events as {list}")),
+            Need::Append if self.obstacle == Obstacle::NoDefault && !column.is_not_null => (
+                "append",
+                "appended events get a null id and are never sent, unless a trigger fills it".into(),
+            ),
             Need::Append if self.obstacle == Obstacle::NoDefault => {
                 ("append", "the append function and outboxd enqueue fail, unless a trigger fills it".into())
             }

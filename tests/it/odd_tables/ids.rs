@@ -1,0 +1,118 @@
+//! Tables whose ids can repeat or be null.
+
+use super::{complaints, init, table};
+use crate::harness::wait_until;
+use crate::world::{DEADLINE, World};
+
+const NO_KEY: &str = "drop constraint event_outbox_pkey";
+
+/// Writes rows of id, event id, status and ordering key.
+fn write(world: &mut World, into: &str, queue: &str, rows: &str) {
+    let sql = format!(
+        "insert into {into} (id, event_id, status, ordering_key, event_type, payload, created_at)
+        select *, '{queue}', '', clock_timestamp() - '1 day'::interval * (1 + random()) from (values {rows}) as it"
+    );
+    world.client.batch_execute(&sql).unwrap();
+}
+
+/// Each event id with the first letter of its status.
+fn states(world: &mut World) -> String {
+    let sql = "select string_agg(event_id || left(status, 1), ' ' order by event_id) from event_outbox";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+fn world_with(change: &str) -> (World, String) {
+    let mut world = World::new();
+    table(&mut world, change);
+    assert!(init(&world, 0).contains("no unique index covers"), "{change}");
+    let queue = world.queue();
+    (world, queue)
+}
+
+#[test]
+fn unfinished_twins_end_unsent_and_a_finished_twin_stops_nothing() {
+    for (change, other, batch) in [
+        (NO_KEY, "event_outbox", "1"),
+        (&format!("{NO_KEY}, add primary key (id, created_at)"), "event_outbox", "100"),
+        ("add x int; create table child () inherits (event_outbox)", "child", "3"),
+    ] {
+        let (mut world, queue) = world_with(change);
+        let rows = "(1, 'a', 'WAITING', 'k'), (2, 'c', 'WAITING', null), (3, 'e', 'WAITING', 'k'),
+            (4, 'g', 'WAITING', 'k'), (5, 'h', 'WAITING', 'm'), (6, 'j', 'WAITING', null)";
+        write(&mut world, "event_outbox", &queue, rows);
+        let twins = "(1, 'b', 'SKIPPED', 'k'), (2, 'd', 'WAITING', null), (3, 'f', 'FAILED', 'k'), (5, 'i', 'DEAD', 'n')";
+        write(&mut world, other, &queue, twins);
+        assert!(complaints(&world).contains("share the id 2"), "{change}");
+        let output = world.once(&["--batch-rows", batch], 75);
+        assert!(output.stderr.contains("has the same id"), "{output:?}");
+        assert_eq!(states(&mut world), "aP bS cD dD eD fD gW hD iD jP", "{change}: {output:?}");
+        assert_eq!(world.arrivals(&queue).len(), 2);
+
+        init(&world, 0);
+        let sql = "update event_outbox set id = default where event_id in ('d', 'f', 'i')";
+        world.client.batch_execute(sql).unwrap();
+        world.outboxd(&["retry", "--all"]);
+        world.once(&[], 0);
+        assert_eq!(world.arrivals(&queue).len(), 7);
+    }
+}
+
+#[test]
+fn a_twin_that_comes_after_the_claim_is_not_marked() {
+    let (mut world, queue) = world_with(NO_KEY);
+    write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
+    // Confirms are written first, so the twin comes between the claim of row 1 and its end.
+    let sql = "update event_outbox set expired_at = now() where id = 1;
+        create function twin() returns trigger language plpgsql as $$ begin
+            insert into event_outbox (id, event_id, status) values (1, 'b', 'WAITING'); return null; end $$;
+        create trigger twin after update on event_outbox for each row when (new.id = 2) execute function twin()";
+    world.client.batch_execute(sql).unwrap();
+    let output = world.once(&[], 75);
+    assert_eq!(states(&mut world), "aW bW cP", "{output:?}");
+}
+
+#[test]
+fn a_late_confirm_marks_no_twin() {
+    let (mut world, queue) = world_with(NO_KEY);
+    write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
+    let sql = "alter table event_outbox add constraint no check (status <> 'PUBLISHED' or event_id > 'c')";
+    world.client.batch_execute(sql).unwrap();
+    let _relay = world.start(&["--interval", "100ms"]);
+    let noted = "select from event_outbox where last_error like 'unconfirmed%'";
+    wait_until("both confirms are refused", DEADLINE, || {
+        world.client.query(noted, &[]).unwrap().into_iter().nth(1)
+    });
+    write(&mut world, "event_outbox", &queue, "(1, 'b', 'WAITING', null)");
+    world.client.batch_execute("alter table event_outbox drop constraint no").unwrap();
+    wait_until("a late confirm is written", DEADLINE, || states(&mut world).find("cP"));
+    assert!(!states(&mut world).contains("bP"));
+}
+
+#[test]
+fn commands_leave_the_twin_of_their_row_alone() {
+    let (mut world, queue) = world_with(NO_KEY);
+    let rows = "(1, 'a', 'PUBLISHED', null), (1, 'b', 'WAITING', null), (2, 'c', 'PUBLISHED', null),
+        (2, 'd', 'DEAD', null), (3, 'e', 'DEAD', null), (3, 'f', 'DEAD', null)";
+    write(&mut world, "event_outbox", &queue, rows);
+    for (command, expected) in [
+        ("skip --id a --id event:c --id e", "aP bW cP dD eD fD"),
+        ("retry --id d --id e", "aP bW cP dF eD fD"),
+        ("skip --id d", "aP bW cP dS eD fD"),
+        ("purge --older-than 0s --status dead --id e", "aP bW cP dS eD fD"),
+        ("purge --older-than 1h", "bW dS eD fD"),
+    ] {
+        let output = world.outboxd(&Vec::from_iter(command.split(' ')));
+        assert_eq!((output.code, states(&mut world).as_str()), (Some(0), expected), "{command}: {output:?}");
+    }
+}
+
+#[test]
+fn rows_without_an_id_are_named_and_stop_no_others() {
+    let (mut world, queue) = world_with("drop id, add id bigint");
+    write(&mut world, "event_outbox", &queue, "(null, 'a', 'WAITING', 'k'), (1, 'b', 'WAITING', 'k')");
+    for said in [init(&world, 0), complaints(&world)] {
+        assert!(said.contains("get a null id") && said.contains("with a null id are not sent (1)"), "{said}");
+    }
+    assert!(world.once(&[], 0).stderr.contains("with a null id are not sent (1)"));
+    assert_eq!(world.arrivals(&queue), ["b"]);
+}
