@@ -88,13 +88,15 @@ fn stricter_defaults_of_the_database_do_not_matter() {
     let queue = world.queue();
     world.insert_many(&queue, MANY);
     let name = world.database.name.clone();
+    let version = "select current_setting('server_version_num')::int < 190000";
+    let has_old_strings: bool = world.client.query_one(version, &[]).unwrap().get(0);
     for (setting, value) in [
         ("default_transaction_isolation", "serializable"),
         ("default_transaction_read_only", "on"),
         ("statement_timeout", "100ms"),
         ("lock_timeout", "100ms"),
         ("idle_in_transaction_session_timeout", "100ms"),
-        ("standard_conforming_strings", "off"),
+        ("standard_conforming_strings", if has_old_strings { "off" } else { "on" }),
     ] {
         world.client.batch_execute(&format!("alter database {name} set {setting} = '{value}'")).unwrap();
     }
