@@ -73,7 +73,7 @@ fn a_twin_that_comes_after_the_claim_is_not_marked() {
 
 #[test]
 fn a_late_confirm_marks_no_twin() {
-    let (mut world, queue) = world_with(NO_KEY);
+    let (mut world, queue) = world_with(&format!("{NO_KEY}, drop constraint event_outbox_event_id_key"));
     write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
     let sql = "alter table event_outbox add constraint no check (status <> 'PUBLISHED' or event_id > 'c')";
     world.client.batch_execute(sql).unwrap();
@@ -82,10 +82,13 @@ fn a_late_confirm_marks_no_twin() {
     wait_until("both confirms are refused", DEADLINE, || {
         world.client.query(noted, &[]).unwrap().into_iter().nth(1)
     });
-    write(&mut world, "event_outbox", &queue, "(1, 'b', 'WAITING', null)");
-    world.client.batch_execute("alter table event_outbox drop constraint no").unwrap();
+    // Only the payload differs, so the relay keeps its confirm for this id.
+    let sql = "alter table event_outbox drop constraint no;
+        insert into event_outbox (id, event_id, event_type, status, created_at, payload)
+        select id, event_id, event_type, status, created_at, 'other' from event_outbox where id = 1";
+    world.client.batch_execute(sql).unwrap();
     wait_until("a late confirm is written", DEADLINE, || states(&mut world).find("cP"));
-    assert!(!states(&mut world).contains("bP"));
+    assert_eq!(states(&mut world), "aW aW cP");
 }
 
 #[test]
