@@ -20,7 +20,12 @@ struct Scene {
 }
 
 impl Scene {
+    /// Its claims outlast the 5 s for which the relay waits for a channel on a silent connection.
     fn new() -> Scene {
+        Scene::with_claim_max_idle("60s")
+    }
+
+    fn with_claim_max_idle(limit: &str) -> Scene {
         let (mut world, proxy, queue) = behind_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(4));
         let keys = [Some("a"), Some("b"), None, Some("c")];
@@ -38,7 +43,7 @@ impl Scene {
             "--backoff-max",
             "200ms",
             "--claim-max-idle",
-            "5s",
+            limit,
         ]);
         let mut scene = Scene { world, proxy, queue, relay };
         scene.goes_on(20);
@@ -145,7 +150,7 @@ fn claims_that_are_lost_change_no_order() {
 /// Another relay takes its rows over, and sends them all. When it wakes up it must not go on where it stood.
 #[test]
 fn a_relay_that_wakes_up_does_not_go_on_with_a_chain_that_it_lost() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::with_claim_max_idle("5s");
     scene.relay.signal("STOP");
     let free = "select from event_outbox for no key update nowait";
     wait_until("the server has ended its claims", DEADLINE, || scene.world.client.query(free, &[]).ok());
