@@ -17,6 +17,14 @@ use crate::world::{DEADLINE, World};
 /// A beat that no test waits for.
 const NEVER: Duration = Duration::from_secs(3600);
 
+/// Leads the world's relays to the broker through a proxy.
+fn proxy_broker(world: &mut World) -> Proxy {
+    let port = url::Url::parse(&world.amqp_url).unwrap().port().unwrap();
+    let proxy = Proxy::to(port);
+    world.amqp_url = world.amqp_url.replace(&format!(":{port}"), &format!(":{}", proxy.port()));
+    proxy
+}
+
 fn config(world: &World) -> Config {
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     config.interval = NEVER;
@@ -211,9 +219,7 @@ fn a_drain_goes_on_over_trouble_that_passes() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    let port = url::Url::parse(&world.amqp_url).unwrap().port().unwrap();
-    let proxy = Proxy::to(port);
-    world.amqp_url = world.amqp_url.replace(&format!(":{port}"), &format!(":{}", proxy.port()));
+    let proxy = proxy_broker(&mut world);
     proxy.refuse(true);
     let (failed, failure) = mpsc::channel();
     let mut relay = Relay::new(config(&world)).observed_by(move |happening| {

@@ -8,7 +8,7 @@ use outboxd::relay::{Answer, Happening, Relay, Stage1, Stop, Stopped};
 use outboxd::{NewEvent, append_all};
 
 use super::config;
-use crate::harness::{Rabbit, RabbitOptions, wait_until};
+use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -77,13 +77,13 @@ fn a_nudge_while_it_works_is_heard_when_it_is_done() {
 
 #[test]
 fn a_panic_in_any_place_is_told_and_costs_no_event() {
-    let mut rabbit = Rabbit::start(&RabbitOptions::default());
-    let mut world = World::with_broker(&rabbit.url());
+    let mut world = World::new();
+    let proxy = super::proxy_broker(&mut world);
     let queue = world.queue();
     for place in ["decided", "ticked", "began", "ended"] {
         world.insert(&queue, "{}");
         if place == "began" || place == "ended" {
-            rabbit.stop();
+            proxy.refuse(true);
         }
         let relay = Relay::new(config(&world)).observed_by(move |happening| {
             let now = match happening {
@@ -98,13 +98,13 @@ fn a_panic_in_any_place_is_told_and_costs_no_event() {
         let handle = relay.spawn().unwrap();
         if place == "ended" {
             wait_until("it is in trouble", DEADLINE, || handle.status().trouble.map(|_| ()));
-            rabbit.restart();
+            proxy.refuse(false);
         }
         let reason = wait_until("the panic is told", DEADLINE, || handle.status().panicked);
         assert!(reason.contains("as it was told to"), "{reason}");
         assert_eq!(handle.stop(DEADLINE), Stopped::Panicked(reason));
         if place == "began" {
-            rabbit.restart();
+            proxy.refuse(false);
         }
         // Another one sends what it left.
         wait_until("the event is PUBLISHED", DEADLINE, || {
