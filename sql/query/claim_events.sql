@@ -10,6 +10,7 @@ select
 from {table}
 where event_id = any($7::varchar[])
     and status in ('WAITING', 'FAILED')
-    and (id is not null or not {loose_ids})
+    -- `id is not null` could draw the planner to an index of ids.
+    and num_nulls(id) = 0
     and {due}
 for no key update skip locked
