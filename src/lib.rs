@@ -103,18 +103,20 @@ pub mod problem;
 pub mod publisher;
 mod reason;
 pub mod relay;
-#[doc(hidden)]
-pub mod remedy;
 pub mod replay;
 pub mod route;
 mod secret;
 mod settings;
+#[doc(hidden)]
+pub mod shell;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod testing;
 
 pub use event::NewEvent;
 pub use outbox::{Writer, append, append_all, inbox, postgres};
+#[doc(hidden)]
+pub use shell as remedy;
 
 /// Has the manual's examples compiled.
 #[cfg(doctest)]

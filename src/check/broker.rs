@@ -8,7 +8,7 @@ use crate::error::{Kind, Result};
 use crate::outbox::Inspector;
 use crate::problem::split;
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
-use crate::remedy;
+use crate::shell;
 
 use super::routing::{Routed, There};
 use super::{Finding, State, database};
@@ -131,9 +131,9 @@ fn permission(url: &str, routes: &[Routed]) -> String {
     let write = format!("^({})$", Vec::from_iter(named).join("|"));
     format!(
         "replace its permissions with what a relay needs: rabbitmqctl set_permissions -p {} {} '^$' {} '^$'",
-        remedy::word(&publisher::vhost(url)),
-        remedy::word(&user),
-        remedy::word(&write)
+        shell::word(&publisher::vhost(url)),
+        shell::word(&user),
+        shell::word(&write)
     )
 }
 

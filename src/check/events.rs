@@ -6,7 +6,7 @@ use crate::config::{Claim, Database, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::problem::{Observed, Problem};
-use crate::remedy;
+use crate::shell;
 
 use super::{Finding, State};
 
@@ -31,7 +31,7 @@ pub(super) fn look(database: &Database, claim: &Claim, interval: Option<Duration
 fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
     let strays = outbox.strays()?;
     let warning = |((count, first), what, remedy): ((i64, Option<i64>), &str, &str)| {
-        let show = remedy::outboxd(&format!("show row:{}", first?), table);
+        let show = shell::outboxd(&format!("show row:{}", first?), table);
         Some(Finding::warning(ITEM, format!("{what}: {count}"), format!("{remedy}; see: {show}")))
     };
     let kinds = [
@@ -48,9 +48,8 @@ fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
 fn findings(table: &TableName, observed: &Observed<'_>) -> Vec<Finding> {
     let (mut findings, mut unattended) = (Vec::new(), None);
     for problem in observed.problems() {
-        let see = |text| {
-            Finding::warning(ITEM, text, format!("see: {}", remedy::outboxd(problem.command(), table)))
-        };
+        let see =
+            |text| Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(problem.command(), table)));
         match problem {
             Problem::Dead(count) => findings.push(see(format!("dead: {count}"))),
             Problem::BackingOff(count) => findings.push(see(format!("failed, and backing off: {count}"))),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::{Database, Secret};
 use crate::outbox::Listener;
-use crate::remedy;
+use crate::shell;
 
 use super::{Finding, database};
 
@@ -28,7 +28,7 @@ pub(super) fn look(database: &Database, listen: Option<&Option<Secret>>) -> Vec<
         false => Finding::warning(
             "trigger",
             "the table has no trigger that tells of commits: events wait for the next beat, unless their writer tells",
-            format!("make it with: {}", remedy::outboxd("init --notify", &database.table)),
+            format!("make it with: {}", shell::outboxd("init --notify", &database.table)),
         ),
     };
     let heard = hear(&mut listener);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees, Suggestion};
-use crate::remedy;
+use crate::shell;
 
 use super::{Finding, State};
 
@@ -143,7 +143,7 @@ fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> 
     let also: String =
         found.iter().take(1).flat_map(|(it, _)| &it.missing).map(|it| format!(", and {it}")).collect();
     Finding::error("table", Kind::Configuration, text)
-        .with_remedy(format!("name it with --table {}{also}", remedy::word(&full.to_string())))
+        .with_remedy(format!("name it with --table {}{also}", shell::word(&full.to_string())))
 }
 
 fn columns(table: &TableName, payload: &str) -> Finding {
@@ -190,7 +190,7 @@ fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<
         Some(row) => Finding::warning(
             "sequence",
             format!("sequence {name} may be behind: row {row} is much newer than the highest id's row"),
-            format!("as the table's owner, run {}", remedy::outboxd("init", table)),
+            format!("as the table's owner, run {}", shell::outboxd("init", table)),
         ),
         None => Finding::ok(
             "sequence",
@@ -205,7 +205,7 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
     let found = inspector.unreadable()?;
     let named = |(row, event_id): &(i64, Option<String>)| {
         let event = event_id.as_ref().map(|it| format!(" (event {it:?})")).unwrap_or_default();
-        let show = remedy::outboxd(&format!("show row:{row}"), table);
+        let show = shell::outboxd(&format!("show row:{row}"), table);
         Finding::warning(
             "rows",
             format!("row {row}{event} cannot be read, so it is not sent"),
@@ -262,7 +262,7 @@ fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
         false => Finding::warning(
             "plan",
             format!("a claim does not use the index {index}, and may read all {mebibytes} MiB of the table"),
-            format!("run {}, which makes the index if it is not there", remedy::outboxd("init", table)),
+            format!("run {}, which makes the index if it is not there", shell::outboxd("init", table)),
         ),
     }
 }

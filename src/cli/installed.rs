@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use outboxd::config::{Problem, read_text};
-use outboxd::remedy;
+use outboxd::shell;
 
 use super::secrets::may_be_secret;
 
@@ -40,7 +40,7 @@ pub(super) fn denied(path: &Path) -> Problem {
         _ if text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') => {
             text.into()
         }
-        _ => remedy::word(text),
+        _ => shell::word(text),
     };
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
     // What follows a flag for a password is secret too.

@@ -8,6 +8,7 @@ mod exit;
 mod init;
 mod installed;
 mod logging;
+mod monitoring;
 mod once;
 mod operate;
 mod preview;
@@ -20,7 +21,6 @@ mod signals;
 mod status;
 mod systemd;
 mod trouble;
-mod watch;
 
 use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -16,11 +16,11 @@ use serde_json::{Value, json};
 
 use super::args::switch;
 use super::exit::Exit;
+use super::monitoring::{self, LastRun};
 use super::operate::{merged, valued};
 use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
-use super::watch::{self, LastRun};
 use super::{preview, print};
 use run::Run;
 
@@ -81,7 +81,7 @@ pub(crate) fn once(config: Config, asked: &Once) -> Exit {
             exit_code: exit.code(),
             figures: run.as_ref().and_then(|it| it.figures.clone()),
         };
-        watch::write_last_run(&path, &last);
+        monitoring::write_last_run(&path, &last);
     }
     match run {
         Some(run) if asked.json => print::line(run.json(asked, error.as_deref(), exit)),
@@ -188,7 +188,7 @@ impl Run {
             "error": error,
             "exit_code": exit.code(),
         });
-        merged(watch::outcomes(self.tally).into_iter().collect(), summary)
+        merged(monitoring::outcomes(self.tally).into_iter().collect(), summary)
     }
 }
 

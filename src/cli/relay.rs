@@ -10,7 +10,7 @@ use outboxd::relay::{Happening, Relay, Stop};
 
 use super::exit::Exit;
 use super::systemd::Manager;
-use super::{logging, once, print, signals, watch};
+use super::{logging, monitoring, once, print, signals};
 
 /// Relays until it is told to end.
 pub(crate) fn run(config: Config, manager: Manager) -> Exit {
@@ -26,12 +26,12 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
         "started"
     );
     warn_of_short_claims(&config);
-    let mut relay = match watch::start(&config, Relay::new(config.clone())) {
+    let mut relay = match monitoring::start(&config, Relay::new(config.clone())) {
         Ok(relay) => relay,
         Err(exit) => return exit,
     };
     // Ready even if a server is down: the relay waits for it.
-    if let Some(mut notifier) = manager.ready(watch::silence_max(config.database.open_timeout)) {
+    if let Some(mut notifier) = manager.ready(monitoring::silence_max(config.database.open_timeout)) {
         relay = relay.observed_by(move |happening| notifier.observe(happening));
     }
     if !config.claim.min_age.is_zero() {

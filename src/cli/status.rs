@@ -5,7 +5,7 @@ use outboxd::error::{Error, Result};
 use outboxd::outbox::{self, Backlog, Outbox, ServerInfo, StatusCount};
 use outboxd::problem::{Condition, Observed, Problem};
 use outboxd::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
-use outboxd::remedy;
+use outboxd::shell;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
@@ -84,7 +84,7 @@ fn look(config: Config) -> Overview {
         // Every other problem has a line of its own in the output.
         if let Some(problem) = observed.problems().iter().find(|it| matches!(it, Problem::Unattended { .. }))
         {
-            let send = remedy::outboxd(problem.command(), &table);
+            let send = shell::outboxd(problem.command(), &table);
             it.trouble.warn(&format!(
                 "events have been due for several beats, and both servers are well: \
                  is a relay running? See systemctl status outboxd, or send them now with {send}"
@@ -128,7 +128,7 @@ impl Overview {
         match status {
             "DEAD" | "FAILED" if count > 0 => {
                 let list = format!("list --status {}", status.to_lowercase());
-                format!("  see: {}", remedy::outboxd(&list, &self.table))
+                format!("  see: {}", shell::outboxd(&list, &self.table))
             }
             _ if !STATUSES.contains(&status) => "  never sent: outboxd does not know this status".into(),
             _ => String::new(),

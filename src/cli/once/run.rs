@@ -12,8 +12,8 @@ use outboxd::outbox::{Backlog, Outbox};
 use outboxd::relay::{Happening, Relay, Stop, Trouble};
 
 use super::Once;
+use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
-use crate::cli::watch::Figures;
 
 /// What is known of a run so far.
 #[derive(Default)]

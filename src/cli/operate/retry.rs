@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command};
 use outboxd::config::TableName;
 use outboxd::error::Error;
 use outboxd::outbox::{self, Deadline, Filter, Listed, Outbox, RETRYABLE, Status, When};
-use outboxd::remedy;
+use outboxd::shell;
 use serde_json::json;
 
 use super::change::{self, Verb};
@@ -77,7 +77,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
 
 /// Why a named event was not retried, and what would retry it.
 fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
-    let show = remedy::outboxd(&format!("show row:{}", event.id), table);
+    let show = shell::outboxd(&format!("show row:{}", event.id), table);
     let unnamed = |status| !statuses.contains(&status);
     match Status::parse(&event.status) {
         Some(Status::Published) if unnamed(Status::Published) => {

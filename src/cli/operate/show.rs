@@ -5,7 +5,7 @@ use outboxd::config::Routing;
 use outboxd::error::Error;
 use outboxd::event::Headers;
 use outboxd::outbox::{self, Outbox, Reference, Shown, Way};
-use outboxd::remedy;
+use outboxd::shell;
 use serde_json::{Value, json};
 
 use super::{filter, report};
@@ -58,7 +58,7 @@ pub(super) fn show(outbox: &mut Outbox, routing: &Routing, asked: &ArgMatches) -
         Some((column, _)) => Err(format!("its {column} cannot be read")),
         None => shown.way(routing),
     };
-    let why = shown.standing.sentence(&remedy::at(outbox.table()));
+    let why = shown.standing.sentence(&shell::at(outbox.table()));
     let details = Details { shown, rows, unreadable, way, why };
     if asked.get_flag("json") {
         print::line(document(details, payload));

@@ -13,7 +13,7 @@ use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::{DatabaseSession, Opening};
 use crate::outbox::sql::{filled, quoted_replays, quoted_table, sql};
-use crate::remedy;
+use crate::shell;
 
 const WHAT: &str = "keeping the replay's bookmark";
 const LOCKING: &str = "holding the replay's lock";
@@ -110,7 +110,7 @@ impl Outbox {
             create.writing().after(sql!("query/replay_table_lock")).rows(self).map_err(
                 |error| match error.kind() {
                     Kind::Denied(_) => {
-                        let print = remedy::outboxd("replay --print-schema", self.table());
+                        let print = shell::outboxd("replay --print-schema", self.table());
                         error.with_remedy(format!("have the outbox's owner run: {print} | psql"))
                     }
                     _ => error,

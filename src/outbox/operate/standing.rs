@@ -110,7 +110,7 @@ impl Standing {
         }
     }
 
-    /// The sentence for people. `at_table` follows each command in it, as [`crate::remedy::at`] makes it.
+    /// The sentence for people. `at_table` follows each command in it, as [`crate::shell::at`] makes it.
     #[doc(hidden)]
     pub fn sentence(&self, at_table: &str) -> String {
         match self {

@@ -13,14 +13,14 @@ pub(super) mod trial;
 
 use crate::config::TableName;
 use crate::error::{Error, Kind};
-use crate::remedy;
+use crate::shell;
 
 /// The client's own result. The caller that opened the transaction turns its error into ours.
 pub(super) type Queried<T> = Result<T, postgres::Error>;
 
 /// The command that creates or completes the table.
 pub(super) fn init_command(table: &TableName) -> String {
-    remedy::outboxd("init", table)
+    shell::outboxd("init", table)
 }
 
 /// The error for a table that is not there.

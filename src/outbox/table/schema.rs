@@ -21,7 +21,7 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::Opening;
 use crate::outbox::sql::{filled, quoted_table, sql};
-use crate::remedy;
+use crate::shell;
 
 /// How long `init` waits for another one, and for locks on a table in use.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -255,7 +255,7 @@ impl Init<'_> {
     }
 
     fn name_taken(&self, what: String) -> Error {
-        let again = remedy::outboxd(if self.notifies { "init --notify" } else { "init" }, self.table);
+        let again = shell::outboxd(if self.notifies { "init --notify" } else { "init" }, self.table);
         Error::new(Kind::Configuration, what).with_remedy(format!("rename it, then run: {again}"))
     }
 

@@ -11,7 +11,7 @@ use ulid::Ulid;
 use crate::config::Config;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Listener;
-use crate::remedy;
+use crate::shell;
 
 use super::thread::Thread;
 use crate::relay::Stop;
@@ -229,7 +229,7 @@ impl ListenLoop {
             log::warn!(
                 "listening on {}, but no trigger of the table tells of commits: run {}",
                 self.listener.channel(),
-                remedy::outboxd("init --notify", self.listener.table())
+                shell::outboxd("init --notify", self.listener.table())
             );
         }
         self.trigger_checked = true;

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use outboxd::outbox::Audited;
 
-use crate::cli::watch::file;
+use crate::cli::monitoring::file;
 
 /// An audit that failed has no counts.
 pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) -> Result<(), String> {

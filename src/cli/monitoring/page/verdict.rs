@@ -6,7 +6,7 @@ use outboxd::error::Server;
 use outboxd::problem::Problem;
 
 use super::words::{ago, count, time};
-use crate::cli::watch::numbers::{Became, Numbers, ServerRecord};
+use crate::cli::monitoring::numbers::{Became, Numbers, ServerRecord};
 
 /// From the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

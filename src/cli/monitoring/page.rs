@@ -13,7 +13,7 @@ use outboxd::config::Config;
 use outboxd::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
 use outboxd::problem::Condition;
 use outboxd::publisher;
-use outboxd::remedy;
+use outboxd::shell;
 
 use super::health;
 use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
@@ -46,7 +46,7 @@ impl Deployment {
     pub(super) fn of(config: &Config) -> Self {
         Self {
             table: config.database.table.to_string(),
-            at_table: remedy::at(&config.database.table),
+            at_table: shell::at(&config.database.table),
             database: outbox::describe(&config.database),
             broker: publisher::describe_url(config.broker.url.expose()),
             silence_max: health::silence_max(config.database.open_timeout),
@@ -258,7 +258,7 @@ impl Page<'_> {
             .contains(|c| print::is_hidden(c) || c == char::REPLACEMENT_CHARACTER)
         {
             true => format!("outboxd skip --id row:{}", head.id),
-            false => format!("outboxd skip --key {} --head", remedy::word(&head.key)),
+            false => format!("outboxd skip --key {} --head", shell::word(&head.key)),
         });
         html + "<span class=\"faint\">gives it up: the event is never sent</span></div></li>"
     }

@@ -81,7 +81,7 @@ fn once() -> String {
 #[test]
 fn the_text_is_what_it_was() {
     for (file, text) in [("run.golden", run()), ("once.golden", once())] {
-        let path = format!("{}/src/cli/watch/text/{file}", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/src/cli/monitoring/text/{file}", env!("CARGO_MANIFEST_DIR"));
         if std::env::var_os("OUTBOXD_WRITE_GOLDEN").is_some() {
             std::fs::write(&path, &text).unwrap();
         }
