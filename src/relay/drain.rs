@@ -1,7 +1,7 @@
 //! The main path: broker first; then claim, send, hear, settle, until nothing is due.
 //!
 //! Several claims are in flight at once, each on its own database session. While one is settled and the next is taken, the
-//! workers publish another. When to stop, and what to do about a lost server, is in `watch.rs`.
+//! workers publish another. When to stop, and what to do about a lost server, is in `phase.rs`.
 //! `lib.rs` lists the other files of this path.
 
 use std::time::Instant;
@@ -13,23 +13,23 @@ use crate::outbox::Wanted;
 use crate::publisher::Heard;
 
 use super::Stop;
+use super::cursor::Cursor;
 use super::engine::Engine;
 use super::flight::Flight;
 use super::leases::Leases;
+use super::phase::{End, Phase};
 use super::report::Report;
 use super::servers::{Broker, Connection, Table};
-use super::source::Source;
-use super::watch::{End, Phase};
 
 /// If the process dies in here, the server rolls back the open claims. Their events are due again, and those that the
 /// broker had taken arrive twice.
 pub(super) fn drain<T: Table, B: Broker>(
     engine: &mut Engine<T, B>,
-    source: &mut dyn Source,
+    cursor: &mut dyn Cursor,
     stop: &Stop,
 ) -> Result<End> {
     // Broker first: nothing is claimed that could not be sent, so an outage costs no attempt.
-    let mut drain = engine.connect(source)?;
+    let mut drain = engine.connect(cursor)?;
     while drain.watch(stop).is_continue() {
         while drain.claim() {
             drain.send();
@@ -45,7 +45,7 @@ pub(super) struct Drain<'a, T: Table, C> {
     pub(super) leases: &'a mut Leases<T>,
     pub(super) broker: &'a mut C,
     /// Says where to claim next: along the table, or what stage 1 was asked for.
-    pub(super) source: &'a mut dyn Source,
+    pub(super) cursor: &'a mut dyn Cursor,
     pub(super) report: &'a mut Report,
     pub(super) flights: Vec<Flight>,
     /// Flights whose commit is under way. Their keys stay busy until its result is known.
@@ -60,12 +60,12 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         let Some(rows_max) = self.room() else { return false };
         let busy_keys =
             self.flights.iter().chain(&self.settling).flat_map(|it| it.followers.keys()).collect();
-        let next = self.source.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
+        let next = self.cursor.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
         let Some(scope) = next else { return false };
         let began = clock::now();
         match self.leases.claim(Wanted::new(scope.clone(), rows_max, self.began)) {
             Ok((claim, batch)) => {
-                self.source.saw(&scope, &batch, clock::since(began));
+                self.cursor.saw(&scope, &batch, clock::since(began));
                 self.report.claimed(batch.events.len(), began);
                 self.flights.extend(claim.map(|claim| Flight::new(claim, batch)));
                 claim.is_some()
@@ -87,7 +87,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
                 self.broker.publish(jobs);
             }
             for (event, settlement, reason) in flight.decided.drain(..) {
-                self.source.decided(&event, &settlement);
+                self.cursor.decided(&event, &settlement);
                 self.report.decided(&event, &settlement, reason);
             }
         }
@@ -128,7 +128,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         }
         for flight in std::mem::take(&mut self.settling) {
             match self.leases.settled(flight.claim, until, self.report) {
-                Some(Ok(tally)) => self.source.settled(flight.followers.left(), &tally),
+                Some(Ok(tally)) => self.cursor.settled(flight.followers.left(), &tally),
                 Some(Err(error)) => self.fail(error),
                 None => self.settling.push(flight),
             }

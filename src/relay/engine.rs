@@ -11,12 +11,12 @@ use crate::outbox::Outbox;
 use crate::problem::split;
 use crate::publisher::{CLOSE_MAX, Heard, State};
 
+use super::cursor::Cursor;
 use super::drain::{Drain, drain};
 use super::leases::Leases;
+use super::phase::{End, Phase};
 use super::report::Report;
 use super::servers::{Broker, Connection, Rabbit, Table};
-use super::source::Source;
-use super::watch::{End, Phase};
 use super::{Stop, Tick, Trouble};
 use link::Link;
 
@@ -78,9 +78,9 @@ impl<T: Table, B: Broker> Engine<T, B> {
     }
 
     /// One drain, and another on a new connection if the broker's was lost under way.
-    pub(super) fn tick(&mut self, source: &mut dyn Source, stop: &Stop) -> Tick {
+    pub(super) fn tick(&mut self, cursor: &mut dyn Cursor, stop: &Stop) -> Tick {
         let began = clock::now();
-        let mut end = drain(self, source, stop);
+        let mut end = drain(self, cursor, stop);
         for _ in 0..RECONNECTS {
             match self.link.connection.as_mut().map(Connection::state) {
                 Some(State::Lost(reason)) if end.is_err() && !stop.requested() => {
@@ -88,7 +88,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
                 }
                 _ => break,
             }
-            end = drain(self, source, stop);
+            end = drain(self, cursor, stop);
         }
         // The process may end after this tick, so owed confirms get one more try.
         let written = self.write_owed();
@@ -106,7 +106,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
     /// Begins a drain: makes sure of the broker, and writes the confirms that earlier drains still owe.
     pub(super) fn connect<'a>(
         &'a mut self,
-        source: &'a mut dyn Source,
+        cursor: &'a mut dyn Cursor,
     ) -> Result<Drain<'a, T, B::Connection>> {
         self.tend_broker();
         let Self { config, leases, report, link, id } = self;
@@ -118,9 +118,9 @@ impl<T: Table, B: Broker> Engine<T, B> {
         report.broker_is(broker.state());
         hear_late(broker, leases, LATE_MAX);
         leases.owed.write(&mut leases.table, report)?;
-        source.begin();
+        cursor.begin();
         let (flights, phase, began) = (Vec::new(), Phase::FIRST, clock::now());
-        Ok(Drain { config, leases, broker, source, report, flights, settling: Vec::new(), phase, began })
+        Ok(Drain { config, leases, broker, cursor, report, flights, settling: Vec::new(), phase, began })
     }
 
     /// Whether confirms are owed to the table, or may still come.

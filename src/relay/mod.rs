@@ -35,14 +35,14 @@ mod leases;
 
 // Beside it: where and how much to claim, order per key, faults, and who is told.
 mod budget;
+mod cursor;
 mod engine;
 mod followers;
 mod owed;
+mod phase;
 mod report;
 mod servers;
-mod source;
 mod walk;
-mod watch;
 
 // Other ways in, and the way out.
 mod host;

@@ -20,9 +20,9 @@ use crate::publisher::JobId;
 use crate::{clock, last_error};
 
 use super::budget::{FIRST_ROWS, Pace};
+use super::phase::FLIGHTS_MAX;
 use super::report::Report;
 use super::servers::Table;
-use super::watch::FLIGHTS_MAX;
 
 /// With more confirms refused, or more rows put off, nothing is claimed: the table seems to refuse everything, and the next
 /// process would send it all again.

@@ -12,8 +12,8 @@ use crate::clock;
 use crate::event::Tally;
 use crate::outbox::{Area, BARRED_MAX, Batch};
 
+use super::cursor::Cursor;
 use super::followers::{Leftover, Remaining};
-use super::source::Source;
 use newest::Newest;
 
 /// Before the first row. Ids may be negative.
@@ -150,7 +150,7 @@ impl Walk {
     }
 }
 
-impl Source for Walk {
+impl Cursor for Walk {
     fn begin(&mut self) {
         if self.is_over() {
             self.newest = Newest::default();

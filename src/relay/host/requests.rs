@@ -1,4 +1,4 @@
-//! What applications want to have published at once, as a source of a drain: which events, and who waits for each.
+//! What applications want to have published at once, as a cursor of a drain: which events, and who waits for each.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -10,8 +10,8 @@ use crate::outbox::{Area, Batch, Left};
 use crate::policy::Settlement;
 
 use super::stage1::Answer;
+use crate::relay::cursor::Cursor;
 use crate::relay::followers::{Leftover, Remaining};
-use crate::relay::source::Source;
 
 /// How long a drain takes in further requests. An event is tried once per drain, so none may go on for ever.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -118,7 +118,7 @@ impl Requests {
     }
 }
 
-impl Source for Requests {
+impl Cursor for Requests {
     fn begin(&mut self) {
         // What an earlier try did not come to is looked for again.
         let again = |(event_id, open): (&String, &mut Open)| {

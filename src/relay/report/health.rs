@@ -6,7 +6,7 @@ use crate::clock;
 use crate::error::{Error, Kind, Server};
 
 use super::line::Line;
-use super::trouble::TroubleLog;
+use super::outage_log::OutageLog;
 
 /// What keeps a server from being used, or the relay from using it. While it lasts nothing is claimed and no attempt is
 /// spent.
@@ -38,7 +38,7 @@ pub(crate) struct Health {
 #[derive(Debug, Default)]
 struct Record {
     trouble: Option<Trouble>,
-    log: TroubleLog,
+    log: OutageLog,
 }
 
 impl Health {
@@ -103,7 +103,7 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::relay::report::trouble::BEGAN;
+    use crate::relay::report::outage_log::BEGAN;
 
     fn broker() -> Option<Error> {
         Some(Error::new(Kind::Unavailable(Server::Broker), "gone"))

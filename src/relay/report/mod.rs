@@ -6,9 +6,9 @@ mod fold;
 pub(super) mod happening;
 pub(super) mod health;
 pub(super) mod line;
+mod outage_log;
 mod peers;
 mod summary;
-mod trouble;
 
 use std::time::{Duration, Instant};
 

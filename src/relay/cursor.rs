@@ -1,4 +1,4 @@
-//! Where a drain claims next. The relay's source is the walk along the table; stage 1's is its callers' requests.
+//! Where a drain claims next. The relay's cursor is the walk along the table; stage 1's is its callers' requests.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::policy::Settlement;
 
 use super::followers::Leftover;
 
-pub(super) trait Source {
+pub(super) trait Cursor {
     /// A drain begins.
     fn begin(&mut self);
 

@@ -16,14 +16,14 @@ pub(crate) const BEGAN: &str = "trouble began: nothing is claimed and no attempt
 
 /// What was logged of one server. If it comes and goes, each reason is logged once a minute.
 #[derive(Debug, Default)]
-pub(crate) struct TroubleLog {
+pub(crate) struct OutageLog {
     /// Whether the present trouble was logged.
     is_told: bool,
     /// The reasons that were logged, and when.
     reasons: Vec<(String, Instant)>,
 }
 
-impl TroubleLog {
+impl OutageLog {
     /// The line about trouble that a tick has met.
     pub(crate) fn met(&mut self, error: &Error, now: Instant) -> Line {
         if !self.is_told {
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn each_reason_is_told_once_while_it_lasts() {
-        let (mut report, start) = (TroubleLog::default(), Instant::now());
+        let (mut report, start) = (OutageLog::default(), Instant::now());
         let mut words = |what: &str, after: u32| report.met(&error(what), start + SECOND * after).to_string();
         assert_eq!(words("refused", 0), format!("{BEGAN} error=refused"));
         assert_eq!(words("refused", 5), "still in trouble error=refused");
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_server_that_comes_and_goes_each_second_is_two_lines_a_minute() {
-        let (mut report, start) = (TroubleLog::default(), Instant::now());
+        let (mut report, start) = (OutageLog::default(), Instant::now());
         let mut told = Vec::new();
         for second in 0..180 {
             if !report.met(&error("refused"), start + SECOND * second).to_string().starts_with("still") {

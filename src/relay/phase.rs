@@ -1,5 +1,4 @@
-//! The watch over a drain: whether there is room for a claim, when the drain ends, and how it winds down when a server is
-//! lost or a stop is requested.
+//! The phases of a drain. It claims while there is room, and winds down when a server is lost or a stop is requested.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -74,7 +73,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         for flight in self.flights.iter_mut().filter(|it| clock::since(it.departed) > FOLLOWERS_MAX) {
             flight.followers.hand_back();
         }
-        let has_work = self.open_claims() > 0 || (self.room().is_some() && !self.source.is_over());
+        let has_work = self.open_claims() > 0 || (self.room().is_some() && !self.cursor.is_over());
         if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
@@ -109,7 +108,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         if let Phase::WindingDown { error: Some(error), .. } = &self.phase {
             return Err(error.clone());
         }
-        let is_over = self.source.is_over();
+        let is_over = self.cursor.is_over();
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(End::Stopped),
             // An alarm that was too short to end the drain is still the reason why events are left.
@@ -126,7 +125,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
             Phase::Claiming { .. } if error.is_transient() && self.open_claims() > 0 => {
                 self.phase = Phase::Claiming { flights_max: 1 };
                 self.report.narrowed(&error);
-                self.source.missed(area);
+                self.cursor.missed(area);
             }
             _ => self.fail(error),
         }
