@@ -91,6 +91,7 @@ pub mod config;
 pub mod confirm;
 pub mod error;
 pub mod event;
+mod finding;
 mod last_error;
 #[doc(hidden)]
 pub mod message;

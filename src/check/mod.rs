@@ -11,63 +11,10 @@ mod routing;
 mod table;
 
 use crate::config::Parts;
-use crate::error::{Error, Kind};
 use crate::outbox::Inspector;
 
+pub use crate::finding::{Finding, State};
 pub use routing::{Routed, Seen};
-
-/// The verdict on an item.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum State {
-    /// As it should be.
-    Ok,
-    /// It works, but not as well as it might, or not for long.
-    Warning,
-    /// Events would not be sent. The kind says who can fix it.
-    Error(Kind),
-}
-
-/// What was found about one item.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// What was looked at, such as `database`. These names stay.
-    pub item: &'static str,
-    /// The verdict.
-    pub state: State,
-    /// In words, one line without a secret.
-    pub text: String,
-    /// What to do, where that is known.
-    pub remedy: Option<String>,
-}
-
-impl Finding {
-    /// It is as it should be.
-    pub fn ok(item: &'static str, text: impl Into<String>) -> Self {
-        Self { item, state: State::Ok, text: text.into(), remedy: None }
-    }
-
-    /// It might be better.
-    pub fn warning(item: &'static str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { item, state: State::Warning, text: text.into(), remedy: Some(remedy.into()) }
-    }
-
-    /// It is wrong.
-    pub fn error(item: &'static str, kind: Kind, text: impl Into<String>) -> Self {
-        Self { item, state: State::Error(kind), text: text.into(), remedy: None }
-    }
-
-    /// The item could not be checked.
-    pub fn of(item: &'static str, error: &Error) -> Self {
-        Self { remedy: error.remedy().map(Into::into), ..Self::error(item, error.kind(), error.what()) }
-    }
-
-    /// Adds what to do.
-    #[must_use]
-    pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
-        self.remedy = Some(remedy.into());
-        self
-    }
-}
 
 /// Everything that was found.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
