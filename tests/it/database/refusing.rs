@@ -8,7 +8,7 @@ use outboxd::policy::Settlement;
 
 use crate::database::{EVENTS, RUN, goes_on, lines};
 use crate::harness::{Proc, unique, wait_until};
-use crate::inflow::receipt;
+use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 /// How the row of this id is refused: at once, at the commit, and only its end as PUBLISHED.

@@ -9,7 +9,7 @@ use outboxd::policy::Settlement;
 use super::refusing::{published, refusals};
 use super::{RUN, lines};
 use crate::harness::{unique, wait_until};
-use crate::inflow::receipt;
+use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 #[test]

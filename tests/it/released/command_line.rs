@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{FIRST, world};
 use crate::harness::{Output, Proc, wait_until};
-use crate::watching::{Response, address, get};
+use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 const COMMANDS: [&str; 11] =

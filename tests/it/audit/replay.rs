@@ -1,0 +1,188 @@
+//! `outboxd replay`: what it sends, and to whom.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::shop::{AUDIT, REPLAY, Shop, missing, named, pipe};
+use crate::harness::{AmqpValue, ExchangeType, Message, unique};
+use crate::world::DEADLINE;
+
+/// Routes all events to a new fanout exchange. Returns it, and another consumer's queue on it.
+fn fan_out(shop: &Shop) -> (String, String) {
+    let (exchange, other) = (unique("events"), shop.world.queue());
+    shop.world.broker.declare_exchange(&exchange, ExchangeType::Fanout);
+    shop.world.broker.bind(&other, &exchange, "");
+    shop.world.configure(&format!(
+        "[[route]]\nevent_type = '*'\nexchange = '{exchange}'\ncontent_type = 'text/csv'"
+    ));
+    (exchange, other)
+}
+
+#[test]
+fn what_a_deleted_queue_lost_is_found_and_sent_to_it_alone() {
+    let mut shop = Shop::new();
+    let (exchange, other) = fan_out(&shop);
+    shop.world.broker.bind(&shop.queue, &exchange, "");
+    shop.world.insert_many("order.paid", 1000);
+    shop.world.once(&[], 0);
+    let handled = shop.handle(&shop.world.broker.drain(&shop.queue, 300, DEADLINE));
+    shop.world.broker.delete_queue(&shop.queue);
+    let mut lost = shop.world.arrivals(&other);
+    lost.retain(|id| !handled.contains(id));
+    lost.sort();
+    let rows =
+        "select md5(string_agg(xmin::text || xmax::text || t::text, '' order by id)) from event_outbox as t";
+    let before = shop.text(rows);
+
+    assert_eq!(missing(shop.json(75, AUDIT, json!({ "missing": 700, "handled": 300 }))), lost);
+    shop.says(78, &pipe(), &["have the consumer declare it"]);
+    shop.world.broker.declare_queue(&shop.queue, &[]);
+    shop.says(0, &format!("{} --dry-run", pipe()), &["would have sent 700 events"]);
+    assert_eq!(shop.text("to_regclass('event_outbox_replays') is null"), "true");
+    shop.json(0, &pipe(), json!({ "sent": 700 }));
+    // As cron would, before the consumer has caught up.
+    shop.says(75, &pipe(), &["still holds messages (700)", "--allow-nonempty"]);
+    let again = shop.take();
+    assert_eq!((again.len(), shop.handle(&again)), (700, lost));
+
+    shop.json(0, AUDIT, json!({ "events": [], "handled": 1000 }));
+    shop.json(0, &pipe(), json!({ "sent": 0 }));
+    assert_eq!((shop.world.broker.queue_len(&other), shop.text(rows)), (0, before));
+}
+
+#[test]
+fn a_message_is_as_it_was_first_sent_and_cc_reaches_nobody() {
+    let mut shop = Shop::with(1);
+    let (_, other) = fan_out(&shop);
+    let headers =
+        json!({ "trace": { "n": [1, true] }, "x-outboxd-priority": 5, "CC": [other], "BCC": [other] });
+    shop.set(&format!("status = 'WAITING', published_at = null, payload = ' é,1', headers = '{headers}'"));
+    shop.world.once(&[], 0);
+    let mut first = shop.world.broker.drain_ready(&other).remove(0);
+    shop.run(0, REPLAY);
+    first.headers.remove("CC").unwrap();
+    first.headers.insert("x-outboxd-possible-duplicate".into(), AmqpValue::Boolean(true));
+    let expected = [Message { exchange: String::new(), routing_key: shop.queue.clone(), ..first }];
+    assert_eq!(format!("{:?}", shop.take()), format!("{expected:?}"));
+    assert_eq!(shop.world.broker.queue_len(&other), 0);
+}
+
+#[test]
+fn deadlines_hold_unless_they_are_dropped() {
+    let mut shop = Shop::with(2);
+    shop.set("expired_at = now() + (id - 1) * interval '1 hour'");
+    shop.json(0, REPLAY, json!({ "sent": 1, "expired": 1 }));
+    shop.json(75, &format!("{REPLAY} --dry-run"), json!({ "sent": 1, "stopped": "queue_not_empty" }));
+    shop.json(0, &format!("{REPLAY} --key none"), json!({ "sent": 0 }));
+    shop.run(0, &format!("{REPLAY} --no-deadline --allow-nonempty"));
+    let sent = shop.take();
+    let sent = Vec::from_iter(sent.iter().map(|it| (it.id(), it.expiration.is_some())));
+    assert_eq!(sent, [("e2", true), ("e1", false), ("e2", false)]);
+}
+
+#[test]
+fn ids_mean_exactly_their_events_and_a_broken_pipe_sends_nothing() {
+    let mut shop = Shop::with(5);
+    shop.says(64, &pipe(), &["has no row of consumer", "the input is empty"]);
+    shop.handled("id = 1");
+    shop.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
+    shop.set("event_id = case id when 2 then '1' else 'twin' end where id between 2 and 4");
+    shop.set("event_type = 'for.others' where id = 4");
+    shop.set("status = 'WAITING', published_at = null where id = 5");
+    for (input, code, words, rows) in [
+        (format!("{AUDIT} --json"), 0, "sent 2", &["2", "3"][..]),
+        (format!("{AUDIT} --json | head -n 3"), 64, "cut off", &[]),
+        ("outboxd list --json --newest".into(), 66, "no PUBLISHED event \"e5\"", &["1", "2", "3", "4"]),
+        (r#"echo '{"events": [{"id": 1, "event_id": "elsewhere"}]}'"#.into(), 66, "left 1 event", &[]),
+        (r"printf 'twin\r\n\nevent:1\n3\n'".into(), 0, "sent 3", &["2", "3", "4"]),
+        (AUDIT.into(), 64, "add --json", &[]),
+        ("outboxd list".into(), 64, "add --json", &[]),
+        ("outboxd list --json --limit 1".into(), 0, "with --after 1", &["1"]),
+        ("echo 1".into(), 64, "the name of two events", &[]),
+        ("echo none".into(), 66, "sent 0", &[]),
+    ] {
+        shop.says(code, &format!("{input} | {REPLAY} --ids -"), &[words]);
+        assert_eq!(Vec::from_iter(shop.take().iter().map(Message::text)), rows, "{input}");
+    }
+    shop.json(0, &format!("{REPLAY} --id twin --type 'order.*'"), json!({ "sent": 1 }));
+    shop.says(64, "outboxd replay --to ''", &["1 to 255 bytes"]);
+}
+
+#[test]
+fn a_rate_holds_it_back_and_a_terminal_shows_the_progress() {
+    let shop = Shop::with(20);
+    let began = Instant::now();
+    shop.says(
+        0,
+        &format!("script -qec \"seq 20 | {REPLAY} --ids - --rate 20\" /dev/null"),
+        &[" of about 20, "],
+    );
+    assert!(began.elapsed() >= Duration::from_millis(900));
+    assert_eq!(shop.arrivals(), named(1..=20));
+}
+
+/// The steps of docs/audit.md, with events written between any two of them.
+#[test]
+fn a_new_consumer_gets_its_history_and_then_live_events_without_a_gap() {
+    let mut shop = Shop::new();
+    let ((exchange, _), live) = (fan_out(&shop), shop.world.queue());
+    let write = |shop: &mut Shop, first: i64| {
+        shop.add(first, first + 29);
+        shop.set(&format!(
+            "status = 'WAITING', published_at = null, ordering_key = id % 3 where id >= {first}"
+        ));
+        shop.world.once(&[], 0);
+    };
+    write(&mut shop, 1);
+    shop.world.broker.bind(&live, &exchange, "");
+    write(&mut shop, 31);
+    let replay = shop.start(&format!("{REPLAY} --type 'order.*' --rate 200"));
+    write(&mut shop, 61);
+    assert_eq!(replay.wait(DEADLINE).code, Some(0));
+    write(&mut shop, 91);
+    let handled = shop.handle(&[shop.take(), shop.world.broker.drain_ready(&live)].concat());
+    for key in 1..=3 {
+        let expected = named((key..=120).step_by(3));
+        let of_key = BTreeSet::from_iter(&expected);
+        assert!(handled.iter().filter(|id| of_key.contains(id)).eq(&expected), "{handled:?}");
+    }
+    shop.json(0, AUDIT, json!({ "handled": 120 }));
+}
+
+#[test]
+fn a_row_that_cannot_be_read_stops_no_other() {
+    let mut shop = Shop::on(crate::operating::odd::encoded("WIN1252"));
+    shop.add(1, 5);
+    shop.handled("id = 1");
+    shop.set(r"event_id = E'a\x81' where id = 3");
+    shop.set(r"payload = E'a\x81' where id = 4");
+    shop.json(75, AUDIT, json!({ "missing": 3, "not_known": 1 }));
+    shop.says(75, &pipe(), &["row 4: its row cannot be read"]);
+    assert_eq!(shop.arrivals(), named([2, 5]));
+}
+
+#[test]
+fn slips_on_the_command_line_are_named() {
+    let mut shop = Shop::with(2);
+    shop.handled("id = 1");
+    for command in [AUDIT, REPLAY] {
+        let line = format!("{command} --key none --type 'order.#' --type 'order.*'");
+        assert!(!shop.says(0, &line, &["#\" matches no event", "no wildcard"]).contains("*\" matches"));
+        shop.says(64, &format!("{command} --since 1h --until 2h"), &["later than --until"]);
+    }
+    shop.says(74, &format!("{AUDIT} --key none --metrics-file /dev/null/a"), &["/dev/null/a"]);
+    shop.says(64, &format!("{REPLAY} --ids 5"), &["file \"5\"", "use --id"]);
+    shop.says(64, &format!("echo 2 | {REPLAY}"), &["add --ids -"]);
+    shop.json(0, &format!("true | {REPLAY}"), json!({ "sent": 2 }));
+}
+
+#[test]
+fn a_signal_ends_it_with_advice() {
+    let shop = Shop::with(2);
+    let mut replay = shop.start(&format!("exec {REPLAY} --rate 0.01"));
+    shop.world.broker.drain(&shop.queue, 1, DEADLINE);
+    replay.signal("TERM");
+    assert!(replay.wait(DEADLINE).stderr.contains("goes on from here"));
+}

@@ -1,0 +1,118 @@
+//! Several hosts in one URL. Proxies in front of one broker stand for the nodes; the chaos run has a real cluster.
+
+use outboxd::config::Config;
+use outboxd::error::{Kind, Server};
+use outboxd::publisher::Session;
+use outboxd::relay::{Relay, Stop};
+
+use super::{PASSWORD, address_of, changed, once, with_ports};
+use crate::harness::{Behaviour, Hostile, Proxy, free_port, wait_until};
+use crate::monitoring::{address, get};
+use crate::world::{DEADLINE, World};
+
+/// A world whose URL names so many nodes.
+fn cluster<const N: usize>() -> (World, [Proxy; N]) {
+    let mut world = World::new();
+    let nodes = [(); N].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
+    world.amqp_url = with_ports(&world.amqp_url, &nodes.each_ref().map(Proxy::port));
+    (world, nodes)
+}
+
+fn config(world: &World) -> Config {
+    Config::new(&world.database.url, &world.amqp_url).unwrap()
+}
+
+#[test]
+fn sessions_spread_over_the_nodes() {
+    let (world, nodes) = cluster::<3>();
+    let mut sessions = 0;
+    while nodes.iter().any(|it| it.accepted() == 0) {
+        Session::open(&config(&world).broker).unwrap().close(DEADLINE);
+        sessions += 1;
+        assert!(sessions < 60, "a node is never chosen");
+    }
+    assert_eq!(nodes.iter().map(Proxy::accepted).sum::<u64>(), sessions);
+}
+
+#[test]
+fn nodes_that_refuse_or_hang_are_passed_over_and_check_names_each() {
+    let mut world = World::new();
+    let bad = [Behaviour::Silent, Behaviour::StallAfterTune, Behaviour::HangUp].map(Hostile::start);
+    let (good, closed) = (address_of(&world.amqp_url).port(), free_port());
+    let ports = [bad[0].port(), bad[1].port(), bad[2].port(), closed, good];
+    world.amqp_url = with_ports(&world.amqp_url, &ports);
+    let told = world.outboxd(&["check", "--open-timeout", "5s"]);
+    assert_eq!(told.code, Some(0), "{told:?}");
+    for port in ports {
+        let line =
+            told.stdout.lines().find(|it| it.contains("broker_node") && it.contains(&format!(":{port} ")));
+        assert!(
+            line.is_some_and(|it| it.starts_with(if port == good { "ok" } else { "warning" })),
+            "{told:?}"
+        );
+    }
+}
+
+#[test]
+fn when_no_node_answers_the_error_has_the_reason_of_each() {
+    let (world, garbage, closed) = (World::new(), Hostile::start(Behaviour::Garbage), free_port());
+    let url = format!("amqp://app:{PASSWORD}@127.0.0.1:{},127.0.0.1:{closed}", garbage.port());
+    let told = once(&world.database.url, &url, &[], 69).stderr;
+    assert!(told.contains(&format!(":{} failed: what answers there", garbage.port())), "{told}");
+    assert!(told.contains(&format!(":{closed} failed: Connection refused")), "{told}");
+}
+
+#[test]
+fn a_node_that_goes_down_during_the_login_is_passed_over() {
+    let (mut world, dying) = (World::new(), Hostile::start(Behaviour::HangUpInLogin));
+    world.amqp_url = with_ports(&world.amqp_url, &[dying.port(), address_of(&world.amqp_url).port()]);
+    wait_until("it was tried first", DEADLINE, || {
+        Session::open(&config(&world).broker).unwrap().close(DEADLINE);
+        (dying.accepted() > 0).then_some(())
+    });
+}
+
+/// Each node's share of the time is shorter than the three seconds that the refusal takes.
+#[test]
+fn a_refused_login_is_tried_on_one_node() {
+    let mut world = World::new();
+    let nodes = [(); 5].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
+    let wrong = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
+    world.amqp_url = with_ports(&wrong, &nodes.each_ref().map(Proxy::port));
+    let error = Session::open(&config(&world).broker).unwrap_err();
+    assert_eq!(error.kind(), Kind::Denied(Server::Broker), "{error}");
+    assert_eq!(nodes.iter().map(Proxy::accepted).sum::<u64>(), 1);
+}
+
+#[test]
+fn the_node_that_was_lost_is_tried_last() {
+    let (mut world, nodes) = cluster::<2>();
+    let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+    for round in 1..=12 {
+        world.insert(&queue, "{}");
+        let tick = relay.tick(&Stop::new());
+        assert!(tick.trouble.is_none() && tick.tally.published == 1, "{tick:?}");
+        let [first, second] = nodes.each_ref().map(Proxy::accepted);
+        assert_eq!((first + second, first.abs_diff(second)), (round, round % 2), "they take turns");
+        nodes.iter().for_each(Proxy::reset);
+    }
+}
+
+#[test]
+fn log_page_and_status_name_the_node_after_a_failover() {
+    let (world, nodes) = cluster::<2>();
+    let names = nodes.each_ref().map(|it| format!("127.0.0.1:{}", it.port()));
+    nodes[1].refuse(true);
+    let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0", "--interval", "200ms"]);
+    let page = address(&mut relay);
+    relay.wait_for_line(&format!("node={}", names[0]), DEADLINE);
+    nodes[1].refuse(false);
+    nodes[0].refuse(true);
+    nodes[0].reset();
+    relay.wait_for_line(&format!("node={}", names[1]), DEADLINE);
+    let shown = format!("on node <code>{}</code>", names[1]);
+    wait_until("the page names it", DEADLINE, || get(page, "/").body.contains(&shown).then_some(()));
+    assert!(!relay.output().1.contains("level=error"), "{relay}");
+    assert!(world.outboxd(&["status"]).stdout.contains(&format!("on node {}", names[1])));
+    assert!(world.outboxd(&["status", "--json"]).stdout.contains(&format!("\"node\":\"{}\"", names[1])));
+}

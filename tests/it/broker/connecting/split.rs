@@ -1,0 +1,76 @@
+//! Relays with different brokers on one table see each other.
+
+use outboxd::config::Config;
+use outboxd::relay::{Relay, Stop};
+
+use super::refusals::rabbit;
+use super::{address_of, with_port};
+use crate::harness::{Pooler, Proxy, unique, wait_until};
+use crate::monitoring::{address, get};
+use crate::world::{DEADLINE, World};
+
+/// A relay that keeps its sessions while it is held.
+fn resting(database_url: &str, amqp_url: &str) -> Relay {
+    let mut relay = Relay::new(Config::new(database_url, amqp_url).unwrap());
+    assert!(relay.tick(&Stop::new()).trouble.is_none());
+    relay
+}
+
+fn locks(world: &mut World) -> i64 {
+    let sql = "select count(*) from pg_locks join pg_database on oid = database
+        where locktype = 'advisory' and datname = current_database()";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+#[test]
+fn another_virtual_host_is_told_in_the_log_by_check_and_on_the_page() {
+    let (mut world, vhost) = (World::with_broker(&rabbit().url()), unique("other"));
+    rabbit().ctl(&["add_vhost", &vhost]);
+    rabbit().ctl(&["set_permissions", "-p", &vhost, "guest", ".*", ".*", ".*"]);
+    let other = resting(&world.database.url, &rabbit().url().replace("%2F", &vhost));
+    let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0"]);
+    let page = address(&mut relay);
+    let line = relay.wait_for_line("level=error msg=\"events are split between two brokers", DEADLINE);
+    assert!(line.contains("a virtual host other than"), "{line}");
+    wait_until("the page says it", DEADLINE, || {
+        get(page, "/").body.contains("Events are split").then_some(())
+    });
+    let told = world.outboxd(&["check"]);
+    assert!(told.code == Some(78) && told.stdout.contains("only a part of the events"), "{told:?}");
+    // A table each is the way to do it.
+    for command in ["init", "check"] {
+        assert_eq!(world.outboxd(&[command, "--table", "second"]).code, Some(0));
+    }
+    drop((other, relay));
+    wait_until("the locks end with the relays", DEADLINE, || (locks(&mut world) == 0).then_some(()));
+}
+
+#[test]
+fn another_address_of_the_same_broker_is_no_alarm() {
+    let mut world = World::new();
+    let proxy = Proxy::to(address_of(&world.amqp_url).port());
+    let _other = resting(&world.database.url, &with_port(&world.amqp_url, proxy.port()));
+    assert!(locks(&mut world) > 0);
+    assert!(world.outboxd(&["check"]).stdout.contains("0 errors, 0 warnings"));
+}
+
+#[test]
+fn no_lock_is_left_in_the_sessions_of_a_pooler() {
+    let mut world = World::new();
+    let pooler = Pooler::to(address_of(&world.database.url).port(), &[]);
+    let _relay = resting(&pooler.url(&world.database.name), &world.amqp_url);
+    assert_eq!(locks(&mut world), 0);
+}
+
+#[test]
+fn a_role_that_may_not_look_for_others_still_relays() {
+    let (mut world, role) = (World::new(), unique("relay").replace('-', "_"));
+    let sql = format!(
+        "create role {role} login password 'w'; grant all on event_outbox to {role}; revoke all on pg_locks from public"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    world.insert(&world.queue(), "{}");
+    let login = |url: &mut url::Url| url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
+    let _relay = resting(&super::changed(&world.database.url, login), &world.amqp_url);
+    assert_eq!(world.count("PUBLISHED"), 1);
+}

@@ -1,0 +1,10 @@
+//! The broker: connecting to it, what it confirms and refuses, and its outages (`docs/clusters.md`, `docs/design.md`).
+
+mod confirms;
+mod connecting;
+pub mod faults;
+mod late_confirms;
+mod outages;
+mod poison;
+mod returns;
+mod tls;

@@ -1,0 +1,5 @@
+//! The relay as a library (`docs/rust.md`).
+
+mod background;
+mod examples;
+mod stage1;

@@ -1,0 +1,6 @@
+//! The table: what `outboxd init` makes of it, and tables that others made (`docs/commands.md`).
+
+mod init;
+mod moved;
+mod original;
+pub mod shapes;
