@@ -113,6 +113,7 @@ pub mod shell;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod testing;
+mod text;
 
 pub use event::NewEvent;
 pub use outbox::{Writer, append, append_all, inbox, postgres};

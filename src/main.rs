@@ -1,6 +1,7 @@
 //! The `outboxd` command. Everything it does is in the library; here are arguments, printing and exit codes.
 
 mod cli;
+mod text;
 
 use std::process::ExitCode;
 

@@ -9,9 +9,10 @@ use crate::outbox::Inspector;
 use crate::problem::split;
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
 use crate::shell;
+use crate::text;
 
 use super::routing::{Routed, There};
-use super::{Finding, State, database};
+use super::{Finding, State};
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "3.10, 4.0 and 4.3";
@@ -154,7 +155,7 @@ fn reached(url: &str, took: Duration) -> Finding {
     let who = user.map_or("by its certificate".into(), |user| format!("as {user}"));
     let how = if is_encrypted { "over TLS" } else { "without TLS" };
     let address = publisher::describe_url(url);
-    Finding::ok("broker", format!("{address} lets us in {who}, {how}, after {}", database::short(took)))
+    Finding::ok("broker", format!("{address} lets us in {who}, {how}, after {}", text::duration(took)))
 }
 
 fn version(broker: &BrokerInfo) -> Finding {

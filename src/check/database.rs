@@ -1,9 +1,8 @@
 //! Findings about the database server.
 
-use std::time::Duration;
-
 use crate::config::Database;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts};
+use crate::text;
 
 use super::Finding;
 
@@ -62,7 +61,7 @@ fn reached(address: &str, server: &ServerFacts) -> Finding {
     let standby = if server.is_standby { ", a standby" } else { "" };
     Finding::ok(
         "database",
-        format!("{address} answers as {role}{standby}, round trip {}", short(*round_trip)),
+        format!("{address} answers as {role}{standby}, round trip {}", text::duration(*round_trip)),
     )
 }
 
@@ -93,13 +92,10 @@ fn clock(server: &ServerFacts) -> Finding {
     )
 }
 
-/// A duration in milliseconds, with one decimal.
-pub(super) fn short(time: Duration) -> String {
-    format!("{:.1} ms", time.as_secs_f64() * 1e3)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::check::State;
 

@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::problem::{Observed, Problem};
 use crate::shell;
+use crate::text;
 
 use super::{Finding, State};
 
@@ -57,7 +58,7 @@ fn findings(table: &TableName, observed: &Observed<'_>) -> Vec<Finding> {
                 findings.push(see(format!("ordering keys that are blocked: {count}")))
             }
             Problem::Unattended { due, oldest } => {
-                let oldest = humantime::format_duration(Duration::from_secs(oldest.as_secs()));
+                let oldest = text::age(oldest);
                 let text = format!("due: {due}, the oldest for {oldest}, although both servers are well");
                 unattended = Some(Finding::warning(ITEM, text, "does a relay run?"));
             }

@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use crate::config::{Database, Secret};
 use crate::outbox::Listener;
 use crate::shell;
+use crate::text;
 
-use super::{Finding, database};
+use super::Finding;
 
 /// How long a message may take.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
@@ -44,7 +45,7 @@ fn hear(listener: &mut Listener) -> Finding {
     while let Some(left) = HEARD_WITHIN.checked_sub(began.elapsed()) {
         match listener.wait(left) {
             Ok(heard) if heard.iter().any(|it| it == TEST) => {
-                let took = database::short(began.elapsed());
+                let took = text::duration(began.elapsed());
                 return Finding::ok(
                     "notify",
                     format!("a message on {} was heard after {took}", listener.channel()),

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::exit::Exit;
 use super::print;
 use super::trouble::{self, Warnings};
+use crate::text;
 
 /// The statuses in the order of an event's life; others that the table holds follow.
 const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
@@ -198,7 +199,7 @@ impl Overview {
 
 fn print_backlog(backlog: &Backlog, min_age: &str) {
     let oldest =
-        backlog.oldest_due.map_or(String::new(), |age| format!(", the oldest for {}", trouble::short(age)));
+        backlog.oldest_due.map_or(String::new(), |age| format!(", the oldest for {}", text::age(age)));
     print::line(format_args!("due now   {:>10}{oldest}", backlog.due));
     print::line(format_args!("too young {:>10} (min_age {min_age})", backlog.young));
     print::line(format_args!("back-off  {:>10}", backlog.backing_off));

@@ -1,7 +1,5 @@
 //! What `status` warns of, for people and for programs: blocked keys, snapshots that hold vacuum back, and more.
 
-use std::time::Duration;
-
 use outboxd::error::Result;
 use outboxd::outbox::{
     BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, OldSnapshot, Outbox, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS,
@@ -9,6 +7,7 @@ use outboxd::outbox::{
 use serde_json::{Value, json};
 
 use super::print;
+use crate::text;
 
 /// Each part holds an error if it could not be read.
 pub(super) struct Warnings {
@@ -82,7 +81,7 @@ impl Warnings {
 
 /// `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 wait: NO_ROUTE (312): ...`
 fn sentence(head: &BlockedKey) -> String {
-    let age = head.age.map(|age| format!(" for {}", short(age))).unwrap_or_default();
+    let age = head.age.map(|age| format!(" for {}", text::age(age))).unwrap_or_default();
     let due = head.due_at.as_ref().map(|at| format!(", due at {at}")).unwrap_or_default();
     let BlockedKey { key, id, event_id, event_type, status, .. } = head;
     let depth = if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() };
@@ -126,9 +125,4 @@ fn snapshot(it: &OldSnapshot) -> Value {
         "transactions": it.transactions,
         "state": it.state,
     })
-}
-
-/// In whole seconds.
-pub(super) fn short(age: Duration) -> String {
-    humantime::format_duration(Duration::from_secs(age.as_secs())).to_string()
 }

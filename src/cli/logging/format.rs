@@ -2,12 +2,13 @@
 //!
 //! Pure. A record is always one line.
 
-use std::borrow::Cow;
 use std::fmt::Write;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
+
+use crate::text::cut;
 
 /// Most characters of one value; the rest is cut.
 const TEXT_MAX: usize = 2000;
@@ -80,9 +81,9 @@ impl Style {
         match value {
             LogValue::Bare(text) => line.push_str(text),
             LogValue::Text(text) if !self.json && !text.is_empty() && text.chars().all(is_plain) => {
-                line.push_str(&cut(text));
+                line.push_str(&cut(text, TEXT_MAX));
             }
-            LogValue::Text(text) => quote(&mut line, &cut(text)),
+            LogValue::Text(text) => quote(&mut line, &cut(text, TEXT_MAX)),
         }
         line
     }
@@ -124,14 +125,6 @@ pub(crate) fn one_line(text: &str) -> String {
 pub(crate) fn is_hidden(c: char) -> bool {
     let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
-}
-
-fn cut(text: &str) -> Cow<'_, str> {
-    let end = text.char_indices().nth(TEXT_MAX).map(|(at, _)| at);
-    match end.and_then(|end| text.get(..end)) {
-        Some(beginning) => format!("{beginning}...").into(),
-        None => text.into(),
-    }
 }
 
 /// In quotes, with JSON's escapes: what a row holds must not look like another line, or move the cursor.

@@ -15,6 +15,7 @@ use outboxd::relay::{Contact, Happening, Reason};
 use super::gather::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
+use crate::text::cut;
 
 /// How many of the last failures are kept, and how many characters of each reason.
 const FAILURES_MAX: usize = 20;
@@ -247,9 +248,9 @@ impl Numbers {
             at: SystemTime::now(),
             id: event.id,
             count: 1,
-            event_type: cut(&event.event_type).into(),
+            event_type: cut(&event.event_type, REASON_MAX),
             became,
-            reason: cut(reason).into(),
+            reason: cut(reason, REASON_MAX),
         };
         self.record_failure(failure);
     }
@@ -269,12 +270,6 @@ impl Numbers {
         }
         self.failures.push_front(failure);
     }
-}
-
-/// The beginning of a text, without copying more than is kept.
-fn cut(text: &str) -> &str {
-    let end = text.char_indices().nth(REASON_MAX).map_or(text.len(), |(end, _)| end);
-    text.get(..end).unwrap_or_default()
 }
 
 impl ServerRecord {
@@ -337,7 +332,7 @@ mod tests {
         }
         assert_eq!(numbers.failures.len(), FAILURES_MAX);
         assert_eq!(numbers.failures.front().map(|it| it.id), Some(99));
-        assert!(numbers.failures.iter().all(|it| it.reason.chars().count() == REASON_MAX));
+        assert!(numbers.failures.iter().all(|it| it.reason.chars().count() == REASON_MAX + "...".len()));
         // One of a kind stays, however many of another come.
         for id in 200..300 {
             let event = Event { id, ..event.clone() };

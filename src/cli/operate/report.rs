@@ -1,12 +1,11 @@
 //! Events as text and as JSON.
 
-use std::time::Duration;
-
 use outboxd::outbox::{Listed, Outbox};
 use serde_json::{Value, json};
 
 use crate::cli::exit::Exit;
 use crate::cli::print;
+use crate::text::{self, cut};
 
 /// Refuses flags that do not go together.
 pub(super) fn usage(problem: &str) -> Exit {
@@ -64,7 +63,7 @@ pub(super) fn table(events: &[Listed]) {
             print::one_line(&cut(event.ordering_key.as_deref().unwrap_or("-"), NAME_MAX)),
             print::one_line(if event.status.is_empty() { "-" } else { &event.status }),
             event.fail_count.to_string(),
-            event.age.map_or("-".into(), short_age),
+            event.age.map_or("-".into(), text::age),
             print::one_line(&cut(event.last_error.as_deref().unwrap_or("-"), ERROR_MAX)),
         ]
     };
@@ -77,17 +76,4 @@ pub(super) fn table(events: &[Listed]) {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
         print::line(cells.collect::<Vec<_>>().join("  ").trim_end());
     }
-}
-
-fn cut(text: &str, most: usize) -> String {
-    match text.char_indices().nth(most) {
-        Some((at, _)) => format!("{}...", text.get(..at).unwrap_or_default()),
-        None => text.into(),
-    }
-}
-
-/// The two largest units: `3h 5m`.
-pub(super) fn short_age(age: Duration) -> String {
-    let text = humantime::format_duration(Duration::from_secs(age.as_secs())).to_string();
-    text.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }

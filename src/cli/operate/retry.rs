@@ -13,6 +13,7 @@ use super::change::{self, Verb};
 use super::{filter, report};
 use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
+use crate::text;
 
 pub(super) fn command() -> Command {
     let names = ["database_url", "table", "time_zone", "open_timeout"];
@@ -65,7 +66,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     }
     let last_due = rate.map(|rate| retried.count().saturating_sub(1) as f64 / rate);
     if let Some(Ok(wait)) = last_due.map(Duration::try_from_secs_f64) {
-        sentences.push(format!("the last is due in {}", report::short_age(wait)));
+        sentences.push(format!("the last is due in {}", text::age(wait)));
     }
     if filter.statuses.contains(&Status::Published) {
         let count = report::events(retried.changes.matched);

@@ -12,6 +12,7 @@ use super::{filter, report};
 use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
 use crate::cli::print;
+use crate::text;
 
 pub(super) fn command() -> Command {
     let names = [
@@ -121,7 +122,7 @@ fn print(Details { shown, rows, unreadable, way, why }: Details) {
         Headers::TooLarge(length) => format!("{length} bytes"),
     };
     let age = match (&listed.created_at, listed.age) {
-        (_, Some(age)) => format!(" ({} ago)", report::short_age(age)),
+        (_, Some(age)) => format!(" ({} ago)", text::age(age)),
         (Some(at), None) if !at.starts_with('-') => {
             " (still to come: are the clocks and time_zone right?)".into()
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::filter::Status;
 use super::list::Listed;
 use crate::config::OnDead;
+use crate::text;
 
 /// What keeps an event from being sent now, if anything does.
 #[derive(Debug, Clone, PartialEq)]
@@ -151,10 +152,7 @@ impl fmt::Display for Standing {
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.left {
-            Some(left) => {
-                let left = Duration::from_secs(left.as_secs());
-                write!(f, "at {} (in {})", self.at, humantime::format_duration(left))
-            }
+            Some(left) => write!(f, "at {} (in {})", self.at, text::age(left)),
             None => write!(f, "at {}", self.at),
         }
     }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use log::kv::{self, Key, Source, VisitSource};
 use log::{Level, Record};
 
+use crate::text;
+
 /// Where the lines say that they come from; `RUST_LOG` can name it.
 const TARGET: &str = "outboxd::relay";
 
@@ -109,11 +111,7 @@ impl Source for Line {
 
 impl From<&str> for Value {
     fn from(text: &str) -> Self {
-        let end = text.char_indices().nth(TEXT_MAX).map(|(at, _)| at);
-        Self::Text(match end.and_then(|end| text.get(..end)) {
-            Some(beginning) => format!("{beginning}..."),
-            None => text.into(),
-        })
+        Self::Text(text::cut(text, TEXT_MAX))
     }
 }
 
@@ -144,12 +142,7 @@ impl From<f64> for Value {
 impl From<Duration> for Value {
     /// As people write it, to the second; to the millisecond where it is shorter.
     fn from(time: Duration) -> Self {
-        let whole = if time < Duration::from_secs(1) {
-            Duration::from_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
-        } else {
-            Duration::from_secs(time.as_secs())
-        };
-        Self::Text(humantime::format_duration(whole).to_string())
+        Self::Text(if time.as_secs() == 0 { text::duration(time) } else { text::age(time) })
     }
 }
 

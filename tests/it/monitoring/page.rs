@@ -40,13 +40,13 @@ fn people_see_what_is_wrong_and_what_to_do() {
         "<title>outboxd: needs a look</title>",
         "1 dead event waits for a person</b><p>Cause: &lt;script&gt;",
         "1 key is blocked by its first event",
-        "it&#39;s &lt;b&gt;",
+        "it's &lt;b&gt;",
         "1 wait",
         &format!("outboxd retry --id row:{head}"),
-        "outboxd skip --key &#39;it&#39;\\&#39;&#39;s &lt;b&gt;&#39; --head",
+        &format!("outboxd skip --id row:{head}"),
         &format!("event {lost}"),
         "NO_ROUTE",
-        "&lt;script&gt;alert(&#39;x&#39;)&lt;/script&gt;",
+        "&lt;script&gt;alert('x')&lt;/script&gt;",
         &format!("/{}", world.database.name),
         "1,234",
         ">usable<",
@@ -71,8 +71,8 @@ fn the_commands_on_the_page_work() {
         let page = get(addr, "/").body;
         page.contains("Blocked keys").then_some(page)
     });
-    let command = page.split("class=\"command\">").find(|it| it.starts_with("outboxd skip --key")).unwrap();
-    let command = command.split("</code>").next().unwrap().replace("&#39;", "'").replace("&amp;", "&");
+    let command = page.split("class=\"command\">").find(|it| it.starts_with("outboxd skip")).unwrap();
+    let command = command.split("</code>").next().unwrap().replace("&amp;", "&");
     let binary = crate::world::OUTBOXD;
     let script = command.replacen("outboxd", binary, 1);
     let environment = [("DATABASE_URL", world.database.url.as_str())];

@@ -1,20 +1,13 @@
 //! A plot of the last hour as an inline SVG: no script, no external resource. Pure.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
 /// The drawing's own units. It is as wide as the page gives it.
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 120.0;
 
-/// How far the plots reach back, in seconds: the least of these that holds all there is.
-const REACHES: [(f64, &str); 6] = [
-    (120.0, "2 min"),
-    (300.0, "5 min"),
-    (600.0, "10 min"),
-    (1200.0, "20 min"),
-    (1800.0, "30 min"),
-    (3600.0, "1 h"),
-];
+/// How far the plots reach back, in minutes: the least of these that holds all there is, or else an hour.
+const REACHES: [f64; 5] = [2.0, 5.0, 10.0, 20.0, 30.0];
 
 /// A value at a moment so many seconds ago; none where it is not known.
 pub(super) type Point = (f64, Option<f64>);
@@ -31,48 +24,40 @@ pub(super) struct Plot<'a> {
 
 impl Plot<'_> {
     /// A figure with the last and the largest value, and the line.
-    pub(super) fn html(&self) -> String {
+    pub(super) fn html(&self) -> Markup {
         let Self { title, points, form, class } = self;
         let known = || points.iter().filter_map(|(_, value)| *value);
         let last = points.last().and_then(|(_, value)| *value).map_or("not known".into(), form);
         let most = known().reduce(f64::max);
         let top = nice(most.unwrap_or(0.0));
         let oldest = points.first().map_or(0.0, |(ago, _)| *ago);
-        let reach = REACHES.iter().find(|(reach, _)| oldest <= *reach).or(REACHES.last());
-        let (reach, reach_name) = reach.copied().unwrap_or((3600.0, "1 h"));
-        let mut html = format!(
-            "<figure class=\"plot {class}\"><figcaption><span>{title}</span><b>{last}</b></figcaption>\
-             <svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" preserveAspectRatio=\"none\" role=\"img\" \
-             aria-label=\"{title}: {last}\">"
-        );
-        for part in [0.0, 0.5, 1.0] {
-            let y = HEIGHT * part;
-            let _ = write!(html, "<line class=\"grid\" x1=\"0\" x2=\"{WIDTH}\" y1=\"{y}\" y2=\"{y}\"/>");
-        }
-        let place = |ago: f64, value: f64| (WIDTH * (1.0 - ago / reach), HEIGHT * (1.0 - value / top));
-        // A value that is not known leaves a gap in the line.
-        for run in points.split(|(_, value)| value.is_none()) {
-            let mut line = String::new();
-            for (number, (ago, value)) in run.iter().enumerate() {
-                let (x, y) = place(*ago, value.unwrap_or_default());
-                let _ = write!(line, "{}{x:.1} {y:.1}", if number == 0 { "M" } else { "L" });
+        let minutes = REACHES.into_iter().find(|minutes| oldest <= minutes * 60.0).unwrap_or(60.0);
+        let place = |ago: f64, value: Option<f64>| {
+            let (x, y) = (1.0 - ago / 60.0 / minutes, 1.0 - value.unwrap_or_default() / top);
+            format!("{:.1} {:.1}", WIDTH * x, HEIGHT * y)
+        };
+        html! { figure.plot.(class) {
+            figcaption { span { (title) } b { (last) } }
+            svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none"
+                role="img" aria-label={ (title) ": " (last) } {
+                @for y in [0.0, HEIGHT / 2.0, HEIGHT] { line.grid x1="0" x2=(WIDTH) y1=(y) y2=(y) {} }
+                // A value that is not known leaves a gap in the line.
+                @for run in points.split(|(_, value)| value.is_none()) {
+                    @if let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) {
+                        @let line = Vec::from_iter(run.iter().map(|it| place(it.0, it.1))).join("L");
+                        path.area d={ "M" (line) "L" (place(*last, None)) "L" (place(*first, None)) "Z" } {}
+                        path.line d={ "M" (line) } {}
+                    }
+                }
             }
-            let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) else { continue };
-            let ((left, _), (right, _)) = (place(*first, 0.0), place(*last, 0.0));
-            let _ = write!(
-                html,
-                "<path class=\"area\" d=\"{line}L{right:.1} {HEIGHT}L{left:.1} {HEIGHT}Z\"/>\
-                 <path class=\"line\" d=\"{line}\"/>"
-            );
-        }
-        let (top, half) = (form(top), form(top / 2.0));
-        let _ = write!(
-            html,
-            "</svg><span class=\"top\">{top}</span><span class=\"half\">{half}</span>\
-             <div class=\"axis\"><span>{reach_name} ago</span><span>{most}</span><span>now</span></div></figure>",
-            most = most.map_or(String::new(), |most| format!("most {}", form(most))),
-        );
-        html
+            span.top { (form(top)) }
+            span.half { (form(top / 2.0)) }
+            div.axis {
+                span { (minutes) " min ago" }
+                span { @if let Some(most) = most { "peak " (form(most)) } }
+                span { "now" }
+            }
+        } }
     }
 }
 
@@ -91,7 +76,9 @@ mod tests {
     use super::*;
 
     fn plot(points: &[Point]) -> String {
-        Plot { title: "Rate", points, form: &|value| format!("{value}/s"), class: "rate" }.html()
+        Plot { title: "Rate", points, form: &|value| format!("{value}/s"), class: "rate" }
+            .html()
+            .into_string()
     }
 
     #[test]
@@ -106,7 +93,7 @@ mod tests {
         assert!(html.contains("class=\"line\" d=\"M0.0 120.0L150.0 60.0\""), "{html}");
         assert!(html.contains("class=\"line\" d=\"M450.0 0.0L600.0 90.0\""), "{html}");
         assert_eq!(html.matches("class=\"line\"").count(), 2);
-        for text in ["<b>2.5/s</b>", "2 min ago", "most 10/s", "class=\"half\">5/s<"] {
+        for text in ["<b>2.5/s</b>", "2 min ago", "peak 10/s", "class=\"half\">5/s<"] {
             assert!(html.contains(text), "{text} in {html}");
         }
     }
@@ -114,10 +101,10 @@ mod tests {
     #[test]
     fn nothing_and_one_value_can_be_plotted() {
         let html = plot(&[]);
-        assert!(html.contains("not known") && !html.contains("<path") && !html.contains("most"), "{html}");
+        assert!(html.contains("not known") && !html.contains("<path") && !html.contains("peak"), "{html}");
         assert!(plot(&[(0.0, Some(0.0))]).contains("M600.0 120.0"));
         let long = plot(&[(3599.0, Some(1.0)), (0.0, None)]);
-        assert!(long.contains("1 h ago") && long.contains("not known"), "{long}");
+        assert!(long.contains("60 min ago") && long.contains("not known"), "{long}");
     }
 
     #[test]

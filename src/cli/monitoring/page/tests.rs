@@ -9,7 +9,7 @@ use outboxd::relay::Happening;
 use super::super::gather::Figures;
 use super::*;
 
-const EVIL: &str = "<script>alert('x')</script>\"&";
+const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 
 fn deployment() -> Deployment {
     let config = Config::new("postgres://u:hunter2@db/app", "amqp://u:hunter2@mq/shop").unwrap();
@@ -34,7 +34,7 @@ fn figures() -> Figures {
             count: 3,
             more: false,
             heads: vec![BlockedKey {
-                key: format!("it's {EVIL}"),
+                key: "it's  <script>".into(),
                 id: 7,
                 event_id: "01".into(),
                 event_type: EVIL.into(),
@@ -94,8 +94,8 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
         "The broker has blocked publishers",
         "rabbitmq-diagnostics alarms",
         "The database has not been usable",
-        "The oldest due event has been due for 6 min",
-        "Events were refused and are tried again, the oldest is 25 min old",
+        "The oldest due event has been due for 6m 40s",
+        "Events were refused and are tried again, the oldest is 25m old",
         "outboxd list --status failed<",
         "2 events are confirmed, and the table refuses to have them marked</b><p>a trigger refuses",
         "1 dead event waits for a person",
@@ -105,10 +105,10 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
         "more than 1,000 wait",
         "outboxd retry --id row:7",
         "<p>refused</p><p>Nothing is lost. The relay goes on by itself",
-        "--head</code><span class=\"faint\">gives it up: the event is never sent",
+        "skip --id row:7</code><span class=\"faint\">gives it up: the event is never sent",
         "with this relay's <code>--config</code>",
         "12,345",
-        "back 2 times",
+        "reconnects: 2",
     ] {
         assert!(page.contains(text), "{text:?} in {page}");
     }
@@ -132,9 +132,10 @@ fn texts_of_rows_and_servers_are_only_text() {
         reason: EVIL.into(),
     });
     let page = html(&Deployment { table: EVIL.into(), ..deployment() }, &numbers);
-    assert!(!page.contains("<script") && !page.contains("alert('"), "{page}");
+    assert!(!page.contains("<script") && !page.contains('\u{202e}'), "{page}");
     assert!(page.matches("&lt;script&gt;").count() >= 8);
-    assert!(page.contains("--key &#39;it&#39;\\&#39;&#39;s &lt;script"), "{page}");
+    assert!(page.contains("<code><b>it's  &lt;script"), "{page}");
+    assert!(page.contains("code { white-space: break-spaces; }"), "a browser would fold the key's spaces");
 }
 
 #[test]
@@ -179,18 +180,14 @@ fn each_command_names_the_table_unless_it_is_the_usual_one() {
     let mut config = Config::new("postgres://u@db/app", "amqp://u@mq/shop").unwrap();
     config.database.table = TableName::parse("other.it's").unwrap();
     let mut numbers = numbers();
-    let mut figures = figures();
-    let head = &mut figures.blocked.as_mut().unwrap().heads[0];
-    head.key = "a\tb".into();
-    numbers.figures = Some(figures);
+    numbers.figures = Some(figures());
     let page = html(&Deployment::of(&config), &numbers);
     let commands: Vec<&str> = page.split("class=\"command\">outboxd ").skip(1).collect();
     assert!(commands.len() > 4, "{page}");
     for command in &commands {
         let command = command.split("</code>").next().unwrap();
-        assert!(command.ends_with(" --table &#39;other.it&#39;\\&#39;&#39;s&#39;"), "{command}");
+        assert!(command.ends_with(" --table 'other.it'\\''s'"), "{command}");
     }
-    // A tab does not show, and what is copied would be another key.
     assert!(commands.iter().any(|it| it.starts_with("skip --id row:7 ")), "{commands:?}");
     assert!(!html(&deployment(), &numbers).contains("--table"));
 }

@@ -5,8 +5,9 @@ use std::time::SystemTime;
 use outboxd::error::Server;
 use outboxd::problem::Problem;
 
-use super::words::{ago, count, time};
+use super::words::{ago, count};
 use crate::cli::monitoring::numbers::{Became, Numbers, ServerRecord};
+use crate::text;
 
 /// From the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,10 +77,13 @@ fn in_words(problem: &Problem, numbers: &Numbers, at_table: &str, now: SystemTim
             (format!("The {server} has not been usable{}", lasts(record)), Some(reason))
         }
         Problem::TickFailed(reason) => ("The last tick met trouble".into(), Some(reason)),
-        Problem::Overdue(age) => (format!("The oldest due event has been due for {}", time(*age)), None),
+        Problem::Overdue(age) => (format!("The oldest due event has been due for {}", text::age(*age)), None),
         Problem::Refused(age) => {
             let latest = numbers.failures.iter().find(|it| it.became == Became::Failed).map(|it| &it.reason);
-            (format!("Events were refused and are tried again, the oldest is {} old", time(*age)), latest)
+            (
+                format!("Events were refused and are tried again, the oldest is {} old", text::age(*age)),
+                latest,
+            )
         }
         Problem::Unmarked(events) => {
             let one = "event is confirmed, and the table refuses to have it marked";

@@ -1,0 +1,54 @@
+//! Durations and long texts, shortened for people. Pure.
+//!
+//! Both the library and the binary compile this file, so that it need not be public.
+
+use std::time::Duration;
+
+/// A measured time in at most two units: `300us`, `350ms`, `4s 200ms`, `35s`, `3h 20m`.
+pub(crate) fn duration(time: Duration) -> String {
+    let (time, units) = match time.as_secs() {
+        0 => (time, 1),
+        1..10 => (Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000), 2),
+        seconds => (Duration::from_secs(seconds), 2),
+    };
+    humantime::format_duration(time).to_string().split(' ').take(units).collect::<Vec<_>>().join(" ")
+}
+
+/// [`duration`] in whole seconds.
+pub(crate) fn age(time: Duration) -> String {
+    duration(Duration::from_secs(time.as_secs()))
+}
+
+/// The first `chars_max` characters, and `...` if there are more.
+pub(crate) fn cut(text: &str, chars_max: usize) -> String {
+    match text.char_indices().nth(chars_max).and_then(|(end, _)| text.get(..end)) {
+        Some(beginning) => format!("{beginning}..."),
+        None => text.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_have_at_most_two_units() {
+        for (us, expected) in [
+            (0, "0s"),
+            (300, "300us"),
+            (350_900, "350ms"),
+            (4_000_900, "4s"),
+            (4_200_000, "4s 200ms"),
+            (35_900_000, "35s"),
+            (12_005_000_000, "3h 20m"),
+        ] {
+            assert_eq!(duration(Duration::from_micros(us)), expected);
+        }
+        assert_eq!(age(Duration::from_millis(4200)), "4s");
+    }
+
+    #[test]
+    fn texts_are_cut_between_characters() {
+        assert_eq!([cut("ééé", 2), cut("éé", 2)], ["éé...", "éé"]);
+    }
+}
