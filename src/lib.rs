@@ -69,14 +69,14 @@
 //
 //   relay/drain.rs         broker first; claim, send, hear, settle, until nothing is due
 //   relay/leases.rs        the open claims, and what happens when one is lost
-//   outbox/claim/mod.rs    lock and fetch due rows: sql/query/claim_walk.sql
+//   outbox/claim/mod.rs    lock and fetch due rows: sql/claim.sql
 //   relay/flight.rs        one claim's events: ready, sent, decided
 //   message.rs             an event becomes a message
 //   publisher/session.rs   messages go to the workers, outcomes come back
 //   publisher/lane.rs      a worker publishes, and hears acks, nacks and returns
 //   confirm.rs             only an ack makes a receipt
 //   policy.rs              what an outcome makes of a row
-//   outbox/settle/mod.rs   update and commit: sql/query/settle_published.sql
+//   outbox/settle/mod.rs   update and commit: sql/settle.sql
 //
 // The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
 // `settings/table.rs` says how to add a setting, and `outbox/claim/fetch.rs` how to claim another column.

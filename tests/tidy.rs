@@ -185,19 +185,6 @@ fn nothing_panics_on_purpose() {
 }
 
 #[test]
-fn every_statement_says_what_it_is_for() {
-    let folder = root().join("sql/query");
-    let files = files(&folder, "sql");
-    assert!(!files.is_empty(), "no statement in {}", folder.display());
-    for file in files {
-        let text = fs::read_to_string(&file).unwrap();
-        let header = text.lines().take_while(|line| line.starts_with("--")).count();
-        assert!(header > 0, "{} has no header", file.display());
-        assert!(text.lines().count() > header, "{} holds no statement", file.display());
-    }
-}
-
-#[test]
 fn every_file_says_first_what_it_owns_and_stays_small() {
     let mut found = Vec::new();
     for file in files(&root().join("src"), "rs") {

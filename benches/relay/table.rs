@@ -95,22 +95,39 @@ fn server_side_loop(ground: &Ground, page: &mut Page) {
 
 /// The relay's own statements, in a loop that the server runs by itself.
 fn server_side() -> String {
-    let read = |name: &str| {
-        let text = fs::read_to_string(format!("{}/sql/{name}.sql", env!("CARGO_MANIFEST_DIR"))).unwrap();
-        text.lines().filter(|line| !line.starts_with("--")).collect::<Vec<_>>().join("\n")
+    type Texts = &'static [(&'static str, &'static str)];
+    let statements: Texts = include!(concat!(env!("OUT_DIR"), "/statements.rs"));
+    let parts: Texts = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
+    let read = |name: &str| statements.iter().find(|it| it.0 == name).unwrap().1;
+    let words = [
+        ("lock", read("claim::backlog")),
+        ("share", "16384"),
+        ("table", "event_outbox"),
+        ("payload_text", "payload"),
+        ("over_max_age", "false"),
+        ("loose_ids", "false"),
+    ];
+    let value = |name: &str| match name {
+        "first_id" | "ids" => "$1",
+        "rows_max" => "500",
+        "max_failures" => "3",
+        "payload_max" | "headers_max" => "1048576",
+        "barred" | "skipped" => "'{}'",
+        "max_age" => "null",
+        _ => "0",
     };
-    let fill = |name: &str| {
-        let parts = ["fetched", "identity", "wire", "due", "size"].iter();
-        let text = parts
-            .fold(read(name), |text, it| text.replace(&format!("{{{it}}}"), &read(&format!("part/{it}"))));
-        text.replace("{table}", "event_outbox")
-            .replace("{payload_text}", "payload")
-            .replace("{over_max_age}", "false")
+    let fill = |name: &str| -> String {
+        // Parts use parts, up to four deep.
+        let all = words.iter().chain(parts).cycle().take(4 * (words.len() + parts.len()));
+        let text =
+            all.fold(read(name).to_owned(), |text, (name, it)| text.replace(&format!("{{{name}}}"), it));
+        let piece = |(place, piece): (usize, &str)| match piece.split_once(' ') {
+            Some((name, kind)) if place % 2 == 1 => format!("{}::{kind}", value(name)),
+            _ => piece.to_owned(),
+        };
+        text.split('\0').enumerate().map(piece).collect()
     };
-    let (walk, published) = (
-        fill("query/claim_along").replace("{lock}", &fill("query/claim_backlog")).replace("{share}", "16384"),
-        fill("query/settle_published"),
-    );
+    let (walk, published) = (fill("claim::along"), fill("settle::published"));
     format!(
         "do $loop$
         declare
@@ -121,8 +138,7 @@ fn server_side() -> String {
             loop
                 execute $sql$ select array_agg(it.id), sum(pg_column_size(it)) from ({walk}) as it (id) $sql$
                     into ids, bytes
-                    using 0::float8, null::float8, 3, 1e6::float8, 16777216, 1048576, 500::bigint, last, '{{}}'::text[],
-                        '{{}}'::bigint[];
+                    using last;
                 exit when ids is null;
                 execute $sql$ {published} $sql$ using ids;
                 last := ids[array_upper(ids, 1)];

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use postgres::Transaction;
 use postgres::error::SqlState;
-use postgres::types::{ToSql, Type};
 
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
@@ -15,7 +14,7 @@ use super::Ready;
 use super::connect::failure::failure;
 use super::connect::session::Opening;
 use super::ids;
-use super::sql::{fill_append, filled, sql};
+use super::sql::{self, Run, filled, values};
 use super::table::function::Function;
 use super::table::init_command;
 
@@ -97,21 +96,18 @@ impl Writer {
         if keys.is_empty() {
             return Ok(());
         }
-        let statement =
-            filled(sql!("query/append_lock"), &[("function", &Function::LockKeys.name(&self.table))]);
-        let locked = transaction.query_typed(&statement, &[(&Vec::from_iter(keys), Type::TEXT_ARRAY)]);
+        let statement = filled(sql::append::LOCK, &[("function", &Function::LockKeys.name(&self.table))]);
+        let locked = transaction.rows(&statement, values![keys = Vec::from_iter(keys)]);
         locked.map(drop).map_err(|error| refused(&self.table, Function::LockKeys, &error))
     }
 
     fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
-        let (bytes, texts);
-        let (function, payloads): (_, (&(dyn ToSql + Sync), _)) = if events.iter().any(|it| it.is_binary) {
-            bytes = column(events, NewEvent::payload_bytes);
-            (Function::AppendBytes, (&bytes, Type::BYTEA_ARRAY))
+        let (function, payload_type, payloads) = if events.iter().any(|it| it.is_binary) {
+            (Function::AppendBytes, "bytea", values![payloads = column(events, NewEvent::payload_bytes)])
         } else {
             let all = events.iter().map(NewEvent::payload_text).collect::<std::result::Result<Vec<_>, _>>();
-            texts = all.map_err(|reason| Error::new(Kind::Invalid, reason))?;
-            (Function::Append, (&texts, Type::TEXT_ARRAY))
+            let payloads = all.map_err(|reason| Error::new(Kind::Invalid, reason))?;
+            (Function::Append, "text", values![payloads])
         };
         let failed = |error: postgres::Error| refused(&self.table, function, &error);
         let seconds = |time: Duration| time.as_secs_f64();
@@ -121,23 +117,20 @@ impl Writer {
             if let Due::At(time) = due { Some(time.timestamp_millis() as f64 / 1e3) } else { None }
         };
         let ids: Vec<String> = column(events, |it| it.event_id.clone().unwrap_or_else(ids::next));
-        let rows = transaction
-            .query_typed(
-                &fill_append(&function.name(&self.table)),
-                &[
-                    (&column(events, |it| &it.event_type), Type::TEXT_ARRAY),
-                    payloads,
-                    (&column(events, |it| &it.ordering_key), Type::TEXT_ARRAY),
-                    (&column(events, |it| it.headers.as_ref().map(ToString::to_string)), Type::TEXT_ARRAY),
-                    (&column(events, |it| it.expires_in.map(seconds)), Type::FLOAT8_ARRAY),
-                    (&column(events, |it| delay(it.due)), Type::FLOAT8_ARRAY),
-                    (&column(events, |it| moment(it.due)), Type::FLOAT8_ARRAY),
-                    (&column(events, |it| &it.exchange), Type::TEXT_ARRAY),
-                    (&column(events, |it| &it.routing_key), Type::TEXT_ARRAY),
-                    (&ids, Type::TEXT_ARRAY),
-                ],
-            )
-            .map_err(failed)?;
+        let values = values![
+            event_types = column(events, |it| &it.event_type),
+            ordering_keys = column(events, |it| &it.ordering_key),
+            headers = column(events, |it| it.headers.as_ref().map(ToString::to_string)),
+            lives = column(events, |it| it.expires_in.map(seconds)),
+            delays = column(events, |it| delay(it.due)),
+            due_times = column(events, |it| moment(it.due)),
+            exchanges = column(events, |it| &it.exchange),
+            routing_keys = column(events, |it| &it.routing_key),
+            event_ids = &ids,
+        ];
+        let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
+        let rows =
+            transaction.rows(&filled(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
         if rows.len() != events.len() {
             let what = format!("writing {} events wrote {} rows", events.len(), rows.len());
             return Err(Error::new(Kind::Internal, what));

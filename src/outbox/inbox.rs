@@ -27,7 +27,6 @@
 
 use std::time::{Duration, SystemTime};
 
-use postgres::types::Type;
 use postgres::{Client, Transaction};
 
 use crate::config::Database;
@@ -36,7 +35,7 @@ use crate::message::SHORT_STRING_MAX;
 
 use super::connect::failure::failure;
 use super::connect::session::Opening;
-use super::sql::sql;
+use super::sql::{self, Run, schema, values};
 
 const INIT: &str = "create it with: outboxd init --inbox";
 
@@ -48,7 +47,7 @@ const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
 /// The SQL that `init` would apply.
 pub fn schema_sql() -> &'static str {
-    concat!(sql!("schema/0005_inbox"), sql!("schema/0010_inbox_purged"))
+    concat!(schema!("0005_inbox"), schema!("0010_inbox_purged"))
 }
 
 /// Creates the table, if it is not there. The outbox need not be. Several may do so at once.
@@ -58,7 +57,7 @@ pub fn schema_sql() -> &'static str {
 pub fn init(database: &Database) -> Result<()> {
     let mut session = Opening::default().open(database)?;
     session.write_within_limits("creating the inbox", |client| {
-        client.query_typed(sql!("query/inbox_lock"), &[])?;
+        client.rows(sql::inbox::LOCK, values![])?;
         client.batch_execute(schema_sql())
     })
 }
@@ -78,7 +77,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
     check_name("consumer", consumer)?;
     check_name("event id", event_id)?;
     transaction
-        .execute_typed(sql!("query/inbox_first_time"), &[(&consumer, Type::TEXT), (&event_id, Type::TEXT)])
+        .changed(sql::inbox::FIRST_TIME, values![consumer, event_id])
         .map(|written| written == 1)
         .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error, INIT))
 }
@@ -101,7 +100,7 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
         let batch = BATCH.min(limit - purged);
         let rows = i64::try_from(batch).unwrap_or(i64::MAX);
         let deleted = client
-            .execute_typed(sql!("query/inbox_purge"), &[(&before, Type::TIMESTAMPTZ), (&rows, Type::INT8)])
+            .changed(sql::inbox::PURGE, values![before, rows_max = &rows])
             .map_err(|error| with_inbox_remedy(failure("purging event_inbox", &error), &error, INIT))?;
         purged += deleted;
         if deleted < batch {
@@ -117,11 +116,11 @@ fn record_purge(
     older_than: Duration,
 ) -> std::result::Result<SystemTime, postgres::Error> {
     let age = older_than.min(AGE_MAX).as_secs_f64();
-    let state = client.query_typed_one(sql!("query/inbox_state"), &[(&age, Type::FLOAT8)])?;
+    let state = client.row(sql::inbox::STATE, values![age])?;
     let before: SystemTime = state.try_get("moment")?;
     match state.try_get("may_record")? {
         Some(true) => {
-            client.execute_typed(sql!("query/inbox_purge_record"), &[(&before, Type::TIMESTAMPTZ)])?;
+            client.changed(sql::inbox::PURGE_RECORD, values![before])?;
         }
         Some(false) => log::warn!(
             "an audit may call purged events missing: grant select, insert, update on event_inbox_purged"

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
-use postgres::types::Type;
 
 use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
@@ -12,7 +11,7 @@ use crate::error::{Error, Kind, Result, Server};
 use super::connect::address::Address;
 use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, Opening};
-use super::sql::{listen, quoted, quoted_table, sql};
+use super::sql::{self, Run, filled, quoted, quoted_table, values};
 use super::table::{Queried, missing, notify};
 
 /// How much longer than its own limit a wait may take.
@@ -110,9 +109,7 @@ impl Listener {
         let mut session = self.testing.open(&self.writers)?;
         let (table, message) = (quoted_table(&self.writers.table), message.to_owned());
         session.within_limits("testing the listener", move |client| {
-            client
-                .query_typed(sql!("query/notify"), &[(&table, Type::TEXT), (&message, Type::TEXT)])
-                .map(drop)
+            client.rows(sql::listen::NOTIFY, values![table, message]).map(drop)
         })
     }
 
@@ -121,7 +118,7 @@ impl Listener {
         if let Some(mut session) = self.session.take() {
             let what = "ending to listen";
             let ended = session.call_for(SLACK, what, move |client| {
-                client.batch_execute(sql!("query/unlisten")).map_err(|error| failure(what, &error))
+                client.batch_execute(sql::listen::END).map_err(|error| failure(what, &error))
             });
             if let Err(error) = ended {
                 log::debug!("{error}");
@@ -132,14 +129,13 @@ impl Listener {
 
 /// Sends LISTEN. Returns the channel if the table exists, and whether it has the trigger.
 fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, bool)> {
-    let parameters = [quoted_table(table), notify::signature(table)];
-    let [name, function] = &parameters;
-    let row = client.query_typed_one(sql!("query/channel"), &[(name, Type::TEXT), (function, Type::TEXT)])?;
-    let channel: Option<String> = row.try_get(0)?;
+    let values = values![table = quoted_table(table), function = notify::signature(table)];
+    let row = client.row(sql::listen::CHANNEL, values)?;
+    let channel: Option<String> = row.try_get("channel")?;
     if let Some(channel) = &channel {
-        client.batch_execute(&listen(&quoted(channel)))?;
+        client.batch_execute(&filled(sql::listen::BEGIN, &[("channel", &quoted(channel))]))?;
     }
-    Ok((channel, row.try_get(1)?))
+    Ok((channel, row.try_get("has_trigger")?))
 }
 
 fn hear(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>> {

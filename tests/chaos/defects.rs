@@ -123,7 +123,7 @@ pub fn build() {
     let _ = fs::remove_dir_all(&copy);
     fs::create_dir_all(&copy).unwrap();
     let run = |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
-    run(Command::new("cp").current_dir(ROOT).args(["-r", "src", "sql", "Cargo.lock"]).arg(&copy));
+    run(Command::new("cp").current_dir(ROOT).args(["-r", "src", "sql", "build.rs", "Cargo.lock"]).arg(&copy));
     for (file, text) in patched() {
         fs::write(copy.join("src").join(file), text).unwrap();
     }

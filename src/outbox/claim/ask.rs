@@ -3,27 +3,21 @@
 use std::collections::HashSet;
 
 use postgres::fallible_iterator::FallibleIterator;
-use postgres::types::{ToSql, Type};
 use postgres::{Client, Row, SimpleQueryMessage};
 
 use crate::error::{Error, Kind, Result};
-use crate::message::HEADERS_TEXT_MAX;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{Statements, sql};
+use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
+use crate::outbox::table::Queried;
 use crate::outbox::table::ids::RENUMBER;
 use crate::{clock, config};
 
 use super::batch::{Area, Left, Wanted};
 use super::fetch::{self, Fetched};
 use super::order::Locked;
-use super::search::{Ask, BARRED_MAX, SPAN_ROWS, count};
+use super::search::{Ask, BARRED_MAX, SPAN_ROWS};
 
 const WHAT: &str = "claiming events";
-
-/// A statement's parameters with their types.
-type Parameters<'a> = [(&'a (dyn ToSql + Sync), Type)];
-
-type Read<T> = fn(&Row) -> std::result::Result<T, postgres::Error>;
 
 /// A session's client, with all that a claim's statements need.
 pub(super) struct Asker<'a> {
@@ -41,13 +35,14 @@ pub(super) struct Asker<'a> {
 
 impl Ask for Asker<'_> {
     fn begin(&mut self) -> Result<()> {
-        self.execute(sql!("query/claim_begin"))
+        self.execute(sql::claim::BEGIN)
     }
 
     fn begin_walk(&mut self) -> Result<Vec<String>> {
         // One round trip for both, as neither has parameters.
-        let both = concat!(sql!("query/claim_begin"), ";\n", sql!("query/claim_may_hold"));
-        let answers = self.client.simple_query(&self.statements.of(both)).map_err(|it| failure(WHAT, &it))?;
+        let both = [sql::claim::BEGIN, sql::order::MAY_HOLD].join(";\n");
+        let answers =
+            self.client.simple_query(&self.statements.of(&both)).map_err(|it| failure(WHAT, &it))?;
         let is_no = |it: &SimpleQueryMessage| match it {
             SimpleQueryMessage::Row(row) => row.try_get(0).is_ok_and(|it| it == Some("f")),
             _ => false,
@@ -55,14 +50,8 @@ impl Ask for Asker<'_> {
         if answers.iter().any(is_no) {
             return Ok(Vec::new());
         }
-        let parameters: &Parameters = &[
-            (&self.min_age(), Type::FLOAT8),
-            (&self.max_age(), Type::FLOAT8),
-            (&count(self.config.max_failures), Type::INT4),
-            (&0.0_f64, Type::FLOAT8),
-            (&integer(BARRED_MAX), Type::INT4),
-        ];
-        let keys: Vec<Vec<u8>> = self.query(sql!("query/claim_held"), parameters, |row| row.try_get(0))?;
+        let values = values![keys_max = integer(BARRED_MAX), drain_age = 0.0];
+        let keys: Vec<Vec<u8>> = self.query(sql::order::HELD_KEYS, values, |row| row.try_get(0))?;
         Ok(keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect())
     }
 
@@ -73,13 +62,15 @@ impl Ask for Asker<'_> {
 
     fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
         if matches!(area, Area::Walk { fresh: true, .. } | Area::Newest { .. } | Area::Keys(_)) {
-            return self.lock_within("{lock}", area, rows_max, locked);
+            return self.lock_within("{lock}", area, rows_max, locked_reader());
         }
         let share = self.config.batch_bytes / rows_max.max(1);
-        let along = sql!("query/claim_along").replace("{share}", &share.to_string());
+        let along = sql::claim::ALONG.replace("{share}", &share.to_string());
+        let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());
         let rows = self.lock_within(&along, area, rows_max, |row| {
-            let fits: bool = row.try_get(row.len() - 3)?;
-            Ok((locked(row)?, fits.then(|| fetch::read(row)).transpose()?))
+            let locked = read_locked(row)?;
+            let fetched = (locked.bytes <= bigint(share)).then(|| read_fetched(row));
+            Ok((locked, fetched.transpose()?))
         })?;
         let mut locked = Vec::with_capacity(rows.len());
         self.fetched = rows
@@ -93,12 +84,10 @@ impl Ask for Asker<'_> {
     }
 
     fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let free = &self.wanted.passed_over.free;
-        let parameters: &Parameters =
-            &[(&keys, Type::TEXT_ARRAY), (&locked, Type::INT8_ARRAY), (free, Type::INT8_ARRAY)];
-        self.query(sql!("query/claim_order"), parameters, |row| {
-            let number: i64 = row.try_get(0)?;
-            Ok((usize::try_from(number - 1).unwrap_or(usize::MAX), row.try_get(1)?))
+        let values = values![keys, locked, confirmed = &self.wanted.passed_over.free];
+        self.query(sql::order::UNFINISHED, values, |row| {
+            let number: i64 = row.try_get("number")?;
+            Ok((usize::try_from(number - 1).unwrap_or(usize::MAX), row.try_get("id")?))
         })
     }
 
@@ -113,43 +102,39 @@ impl Ask for Asker<'_> {
         if rows.len() < ids.len() {
             let known: HashSet<i64> = rows.iter().map(|it| it.event.id).collect();
             let ids: Vec<&i64> = ids.iter().filter(|id| !known.contains(id)).collect();
-            rows.extend(self.query_due(
-                sql!("query/claim_fetch"),
-                &[(&ids, Type::INT8_ARRAY)],
-                fetch::read,
-            )?);
+            rows.extend(self.query(sql::claim::FETCH, values![ids], fetch::reader())?);
         }
         rows.sort_unstable_by_key(|it| it.event.id);
         Ok(rows)
     }
 
     fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
-        self.query_due(sql!("query/claim_left"), &[(&event_ids, Type::TEXT_ARRAY)], |row| {
-            let status: Option<String> = row.try_get(1)?;
+        self.query(sql::claim::LEFT, values![event_ids], |row| {
+            let status: Option<String> = row.try_get("status")?;
             let left = match status {
                 None => Left::NotFound,
                 Some(status) if status != "WAITING" && status != "FAILED" => Left::Finished(status),
-                Some(_) if row.try_get(2)? => Left::Later,
-                Some(_) => match (row.try_get(3)?, row.try_get(4)?) {
+                Some(_) if row.try_get("is_later")? => Left::Later,
+                Some(_) => match (row.try_get("is_held")?, row.try_get("ordering_key")?) {
                     (true, Some(key)) => Left::Held(key),
                     (_, key) => Left::Locked(key),
                 },
             };
-            Ok((row.try_get(0)?, left))
+            Ok((row.try_get("event_id")?, left))
         })
     }
 
     fn skip(&mut self, last: i64) -> Result<Option<i64>> {
         let passed_over = &self.wanted.passed_over;
-        let parameters: &Parameters = &[
-            (&last, Type::INT8),
-            (&SPAN_ROWS, Type::INT8),
-            (&passed_over.rows, Type::INT8_ARRAY),
-            (&passed_over.free, Type::INT8_ARRAY),
+        let values = values![
+            after = last,
+            span = SPAN_ROWS,
+            skipped = &passed_over.rows,
+            confirmed = &passed_over.free
         ];
-        let mut rows = self.query_due(sql!("query/claim_skip"), parameters, |row| {
-            let (head, end): (Option<i64>, Option<i64>) = (row.try_get(0)?, row.try_get(1)?);
-            let is_full = row.try_get::<_, i64>(2)? >= SPAN_ROWS;
+        let mut rows = self.query(sql::order::SKIP_AHEAD, values, |row| {
+            let (head, end): (Option<i64>, Option<i64>) = (row.try_get("head")?, row.try_get("last")?);
+            let is_full = row.try_get::<_, i64>("length")? >= SPAN_ROWS;
             Ok(head.map(|head| head.saturating_sub(1)).or(end.filter(|_| is_full)))
         })?;
         Ok(rows.pop().flatten())
@@ -171,7 +156,7 @@ impl<'a> Asker<'a> {
         if !self.statements.fit.loose_ids {
             return Ok(Vec::new());
         }
-        self.query(sql!("query/claim_twins"), &[(&ids, Type::INT8_ARRAY)], |row| row.try_get(0))
+        self.query(sql::claim::TWINS, values![ids], |row| row.try_get("id"))
     }
 
     /// Runs `outer` with the parameters of this area. `{lock}` in it stands for the statement that locks its rows.
@@ -180,58 +165,42 @@ impl<'a> Asker<'a> {
         outer: &str,
         area: &Area,
         rows_max: usize,
-        read: Read<T>,
+        read: impl FnMut(&Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
-        let passed_over = &self.wanted.passed_over.rows;
-        let mut lock = |sql: &str, own: &Parameters| self.query_due(&outer.replace("{lock}", sql), own, read);
-        match area {
+        let skipped = &self.wanted.passed_over.rows;
+        let (lock, values) = match area {
             Area::Walk { after, barred, fresh } => {
-                let from = if *after == i64::MIN { *after } else { after.saturating_add(1) };
-                let own: &Parameters = &[
-                    (&integer(rows_max), Type::INT4),
-                    (&from, Type::INT8),
-                    (barred, Type::TEXT_ARRAY),
-                    (passed_over, Type::INT8_ARRAY),
-                ];
-                lock(if *fresh { sql!("query/claim_walk") } else { sql!("query/claim_backlog") }, own)
+                let first_id = if *after == i64::MIN { *after } else { after.saturating_add(1) };
+                let lock = if *fresh { sql::claim::WALK } else { sql::claim::BACKLOG };
+                (lock, values![rows_max = integer(rows_max), first_id, barred, skipped])
             }
             Area::Newest { barred } => {
-                let own: &Parameters = &[
-                    (&integer(rows_max), Type::INT4),
-                    (barred, Type::TEXT_ARRAY),
-                    (passed_over, Type::INT8_ARRAY),
-                ];
-                lock(sql!("query/claim_newest"), own)
+                (sql::claim::NEWEST, values![rows_max = integer(rows_max), barred, skipped])
             }
             Area::Keys(keys) => {
-                let each = integer((rows_max / keys.len().max(1)).max(1));
-                let own: &Parameters =
-                    &[(&each, Type::INT4), (keys, Type::TEXT_ARRAY), (passed_over, Type::INT8_ARRAY)];
-                lock(sql!("query/claim_keys"), own)
+                let rows_max = integer((rows_max / keys.len().max(1)).max(1));
+                (sql::claim::KEYS, values![rows_max, keys, skipped])
             }
-            Area::Events(event_ids) => lock(sql!("query/claim_events"), &[(event_ids, Type::TEXT_ARRAY)]),
-        }
+            Area::Events(event_ids) => (sql::claim::EVENTS, values![event_ids]),
+        };
+        self.query(&outer.replace("{lock}", lock), values, read)
     }
 
-    /// Runs a statement whose first six parameters are those of `part/due.sql` and `part/size.sql`.
-    pub(super) fn query_due<T>(&mut self, sql: &str, own: &Parameters, read: Read<T>) -> Result<Vec<T>> {
-        let first: &Parameters = &[
-            (&self.min_age(), Type::FLOAT8),
-            (&self.max_age(), Type::FLOAT8),
-            (&count(self.config.max_failures), Type::INT4),
-            (&clock::since(self.wanted.drain_began).as_secs_f64(), Type::FLOAT8),
-            (&integer(self.config.payload_max), Type::INT4),
-            (&integer(HEADERS_TEXT_MAX), Type::INT4),
-        ];
-        self.query(sql, &[first, own].concat(), read)
-    }
-
-    pub(super) fn query<T>(&mut self, sql: &str, parameters: &Parameters, read: Read<T>) -> Result<Vec<T>> {
+    /// Runs a statement. The parameters of its parts come from the configuration.
+    pub(super) fn query<T>(
+        &mut self,
+        sql: &str,
+        own: Values<'_>,
+        mut read: impl FnMut(&Row) -> Queried<T>,
+    ) -> Result<Vec<T>> {
+        let drain_age = seconds(clock::since(self.wanted.drain_began));
+        let values = own.or(&values![drain_age, min_age = self.min_age()]).or(&claim_values(self.config));
         // Parsing the rule once more slows a small claim, and few set `max_age`.
         let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
         let sql = self.statements.with(sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
+        let (sql, parameters) = values.bind(&sql);
         // Row by row, or all payloads would be in memory twice.
-        let rows = self.client.query_typed_raw(&sql, parameters.iter().cloned());
+        let rows = self.client.query_typed_raw(&sql, parameters);
         rows.and_then(|rows| rows.map(|row| read(&row)).collect())
             .map_err(|error| failure(WHAT, self.failed.insert(error)))
     }
@@ -247,17 +216,14 @@ impl<'a> Asker<'a> {
             _ => self.config.min_age.as_secs_f64(),
         }
     }
+}
 
-    fn max_age(&self) -> Option<f64> {
-        self.config.max_age.map(|age| age.as_secs_f64())
+/// Reads the rows of one statement that locks.
+pub(super) fn locked_reader() -> impl FnMut(&Row) -> Queried<Locked> {
+    columns!(Columns: id, bytes, key);
+    let mut columns = None;
+    move |row| {
+        let at = columns.get_or_insert_with(|| Columns::of(row));
+        Ok(Locked { id: row.try_get(at.id)?, bytes: row.try_get(at.bytes)?, key: row.try_get(at.key)? })
     }
-}
-
-/// The id comes first in a row; size and key come last.
-pub(super) fn locked(row: &Row) -> std::result::Result<Locked, postgres::Error> {
-    Ok(Locked { id: row.try_get(0)?, bytes: row.try_get(row.len() - 2)?, key: row.try_get(row.len() - 1)? })
-}
-
-fn integer(number: usize) -> i32 {
-    i32::try_from(number).unwrap_or(i32::MAX)
 }

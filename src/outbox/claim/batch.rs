@@ -52,7 +52,7 @@ pub(crate) struct PassedOver {
     pub(crate) free: Vec<i64>,
 }
 
-/// Which event a row holds: the number that `part/identity.sql` makes of it. Row ids are given out again after a restore or
+/// Which event a row holds: the number that the part `identity` makes of it. Row ids are given out again after a restore or
 /// a failover, so whatever is remembered of a row beyond its claim is remembered with this.
 pub(crate) type Identity = i64;
 

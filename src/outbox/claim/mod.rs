@@ -48,9 +48,9 @@ impl Outbox {
 pub(super) fn take(ask: &mut impl Ask, mut search: Search) -> Result<Batch> {
     search.begin(ask)?;
     loop {
-        // `claim_walk.sql`: for no key update skip locked, within the bounds on rows and bytes.
+        // `sql::claim::WALK`: for no key update skip locked, within the bounds on rows and bytes.
         let locked = search.lock(ask)?;
-        // `claim_order.sql`: of each key, only the events that no other unfinished event comes before.
+        // `sql::order::UNFINISHED`: of each key, only the events that no other unfinished event comes before.
         let ours = order::ours(ask, &locked)?;
         if !ours.ids.is_empty() {
             let fetched = ask.fetch(&ours.ids)?;

@@ -162,11 +162,6 @@ fn within(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
     (rows.len(), bytes)
 }
 
-/// A failure count as SQL's integer.
-pub(crate) fn count(failures: u32) -> i32 {
-    i32::try_from(failures).unwrap_or(i32::MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

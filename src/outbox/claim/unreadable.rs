@@ -6,16 +6,14 @@ use std::collections::HashMap;
 use std::error::Error as _;
 use std::str::Utf8Error;
 
-use postgres::types::Type;
-
 use crate::error::{Error, Result};
 use crate::event::{Event, Payload};
 use crate::last_error::RESENT;
 use crate::outbox::connect::words::words;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
-use super::ask::{Asker, locked};
+use super::ask::{Asker, locked_reader};
 use super::batch::{Area, Batch, Left};
 use super::fetch::{self, Fetched, lossy};
 use super::order::Locked;
@@ -108,7 +106,7 @@ impl Ask for Careful<'_> {
 
     fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
         let blind = |asker: &mut Asker<'_>, area: &Area| -> Result<Vec<i64>> {
-            asker.lock_within(sql!("query/claim_blind"), area, rows_max, |row| row.try_get(0))
+            asker.lock_within(sql::claim::BLIND, area, rows_max, |row| row.try_get("id"))
         };
         let ids = match area {
             Area::Events(all) => {
@@ -121,9 +119,8 @@ impl Ask for Careful<'_> {
         };
         let shared = self.asker.twins(&ids)?;
         let (twins, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
-        let (mut rows, mut bad) = self.in_halves(&ids, |asker, ids| {
-            asker.query_due(sql!("query/claim_sizes"), &[(&ids, Type::INT8_ARRAY)], locked)
-        })?;
+        let (mut rows, mut bad) =
+            self.in_halves(&ids, |asker, ids| asker.query(sql::claim::SIZES, values![ids], locked_reader()))?;
         bad.extend(
             twins.iter().map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
         );
@@ -152,7 +149,7 @@ impl Ask for Careful<'_> {
             bad = failed.into_iter().map(|(id, _)| id).collect();
         }
         rows.sort_by_key(|it| it.event.id);
-        self.asker.execute(sql!("query/settle_limits"))?;
+        self.asker.execute(sql::settle::LIMITS)?;
         Ok(rows)
     }
 
@@ -170,28 +167,24 @@ impl Ask for Careful<'_> {
     }
 }
 
-/// The lost text may have told of an earlier copy, so these go as possible duplicates. `part/confirmed.sql` knows the note.
+/// The lost text may have told of an earlier copy, so these go as possible duplicates. the part `confirmed` knows the note.
 fn without_last_error(asker: &mut Asker<'_>, ids: &[i64]) -> Result<Vec<Fetched>> {
     let note = format!("{RESENT}, perhaps: last_error cannot be read");
-    asker.query_due(
-        sql!("query/claim_in_doubt"),
-        &[(&ids, Type::INT8_ARRAY), (&note, Type::TEXT)],
-        fetch::read,
-    )
+    asker.query(sql::claim::IN_DOUBT, values![ids, note], fetch::reader())
 }
 
 /// What is needed to end and to name events whose rows cannot be fetched.
 fn remains(asker: &mut Asker<'_>, ids: &[i64], values: i32) -> Result<Vec<Fetched>> {
-    asker.query(sql!("query/claim_remains"), &[(&ids, Type::INT8_ARRAY), (&values, Type::INT4)], |row| {
+    asker.query(sql::claim::REMAINS, values![ids, values], |row| {
         let event = Event {
-            fail_count: u32::try_from(row.try_get::<_, i32>(2)?).unwrap_or(0),
-            last_error: lossy(row, 5)?,
+            fail_count: u32::try_from(row.try_get::<_, i32>("fail_count")?).unwrap_or(0),
+            last_error: lossy(row, "last_error")?,
             ..Event::new(
-                row.try_get(0)?,
-                lossy(row, 3)?.unwrap_or_default(),
-                lossy(row, 4)?.unwrap_or_default(),
+                row.try_get("id")?,
+                lossy(row, "event_id")?.unwrap_or_default(),
+                lossy(row, "event_type")?.unwrap_or_default(),
             )
         };
-        Ok(Fetched { event, payload: Payload::Missing, identity: row.try_get(1)? })
+        Ok(Fetched { event, payload: Payload::Missing, identity: row.try_get("identity")? })
     })
 }

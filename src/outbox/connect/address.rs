@@ -181,7 +181,7 @@ impl Address {
         })
     }
 
-    /// Adds a session option that a pooler refuses or drops; see `direct.sql`.
+    /// Adds a session option that a pooler refuses or drops; see `sql::session::DIRECT`.
     pub(crate) fn marked(mut self) -> Self {
         let options = self.options.get_options().unwrap_or_default();
         let options = format!("{options} -c outboxd.direct=on");

@@ -17,7 +17,7 @@ use crate::error::{Error, Kind, Result, Server};
 use super::address::{Address, Place};
 use super::failure::failure;
 use super::target::Probe;
-use crate::outbox::sql::{limits_begin, part, sql};
+use crate::outbox::sql::{self, limits_begin};
 
 /// The longest wait for one call. Statements end after 15 s at most by the server's own limit; what takes longer is a
 /// COMMIT, or a server that does not answer at all.
@@ -178,7 +178,7 @@ impl DatabaseSession {
     fn new(calls: Sender<Call>, address: &Address, database: &Database, probe: Probe) -> Self {
         let mut begin = limits_begin(database);
         if probe.has_transaction_timeout {
-            begin = format!("{begin};\n{}", sql!("query/limits_transaction"));
+            begin = format!("{begin};\n{}", sql::session::NO_TRANSACTION_TIMEOUT);
         }
         Self { calls: Some(calls), begin: begin.into(), application_name: address.application_name().into() }
     }
@@ -236,7 +236,7 @@ impl DatabaseSession {
         work: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
     ) -> Result<T> {
         self.within_limits(what, |client| {
-            client.batch_execute(sql!("query/read_write")).and_then(|()| work(client))
+            client.batch_execute(sql::session::READ_WRITE).and_then(|()| work(client))
         })
     }
 
@@ -252,8 +252,7 @@ impl DatabaseSession {
             let begun = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
             let mut transaction = begun.read_only(false).start().map_err(failed)?;
             // The transaction is open already, so skip the BEGIN.
-            let limits = part(&begin);
-            let limits = limits.split_once(';').map_or("", |(_, limits)| limits);
+            let limits = begin.split_once(';').map_or("", |(_, limits)| limits);
             transaction.batch_execute(limits).map_err(failed)?;
             let done = work(&mut transaction)?;
             transaction.commit().map_err(failed)?;

@@ -5,7 +5,7 @@
 
 use postgres::Client;
 
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, values};
 
 /// The kind of server that the address asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,16 +36,16 @@ pub(super) struct Probe {
 
 impl Probe {
     pub(super) fn run(client: &mut Client) -> Result<Self, postgres::Error> {
-        let row = client.query_typed_one(sql!("query/session_facts"), &[])?;
-        let mut is_fenced = || client.query_typed_one(sql!("query/session_fenced"), &[])?.try_get(0);
-        let access = match (row.try_get(0)?, row.try_get(1)?) {
+        let row = client.row(sql::session::FACTS, values![])?;
+        let mut is_fenced = || client.value(sql::session::FENCED, values![]);
+        let access = match (row.try_get("is_standby")?, row.try_get("is_read_only")?) {
             (true, _) => Access::Standby,
             (false, false) => Access::Writable,
             // Some roles may not read pg_settings.
             (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
             (false, true) => Access::ReadOnlyByDefault,
         };
-        Ok(Self { access, has_transaction_timeout: row.try_get(2)? })
+        Ok(Self { access, has_transaction_timeout: row.try_get("has_transaction_timeout")? })
     }
 }
 

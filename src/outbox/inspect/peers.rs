@@ -1,10 +1,9 @@
 //! The other relays on this table. Each new session shows a few facts to them and reads theirs, in one statement.
 
 use postgres::Client;
-use postgres::types::Type;
 
 use crate::error::Result;
-use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::outbox::table::Queried;
 use crate::outbox::{Outbox, Ready};
 
@@ -42,12 +41,10 @@ pub(super) fn read(
     facts: &[String],
     application_name: Option<&str>,
 ) -> Queried<Vec<Peer>> {
-    let parameters =
-        [(&table as _, Type::TEXT), (&facts as _, Type::TEXT_ARRAY), (&application_name as _, Type::TEXT)];
     let mut peers = Vec::new();
-    for row in client.query_typed(sql!("query/peers"), &parameters)? {
-        if let Some(same) = row.try_get(1)? {
-            peers.push((row.try_get(0)?, same));
+    for row in client.rows(sql::status::PEERS, values![table, facts, application_name])? {
+        if let Some(same) = row.try_get("same")? {
+            peers.push((row.try_get("who")?, same));
         }
     }
     Ok(peers)

@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use postgres::types::Type;
 use postgres::{Client, Row};
 
 use super::{Inspector, Kind};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{Statements, sql};
+use crate::outbox::sql::{self, Run, Statements, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::trial::attempt;
 
@@ -55,29 +54,22 @@ impl Inspector {
     }
 
     fn kinds_of(&mut self, statuses: &str, only_delayed: bool, kinds_max: usize) -> Result<Vec<Kind>> {
-        let statement = self.statements().with(sql!("query/check_kinds"), &[("statuses", statuses)]);
+        let statement = self.statements().with(sql::inspect::KINDS, &[("statuses", statuses)]);
         let (kinds_max, left_out) = (i64::try_from(kinds_max).unwrap_or(i64::MAX), self.unreadable.clone());
         self.ask("looking for the types of events", move |client| {
-            client.batch_execute(sql!("query/walk_begin"))?;
-            let rows = client.query_typed(
-                &statement,
-                &[
-                    (&SAMPLE_ROWS, Type::INT8),
-                    (&kinds_max, Type::INT8),
-                    (&left_out, Type::INT8_ARRAY),
-                    (&only_delayed, Type::BOOL),
-                ],
-            )?;
+            client.batch_execute(sql::session::BY_INDEX)?;
+            let values = values![sample = SAMPLE_ROWS, kinds_max, left_out, only_delayed];
+            let rows = client.rows(&statement, values)?;
             rows.iter().map(kind).collect()
         })
     }
 
     /// An unfinished row that is much newer than the row with the highest id.
     pub(crate) fn overtaking_row(&mut self) -> Result<Option<i64>> {
-        let statement = self.statements().of(sql!("query/check_overtaking"));
+        let statement = self.statements().of(sql::inspect::OVERTAKING);
         self.ask("comparing ids with times", move |client| {
-            client.batch_execute(sql!("query/walk_begin"))?;
-            client.query_typed_one(&statement, &[])?.try_get(0)
+            client.batch_execute(sql::session::BY_INDEX)?;
+            client.value(&statement, values![])
         })
     }
 
@@ -85,7 +77,7 @@ impl Inspector {
     pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
         let statements = self.statements();
         let found = self.ask("reading the events", move |client| {
-            client.batch_execute(sql!("query/walk_begin"))?;
+            client.batch_execute(sql::session::BY_INDEX)?;
             let mut found = UnreadableRows::default();
             found.search(client, &statements, UNFINISHED)?;
             found.search(client, &statements, DEAD)?;
@@ -99,13 +91,12 @@ impl Inspector {
 impl UnreadableRows {
     /// Reads page by page. A page that fails is halved until single rows are left.
     fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> Queried<()> {
-        let next_page = statements.with(sql!("query/check_page"), &[("statuses", statuses)]);
-        let (read, name) =
-            (statements.of(sql!("query/check_readable")), statements.of(sql!("query/check_event_id")));
+        let next_page = statements.with(sql::inspect::PAGE, &[("statuses", statuses)]);
+        let (read, name) = (statements.of(sql::inspect::READABLE), statements.of(sql::inspect::EVENT_ID));
         let (started, mut from) = (Instant::now(), Some(i64::MIN));
         while let Some(lowest) = from {
-            let page = client.query_typed(&next_page, &[(&lowest, Type::INT8)])?;
-            let page = page.iter().map(|row| row.try_get(0)).collect::<Queried<Vec<i64>>>()?;
+            let page = client.rows(&next_page, values![first_id = lowest])?;
+            let page = page.iter().map(|row| row.try_get("id")).collect::<Queried<Vec<i64>>>()?;
             from = page.last().and_then(|id| id.checked_add(1));
             let mut pieces = vec![page.as_slice()];
             while let Some(ids) = pieces.pop() {
@@ -114,15 +105,12 @@ impl UnreadableRows {
                     self.is_partial = true;
                     return Ok(());
                 }
-                match (
-                    attempt(client, &read, &[(&ids, Type::INT8_ARRAY), (&left.as_secs_f64(), Type::FLOAT8)])?,
-                    ids,
-                ) {
+                match (attempt(client, &read, values![ids, seconds = left.as_secs_f64()])?, ids) {
                     (Ok(_), _) => {}
                     (Err(error), []) => return Err(error),
                     (Err(_), [id]) => {
-                        let row = attempt(client, &name, &[(id, Type::INT8)])?.unwrap_or_default().pop();
-                        self.rows.push((*id, row.map_or(Ok(None), |row| text(&row, 0))?));
+                        let row = attempt(client, &name, values![id])?.unwrap_or_default().pop();
+                        self.rows.push((*id, row.map_or(Ok(None), |row| text(&row, "event_id"))?));
                     }
                     (Err(_), _) => pieces.extend(ids.rchunks(ids.len().div_ceil(2))),
                 }
@@ -136,13 +124,13 @@ impl Outbox {
     /// Asked of the outbox, because only its sessions have the configured time zone.
     pub(crate) fn strays(&mut self) -> Result<Strays> {
         self.with_session(|ready| {
-            let statement = ready.statements.of(sql!("query/check_strays"));
+            let statement = ready.statements.of(sql::inspect::STRAYS);
             ready.session.within_limits("looking at the newest events", move |client| {
-                client.batch_execute(sql!("query/walk_begin"))?;
-                let row = client.query_typed_one(&statement, &[])?;
+                client.batch_execute(sql::session::BY_INDEX)?;
+                let row = client.row(&statement, values![])?;
                 Ok(Strays {
-                    without_status: (row.try_get(0)?, row.try_get(1)?),
-                    future: (row.try_get(2)?, row.try_get(3)?),
+                    without_status: (row.try_get("without_status")?, row.try_get("first_without_status")?),
+                    future: (row.try_get("future")?, row.try_get("first_future")?),
                 })
             })
         })
@@ -150,16 +138,16 @@ impl Outbox {
 }
 
 fn kind(row: &Row) -> Queried<Kind> {
-    let count = |at: usize| Ok(u64::try_from(row.try_get::<_, i64>(at)?).unwrap_or(0));
+    let count = |at: &str| Ok(u64::try_from(row.try_get::<_, i64>(at)?).unwrap_or(0));
     Ok(Kind {
-        event_type: text(row, 0)?.unwrap_or_default(),
-        exchange: text(row, 1)?,
-        routing_key: text(row, 2)?,
-        count: count(3)?,
-        keyless: count(4)?,
+        event_type: text(row, "event_type")?.unwrap_or_default(),
+        exchange: text(row, "exchange")?,
+        routing_key: text(row, "routing_key")?,
+        count: count("events")?,
+        keyless: count("keyless")?,
     })
 }
 
-fn text(row: &Row, at: usize) -> Queried<Option<String>> {
+fn text(row: &Row, at: &str) -> Queried<Option<String>> {
     Ok(row.try_get::<_, Option<&[u8]>>(at)?.map(|it| String::from_utf8_lossy(it).into_owned()))
 }

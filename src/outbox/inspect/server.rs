@@ -12,7 +12,7 @@ use super::Inspector;
 use super::peers::{self, Peer};
 use crate::outbox::connect::session::Opening;
 use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
-use crate::outbox::sql::{limits_begin, quoted_table, sql};
+use crate::outbox::sql::{self, Run, limits_begin, quoted_table, values};
 
 /// How often the clock is read. The fastest answer is the most exact.
 const CLOCK_LOOKS: usize = 3;
@@ -41,13 +41,13 @@ impl Inspector {
     /// It cannot be reached, or refuses.
     pub fn server(&mut self) -> Result<ServerFacts> {
         self.ask("asking the database about itself", |client| {
-            let row = client.query_typed_one(sql!("query/check_server"), &[])?;
+            let row = client.row(sql::inspect::SERVER, values![])?;
             let (round_trip, clock_ahead_s) = clock(client)?;
             Ok(ServerFacts {
-                version: row.try_get(0)?,
-                major: row.try_get::<_, i32>(1)? / 10_000,
-                role: row.try_get(2)?,
-                is_standby: row.try_get(3)?,
+                version: row.try_get("version")?,
+                major: row.try_get::<_, i32>("version_number")? / 10_000,
+                role: row.try_get("role")?,
+                is_standby: row.try_get("is_standby")?,
                 round_trip,
                 clock_ahead_s,
             })
@@ -59,7 +59,7 @@ impl Inspector {
     /// # Errors
     /// Why it takes no writes.
     pub fn try_writing(&mut self) -> Result<()> {
-        self.ask("beginning to write", |client| client.batch_execute(sql!("query/read_write")))
+        self.ask("beginning to write", |client| client.batch_execute(sql::session::READ_WRITE))
     }
 
     /// The zone in which times without one are read, and how far it is from UTC now, such as `+09:00` for Tokyo.
@@ -73,8 +73,8 @@ impl Inspector {
         let named = self.database.time_zone.as_ref().map_or(what.into(), |zone| format!("{what} {zone}"));
         self.on_session(what, move |client, _| {
             super::within_limits(client, &begin, &named, |client| {
-                let row = client.query_typed_one(sql!("query/session_zone"), &[])?;
-                Ok((row.try_get(0)?, row.try_get(1)?))
+                let row = client.row(sql::session::ZONE, values![])?;
+                Ok((row.try_get("name")?, row.try_get("utc_offset")?))
             })
         })
     }
@@ -93,7 +93,7 @@ impl Inspector {
             Err(error) => return Err(error),
         };
         session.within_limits("asking whether the session is the server's own", |client| {
-            client.query_typed_one(sql!("query/direct"), &[])?.try_get(0)
+            client.value(sql::session::DIRECT, values![])
         })
     }
 
@@ -117,7 +117,7 @@ fn clock(client: &mut Client) -> Queried<(Duration, f64)> {
     let mut best = (Duration::MAX, 0.0);
     for _ in 0..CLOCK_LOOKS {
         let (asked, ours) = (Instant::now(), SystemTime::now());
-        let theirs: f64 = client.query_typed_one(sql!("query/now"), &[])?.try_get(0)?;
+        let theirs: f64 = client.value(sql::session::NOW, values![])?;
         let took = asked.elapsed();
         let ours = ours.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + took / 2;
         if took < best.0 {

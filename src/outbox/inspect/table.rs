@@ -1,14 +1,14 @@
 //! Questions about the table: rights, columns, triggers, and the claim's plan.
 
 use postgres::Row;
-use postgres::types::Type;
 
 use crate::config::TableName;
 use crate::error::Result;
-use crate::message::HEADERS_TEXT_MAX;
 
 use super::{Inspector, Suggestion};
-use crate::outbox::sql::{Statements, explain, quoted, quoted_table, sql, suffixed};
+use crate::outbox::sql::{
+    self, Run, Statements, claim_values, filled, integer, quoted, quoted_table, suffixed, values,
+};
 use crate::outbox::table::Queried;
 use crate::outbox::table::advice::{self, Depth, Flaw};
 use crate::outbox::table::sequence::{self, Sequence};
@@ -96,14 +96,9 @@ impl Inspector {
         let (table, role) = (self.database.table.clone(), role.to_owned());
         self.ask("looking at the role's rights", move |client| {
             let (read, written) = (shape::column_names(), WRITTEN);
-            let rows = client.query_typed(
-                sql!("query/check_table"),
-                &[
-                    (&table.schema, Type::TEXT),
-                    (&table.name, Type::TEXT),
-                    (&read, Type::TEXT_ARRAY),
-                    (&written, Type::TEXT_ARRAY),
-                ],
+            let rows = client.rows(
+                sql::inspect::PRIVILEGES,
+                values![schema = &table.schema, name = &table.name, read, written],
             )?;
             rows.iter().map(|row| grants(row, &table.name, &role)).collect()
         })
@@ -149,17 +144,19 @@ impl Inspector {
     pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
         let table = quoted_table(&self.database.table);
         self.ask("looking at the table's triggers", move |client| {
-            let parameters: &[(&(dyn postgres::types::ToSql + Sync), Type)] =
-                &[(&table, Type::TEXT), (&WRITTEN, Type::TEXT_ARRAY)];
             let onlooker = |row: &Row| {
-                let (kind, name): (&str, String) = (row.try_get(0)?, row.try_get(1)?);
+                let (kind, name): (&str, String) = (row.try_get("kind")?, row.try_get("name")?);
                 Ok(match kind {
                     "rule" => Onlooker::Rule(name),
                     "policy" => Onlooker::Policy(name),
                     _ => Onlooker::Trigger(name),
                 })
             };
-            client.query_typed(sql!("query/check_onlookers"), parameters)?.iter().map(onlooker).collect()
+            client
+                .rows(sql::inspect::ONLOOKERS, values![table, written = WRITTEN])?
+                .iter()
+                .map(onlooker)
+                .collect()
         })
     }
 
@@ -173,27 +170,15 @@ impl Inspector {
         let what = "asking how a claim would be done";
         self.on_session(what, move |client, _| {
             // The claim's own planner settings decide the plan.
-            let begin = statements.of(sql!("query/claim_begin"));
+            let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
-                let headers_max = i32::try_from(HEADERS_TEXT_MAX).unwrap_or(i32::MAX);
-                let payload_max = i32::try_from(claim.payload_max).unwrap_or(i32::MAX);
-                let rows_max = i64::try_from(claim.batch_rows).unwrap_or(i64::MAX);
-                let rows = client.query_typed(
-                    &explain(&statements.of(sql!("query/claim_walk"))),
-                    &[
-                        (&claim.min_age.as_secs_f64(), Type::FLOAT8),
-                        (&claim.max_age.map(|it| it.as_secs_f64()), Type::FLOAT8),
-                        (&i32::try_from(claim.max_failures).unwrap_or(i32::MAX), Type::INT4),
-                        (&0.0_f64, Type::FLOAT8),
-                        (&payload_max, Type::INT4),
-                        (&headers_max, Type::INT4),
-                        (&rows_max, Type::INT8),
-                        (&i64::MIN, Type::INT8),
-                        (&Vec::<String>::new(), Type::TEXT_ARRAY),
-                        (&Vec::<i64>::new(), Type::INT8_ARRAY),
-                    ],
-                )?;
-                let lines = rows.iter().map(|row| row.try_get(0)).collect::<Queried<Vec<_>>>()?;
+                let (barred, skipped) = (Vec::<String>::new(), Vec::<i64>::new());
+                let values =
+                    values![rows_max = integer(claim.batch_rows), first_id = i64::MIN, barred, skipped];
+                let explain =
+                    statements.of(&filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::WALK)]));
+                let rows = client.rows(&explain, values.or(&claim_values(&claim)))?;
+                let lines = rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<Queried<Vec<_>>>()?;
                 Ok(Plan { uses_index: goes_along(&lines, &index), index })
             })
         })
@@ -206,34 +191,34 @@ impl Inspector {
 }
 
 fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
-    let schema: String = row.try_get(0)?;
+    let schema: String = row.try_get("schema")?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quoted(role));
     let (mut missing, mut names) = (Vec::new(), Vec::new());
     for (column, right, object, in_words) in [
-        (2, "usage", &format!("schema {}", quoted(&schema)), "the table's schema"),
-        (3, "select", &table, "the table"),
-        (4, &format!("update ({})", WRITTEN.join(", ")), &table, "the table"),
+        ("may_use_schema", "usage", &format!("schema {}", quoted(&schema)), "the table's schema"),
+        ("may_read", "select", &table, "the table"),
+        ("may_write", &format!("update ({})", WRITTEN.join(", ")), &table, "the table"),
     ] {
         if !row.try_get::<_, bool>(column)? {
             missing.push(grant(right, object));
             names.push(format!("{right} on {in_words}"));
         }
     }
-    let may_delete: bool = row.try_get(5)?;
+    let may_delete: bool = row.try_get("may_delete")?;
     let grants = Grants {
         schema,
-        is_meant: row.try_get(1)?,
+        is_meant: row.try_get("is_meant")?,
         missing,
         missing_to_purge: (!may_delete).then(|| grant("delete", &table)),
-        sees: match (row.try_get(6)?, row.try_get(7)?) {
+        sees: match (row.try_get("has_row_security")?, row.try_get("has_policy")?) {
             (false, _) => Sees::All,
             (true, true) => Sees::Some,
             (true, false) => {
                 Sees::None(format!("create policy outboxd on {table} to {} using (true)", quoted(role)))
             }
         },
-        bytes: u64::try_from(row.try_get::<_, i64>(8)?).unwrap_or(0),
+        bytes: u64::try_from(row.try_get::<_, i64>("bytes")?).unwrap_or(0),
     };
     Ok((grants, names))
 }

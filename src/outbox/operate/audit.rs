@@ -6,16 +6,14 @@ mod reader;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use postgres::types::Type;
-
 use super::filter::Filter;
 use super::list::text;
 use super::published::Span;
-use super::query::{Bindings, Fields, Query, seconds};
+use super::query::{Fields, Query};
 use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, seconds, values};
 use horizon::{Horizon, KEPT_SECONDS, Publication};
 use reader::InboxReader;
 
@@ -182,16 +180,14 @@ impl Outbox {
         audit: &Audit,
         now: f64,
     ) -> Result<(Horizon, BTreeSet<String>)> {
-        let by_ids = |text, ids: Vec<String>| {
-            Query::new(WHAT, text, Bindings::default().with(ids, Type::VARCHAR_ARRAY)).by_index()
-        };
+        let by_ids = |text, ids: Vec<String>| Query::new(WHAT, text, values![event_ids = ids]).by_index();
         let untyped = |why: &str| {
             Error::new(Kind::Configuration, format!("consumer {:?} has handled {why}", audit.consumer))
                 .with_remedy("say which types are meant for it, with --type")
         };
         let (needs_types, mut types) = (audit.filter.event_types.is_empty(), BTreeSet::new());
         let (oldest, oldest_ids) = inbox.walk(needs_types, |ids| {
-            for row in by_ids(sql!("query/audit_types"), ids).rows(self)? {
+            for row in by_ids(sql::audit::TYPES, ids).rows(self)? {
                 types.extend(text(&row, "event_type", 256, &[])?);
             }
             if types.len() > TYPES_MAX { Err(untyped(&format!("over {TYPES_MAX} types"))) } else { Ok(()) }
@@ -199,7 +195,7 @@ impl Outbox {
         if needs_types && types.is_empty() {
             return Err(untyped(&format!("no event that is still in {}", self.table())));
         }
-        let first = match by_ids(sql!("query/audit_first"), oldest_ids).rows(self)?.pop() {
+        let first = match by_ids(sql::audit::FIRST, oldest_ids).rows(self)?.pop() {
             Some(row) => Some((row.get("id")?, row.get("published")?)),
             None => None,
         };
@@ -218,8 +214,8 @@ impl Outbox {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let parameters = Bindings::default().with(ids.to_vec(), Type::INT8_ARRAY);
-        if let Ok(rows) = Query::new(WHAT, sql!("query/audit_rows"), parameters).by_index().attempt(self)? {
+        let parameters = values![ids = ids.to_vec()];
+        if let Ok(rows) = Query::new(WHAT, sql::audit::ROWS, parameters).by_index().attempt(self)? {
             return rows.iter().map(read).collect();
         }
         if ids.len() == 1 {

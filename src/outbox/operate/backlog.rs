@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use postgres::types::Type;
-
-use super::query::{Bindings, Query};
+use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, values};
 
 /// How many events have one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +73,7 @@ impl Outbox {
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn counts(&mut self) -> Result<Vec<StatusCount>> {
         let mut counts: Vec<StatusCount> = Vec::new();
-        for row in Query::new("counting events", sql!("query/counts"), Bindings::default()).rows(self)? {
+        for row in Query::new("counting events", sql::status::COUNTS, values![]).rows(self)? {
             let status = match row.get("status")? {
                 Some(ours) => Some(ours),
                 None => self.listed(&[row.get("example")?])?.pop().map(|it| it.status),
@@ -97,7 +95,7 @@ impl Outbox {
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn unfinished(&mut self) -> Result<Unfinished> {
         let what = "counting unfinished events";
-        let row = Query::new(what, sql!("query/unfinished_counts"), Bindings::default()).row(self)?;
+        let row = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]).row(self)?;
         Ok(Unfinished {
             waiting: row.count("waiting")?,
             failed: row.count("failed")?,
@@ -110,10 +108,9 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
-        let due = self.due_parameters();
         let query = |by_key: bool| {
-            Query::new("looking at the backlog", sql!("query/backlog"), due.clone().with(by_key, Type::BOOL))
-                .after(sql!("query/backlog_begin"))
+            Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key])
+                .after(sql::status::BACKLOG_BEGIN)
         };
         // A damaged key cannot be compared with others. Then events that are held back count as due.
         let groups = query(true).attempt(self)?.or_else(|_| query(false).rows(self))?;
@@ -141,8 +138,8 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn has_due(&mut self) -> Result<bool> {
-        let parameters = self.due_parameters().with(i32::MAX, Type::INT4);
-        let query = Query::new("looking for a due event", sql!("query/has_due"), parameters);
+        let parameters = values![keys_max = i32::MAX];
+        let query = Query::new("looking for a due event", sql::status::HAS_DUE, parameters);
         match query.by_index().attempt(self)? {
             Ok(found) => Ok(!found.is_empty()),
             Err(_) => Ok(self.backlog()?.due > 0),
@@ -154,7 +151,7 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn now(&mut self) -> Result<f64> {
-        Query::new("asking for the time", sql!("query/now"), Bindings::default()).row(self)?.get("now")
+        Query::new("asking for the time", sql::session::NOW, values![]).row(self)?.get("now")
     }
 
     /// What the server says of itself.
@@ -164,8 +161,8 @@ impl Outbox {
     pub fn server(&mut self) -> Result<ServerInfo> {
         self.with_session(|ready| {
             ready.session.within_limits("asking the database about itself", |client| {
-                let row = client.query_typed_one(sql!("query/server"), &[])?;
-                Ok(ServerInfo { version: row.try_get(0)?, read_only: row.try_get(1)? })
+                let row = client.row(sql::status::SERVER, values![])?;
+                Ok(ServerInfo { version: row.try_get("version")?, read_only: row.try_get("is_standby")? })
             })
         })
     }

@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use postgres::error::SqlState;
-use postgres::types::Type;
 
 use super::published::Span;
-use super::query::{Bindings, Query, bigint};
+use super::query::Query;
 use crate::config::TableName;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::{DatabaseSession, Opening};
-use crate::outbox::sql::{filled, quoted_replays, quoted_table, sql};
+use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_replays, quoted_table, schema, values};
 use crate::shell;
 
 const WHAT: &str = "keeping the replay's bookmark";
@@ -43,14 +42,17 @@ impl Bookmark {
     }
 
     pub(crate) fn schema_sql(table: &TableName) -> String {
-        filled(sql!("schema/0011_replays"), &[("replays", &quoted_replays(table))])
+        filled(schema!("0011_replays"), &[("replays", &quoted_replays(table))])
     }
 }
 
 impl ReplayName {
-    fn parameters(&self) -> Bindings {
-        let parts = [&self.vhost, &self.queue, &self.selection];
-        parts.into_iter().fold(Bindings::default(), |all, part| all.with(part.clone(), Type::TEXT))
+    fn parameters(&self) -> Values<'static> {
+        values![].or(&values![
+            vhost = self.vhost.clone(),
+            queue = self.queue.clone(),
+            selection = self.selection.clone()
+        ])
     }
 }
 
@@ -58,7 +60,7 @@ impl QueueLock {
     /// Fails if the lock is lost. The server takes it away after `claim_max_idle` without this call.
     pub(crate) fn renew(&mut self) -> Result<()> {
         self.0.call(LOCKING, |client| {
-            client.batch_execute(sql!("query/now")).map_err(|it| failure(LOCKING, &it))
+            client.batch_execute(sql::session::NOW).map_err(|it| failure(LOCKING, &it))
         })
     }
 }
@@ -68,14 +70,11 @@ impl Outbox {
     pub(crate) fn lock_queue(&self, name: &ReplayName) -> Result<Option<QueueLock>> {
         let mut session = Opening::default().open(&self.database)?;
         let begin = session.begin();
-        let parameters = Bindings::default()
-            .with(quoted_table(self.table()), Type::TEXT)
-            .with(name.vhost.clone(), Type::TEXT)
-            .with(name.queue.clone(), Type::TEXT)
-            .with(self.database.claim_max_idle.as_millis().to_string(), Type::TEXT);
+        let idle_ms = self.database.claim_max_idle.as_millis().to_string();
+        let parameters = values![table = quoted_table(self.table()), idle_ms].or(&name.parameters());
         let is_ours = session.call(LOCKING, move |client| {
             let begun = client.batch_execute(&begin);
-            match begun.and_then(|()| client.query_typed(sql!("query/replay_lock"), &parameters.borrowed())) {
+            match begun.and_then(|()| client.rows(sql::replay::LOCK, parameters)) {
                 Ok(_) => Ok(true),
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(false),
                 Err(error) => Err(failure(LOCKING, &error)),
@@ -87,8 +86,8 @@ impl Outbox {
     /// Whether the bookmarks' table exists. Fails if the role may not use it.
     fn has_bookmarks(&mut self) -> Result<bool> {
         let table = quoted_replays(self.table());
-        let parameters = Bindings::default().with(table.clone(), Type::TEXT);
-        match Query::new(WHAT, sql!("query/replay_table"), parameters).row(self)?.get("is_usable")? {
+        let parameters = values![table = table.clone()];
+        match Query::new(WHAT, sql::replay::TABLE, parameters).row(self)?.get("is_usable")? {
             Some(false) => {
                 Err(Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
                     .with_remedy(format!(
@@ -102,20 +101,16 @@ impl Outbox {
     /// Creates the bookmarks' table if it is missing.
     pub(crate) fn prepare_bookmarks(&mut self) -> Result<()> {
         if !self.has_bookmarks()? {
-            let create = Query::new(
-                "creating the table for bookmarks",
-                sql!("schema/0011_replays"),
-                Bindings::default(),
-            );
-            create.writing().after(sql!("query/replay_table_lock")).rows(self).map_err(
-                |error| match error.kind() {
+            let create = Query::new("creating the table for bookmarks", schema!("0011_replays"), values![]);
+            create.writing().after(sql::replay::TABLE_LOCK).rows(self).map_err(|error| {
+                match error.kind() {
                     Kind::Denied(_) => {
                         let print = shell::outboxd("replay --print-schema", self.table());
                         error.with_remedy(format!("have the outbox's owner run: {print} | psql"))
                     }
                     _ => error,
-                },
-            )?;
+                }
+            })?;
         }
         Ok(())
     }
@@ -124,8 +119,7 @@ impl Outbox {
         if !self.has_bookmarks()? {
             return Ok(None);
         }
-        let Some(row) = Query::new(WHAT, sql!("query/replay_read"), name.parameters()).rows(self)?.pop()
-        else {
+        let Some(row) = Query::new(WHAT, sql::replay::READ, name.parameters()).rows(self)?.pop() else {
             return Ok(None);
         };
         Ok(Some(Bookmark {
@@ -137,27 +131,27 @@ impl Outbox {
     }
 
     pub(crate) fn save_bookmark(&mut self, name: &ReplayName, bookmark: &Bookmark) -> Result<()> {
-        let parameters = (name.parameters())
-            .with(bookmark.span.began, Type::FLOAT8)
-            .with(bookmark.span.after, Type::INT8)
-            .with(bookmark.span.last, Type::INT8)
-            .with(bigint(bookmark.refused), Type::INT8)
-            .with(bigint(bookmark.held_back), Type::INT8)
-            .with(Vec::from_iter(bookmark.held_keys.iter().cloned()), Type::TEXT_ARRAY);
-        Query::new(WHAT, sql!("query/replay_save"), parameters).writing().rows(self).map(drop)
+        let parameters = values![
+            began = bookmark.span.began,
+            after_id = bookmark.span.after,
+            last_id = bookmark.span.last,
+            refused = bigint(bookmark.refused),
+            held_back = bigint(bookmark.held_back),
+            held_keys = Vec::from_iter(bookmark.held_keys.iter().cloned())
+        ]
+        .or(&name.parameters());
+        Query::new(WHAT, sql::replay::SAVE, parameters).writing().rows(self).map(drop)
     }
 
     /// Deletes the bookmarks of all replays to this one's queue.
     pub(crate) fn forget_queue(&mut self, name: &ReplayName) -> Result<()> {
         if self.has_bookmarks()? {
-            let parameters =
-                Bindings::default().with(name.vhost.clone(), Type::TEXT).with(name.queue.clone(), Type::TEXT);
-            Query::new(WHAT, sql!("query/replay_forget"), parameters).writing().rows(self)?;
+            Query::new(WHAT, sql::replay::FORGET, name.parameters()).writing().rows(self)?;
         }
         Ok(())
     }
 
     pub(crate) fn delete_bookmark(&mut self, name: &ReplayName) -> Result<()> {
-        Query::new(WHAT, sql!("query/replay_finish"), name.parameters()).writing().rows(self).map(drop)
+        Query::new(WHAT, sql::replay::FINISH, name.parameters()).writing().rows(self).map(drop)
     }
 }

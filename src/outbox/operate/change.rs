@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use postgres::types::Type;
-
 use super::filter::{Filter, Reference, Status};
 use super::list::Listed;
-use super::query::{Bindings, Query, bigint, seconds};
-use super::walk::{Cursor, OWN_FROM, Selection};
+use super::query::Query;
+use super::walk::{Cursor, Selection};
 use crate::error::{Error, Kind, Result};
 use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, bigint, seconds, values};
 
 /// Most examples that a report holds.
 const EXAMPLES: usize = 10;
@@ -141,18 +139,19 @@ impl Outbox {
             limit: retry.limit,
             applies: Some("{retryable}"),
             leaves_overdue: retry.deadline == Deadline::Keep,
-            own: Bindings::default()
-                .with(also_due, Type::BOOL)
-                .with(RETRIED, Type::TEXT)
-                .with(RESENT, Type::TEXT)
-                .with(DOUBTS.to_vec(), Type::TEXT_ARRAY)
-                .with(retry.rate, Type::FLOAT8)
-                .with(life, Type::FLOAT8)
-                .with(retry.deadline == Deadline::Drop, Type::BOOL),
+            own: values![
+                also_due,
+                retried = RETRIED,
+                resent = RESENT,
+                doubts = DOUBTS.to_vec(),
+                rate = retry.rate,
+                life,
+                drops_deadline = retry.deadline == Deadline::Drop
+            ],
             ..Selection::default()
         };
         let grant = Some("the role needs this, too: grant update (expired_at) on the table");
-        Edit { selection, statement: sql!("query/retry"), dry_run: retry.dry_run, grant }.run(self, go_on)
+        Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }.run(self, go_on)
     }
 
     /// Makes unfinished events SKIPPED: they are never sent, and hold no others back. The time of it goes into
@@ -171,10 +170,10 @@ impl Outbox {
             filter.statuses.retain(|status| status.name() == head.status);
         }
         let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
-        let own = Bindings::default().with(reason, Type::TEXT).with(SKIPPED, Type::TEXT);
+        let own = values![reason, skipped = SKIPPED];
         let selection =
             Selection { what: "giving events up", filter, limit: skip.limit, own, ..Selection::default() };
-        Edit { selection, statement: sql!("query/skip"), dry_run: skip.dry_run, grant: None }.run(self, go_on)
+        Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }.run(self, go_on)
     }
 
     /// The event that blocks the filter's key, unless the filter names only other events.
@@ -202,12 +201,12 @@ impl Outbox {
             limit: purge.limit,
             applies: Some("{finished_before}"),
             ends: Some("{recent}"),
-            own: Bindings::default().with(seconds(purge.finished_before), Type::FLOAT8),
+            own: values![age = seconds(purge.finished_before)],
             ..Selection::default()
         };
         let grant =
             Some("to purge, the role needs these: grant select, delete, update (last_error) on the table");
-        Edit { selection, statement: sql!("query/purge"), dry_run: purge.dry_run, grant }.run(self, go_on)
+        Edit { selection, statement: sql::operate::PURGE, dry_run: purge.dry_run, grant }.run(self, go_on)
     }
 }
 
@@ -265,14 +264,13 @@ impl Edit {
             Reference::Event(name) => Some([name, name.strip_prefix("event:").unwrap_or(name)]),
             Reference::Row(_) => None,
         });
-        let parameters = Bindings::default()
-            .with(rows.to_vec(), Type::INT8_ARRAY)
-            .with(self.selection.filter.status_names(), Type::TEXT_ARRAY)
-            .with(reads_last_error, Type::BOOL)
-            .with(began, Type::FLOAT8)
-            .with(bigint(changed), Type::INT8)
-            .with(Vec::from_iter(event_ids.flatten().map(String::from)), Type::VARCHAR_ARRAY)
-            .with_from(OWN_FROM, &self.selection.own);
+        let parameters = values![
+            ids = rows.to_vec(),
+            statuses = self.selection.filter.status_names(),
+            event_ids = Vec::from_iter(event_ids.flatten().map(String::from))
+        ]
+        .or(&values![reads_last_error, began, changed = bigint(changed)])
+        .or(&self.selection.own);
         Query::new(self.selection.what, self.statement, parameters).writing().by_index()
     }
 

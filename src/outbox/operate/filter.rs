@@ -3,11 +3,9 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use postgres::types::Type;
-
 use crate::route::Pattern;
 
-use super::query::{Bindings, seconds};
+use crate::outbox::sql::{Values, seconds, values};
 
 /// An event's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -134,7 +132,7 @@ impl Filter {
         Self { statuses: asked.iter().copied().filter(|it| taken.contains(it)).collect(), ..self.clone() }
     }
 
-    /// The smallest index that holds all matching rows, as `page.sql` names it.
+    /// The smallest index that holds all matching rows, as `sql::operate::PAGE` names it.
     pub(super) fn index(&self) -> &'static str {
         let only =
             |among: &[Status]| !self.statuses.is_empty() && self.statuses.iter().all(|it| among.contains(it));
@@ -150,19 +148,20 @@ impl Filter {
         (!self.statuses.is_empty()).then(|| self.statuses.iter().map(|status| status.name()).collect())
     }
 
-    /// The first nine parameters of `page.sql`. `rows` are the rows of its events; `now` is in seconds since 1970.
-    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Bindings {
+    /// Its parameters of `sql::operate::PAGE`. `rows` are the rows of its events; `now` is in seconds since 1970.
+    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Values<'static> {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
-        Bindings::default()
-            .with((!self.events.is_empty()).then_some(rows), Type::INT8_ARRAY)
-            .with((!patterns.is_empty()).then_some(patterns), Type::TEXT_ARRAY)
-            .with(self.ordering_key.clone(), Type::VARCHAR)
-            .with(self.status_names(), Type::TEXT_ARRAY)
-            .with(self.older_than.map(seconds), Type::FLOAT8)
-            .with(self.newer_than.map(seconds), Type::FLOAT8)
-            .with(self.published_since.map(|when| when.epoch(now)), Type::FLOAT8)
-            .with(self.published_until.map(|when| when.epoch(now)), Type::FLOAT8)
-            .with(self.error.clone(), Type::TEXT)
+        values![
+            ids = (!self.events.is_empty()).then_some(rows),
+            types = (!patterns.is_empty()).then_some(patterns),
+            key = self.ordering_key.clone(),
+            statuses = self.status_names(),
+            older_than = self.older_than.map(seconds),
+            newer_than = self.newer_than.map(seconds),
+            published_since = self.published_since.map(|when| when.epoch(now)),
+            published_until = self.published_until.map(|when| when.epoch(now)),
+            error = self.error.clone()
+        ]
     }
 }
 

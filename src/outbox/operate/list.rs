@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use postgres::types::Type;
-
 use super::filter::Filter;
-use super::query::{Bindings, Fields, Query};
+use super::query::{Fields, Query};
 use super::walk::{Cursor, Selection};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{filled, sql};
+use crate::outbox::sql::{self, filled, values};
 
 /// The columns whose values may be unreadable: those of a list, and those that only `show` reads.
 const LISTED: [&str; 5] = ["event_id", "event_type", "ordering_key", "status", "last_error"];
@@ -96,10 +94,8 @@ impl Outbox {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
-        let parameters = self.due_parameters().with(rows.to_vec(), Type::INT8_ARRAY);
         let query = |unreadable: Vec<&'static str>| {
-            let parameters = parameters.clone().with(unreadable, Type::TEXT_ARRAY);
-            Query::new("listing events", sql!("query/list"), parameters).by_index()
+            Query::new("listing events", sql::show::LIST, values![ids = rows.to_vec(), unreadable]).by_index()
         };
         let (found, unreadable) = match (query(Vec::new()).attempt(self)?, rows) {
             (Ok(found), _) => (found, Vec::new()),
@@ -130,8 +126,8 @@ impl Outbox {
     ) -> Result<Vec<(&'static str, &'static str)>> {
         let mut unreadable = Vec::new();
         for column in columns {
-            let text = filled(sql!("query/read_column"), &[("column", column)]);
-            let query = Query::new("reading an event", text, Bindings::default().with(row, Type::INT8));
+            let text = filled(sql::show::READ_COLUMN, &[("column", column)]);
+            let query = Query::new("reading an event", text, values![id = row]);
             unreadable.extend(query.attempt(self)?.err().map(|bad| (*column, bad.why)));
         }
         Ok(unreadable)
@@ -139,7 +135,7 @@ impl Outbox {
 }
 
 impl Listed {
-    /// Reads the columns of `sql/part/listed.sql`.
+    /// Reads the columns of the part `listed`.
     pub(super) fn read(row: &Fields, unreadable: &[&str]) -> Result<Self> {
         let text = |name, most| text(row, name, most, unreadable);
         Ok(Self {
@@ -157,7 +153,7 @@ impl Listed {
     }
 }
 
-/// Reads at most so many characters of a column of `sql/part/text.sql`.
+/// Reads at most so many characters of a column of the part `text`.
 pub(super) fn text(row: &Fields, name: &str, most: usize, unreadable: &[&str]) -> Result<Option<String>> {
     let bytes = if unreadable.contains(&name) { Some(UNREADABLE.as_bytes()) } else { row.get(name)? };
     Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).chars().take(most).collect()))

@@ -1,13 +1,11 @@
 //! Finds the rows that a row id or an event id names.
 
-use postgres::types::Type;
-
 use crate::error::{Error, Kind, Result};
 
 use super::filter::Reference;
-use super::query::{Bindings, Query};
+use super::query::Query;
 use crate::outbox::Outbox;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, values};
 
 /// Prefixes that say which kind of id follows.
 const ROW: &str = "row:";
@@ -39,10 +37,10 @@ impl Outbox {
             Reference::Row(id) => (None, Some(*id)),
         };
         let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
-        let parameters = Bindings::default().with(event_ids, Type::VARCHAR_ARRAY).with(ids, Type::INT8_ARRAY);
+        let parameters = values![event_ids, ids];
         let mut rows = vec![Vec::new(); events.len()];
         for found in
-            Query::new("looking for events", sql!("query/event_ids"), parameters).by_index().rows(self)?
+            Query::new("looking for events", sql::operate::NAMED, parameters).by_index().rows(self)?
         {
             if let Some(rows) = rows.get_mut(found.count("place")? as usize - 1) {
                 rows.push(found.get("id")?);

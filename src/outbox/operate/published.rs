@@ -3,14 +3,12 @@
 use std::ops::RangeInclusive;
 use std::time::UNIX_EPOCH;
 
-use postgres::types::Type;
-
 use super::filter::{Filter, Reference, Status, When};
-use super::query::{Bindings, Query};
+use super::query::Query;
 use super::walk::{Cursor, Selection};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, values};
 
 /// The part of the table that a walk covers.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +23,7 @@ pub(crate) struct Span {
 impl Outbox {
     /// The lowest and the highest row id; none if the table is empty.
     pub(crate) fn id_range(&mut self) -> Result<Option<RangeInclusive<i64>>> {
-        let query = Query::new("looking at the table", sql!("query/id_range"), Bindings::default());
+        let query = Query::new("looking at the table", sql::audit::ID_RANGE, values![]);
         let row = query.by_index().row(self)?;
         Ok(Option::zip(row.get("first")?, row.get("last")?).map(|(first, last)| first..=last))
     }
@@ -39,10 +37,11 @@ impl Outbox {
     ) -> Result<bool> {
         let mut filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
         // The page's own conditions would miss rows without a `published_at`.
-        let own = Bindings::default()
-            .with(filter.published_since.take().map(|it| it.epoch(span.began)), Type::FLOAT8)
-            .with(filter.published_until.take().map(|it| it.epoch(span.began)), Type::FLOAT8)
-            .with(span.last, Type::INT8);
+        let own = values![
+            since = filter.published_since.take().map(|it| it.epoch(span.began)),
+            until = filter.published_until.take().map(|it| it.epoch(span.began)),
+            last_id = span.last
+        ];
         let selection = Selection {
             what: "looking for published events",
             filter,

@@ -1,29 +1,21 @@
 //! Runs an operator's statement in a transaction of its own, and tells a value that cannot be read from other failures.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use postgres::Row;
 use postgres::error::SqlState;
-use postgres::types::{FromSql, ToSql, Type};
+use postgres::types::FromSql;
 
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, Values, claim_values};
 
-/// Longer times would leave the database's range.
-const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
-
-/// A statement's parameters, from $1 on.
-#[derive(Clone, Default)]
-pub(super) struct Bindings(Vec<(Arc<dyn ToSql + Sync + Send>, Type)>);
-
-/// A statement with its parameters.
+/// A statement with its own parameters. Those of its parts come from the outbox's configuration.
 pub(super) struct Query {
     what: &'static str,
     text: String,
-    parameters: Bindings,
+    parameters: Values<'static>,
     /// Statements that go before it in its transaction.
     setup: Vec<&'static str>,
     values: &'static [(&'static str, &'static str)],
@@ -39,28 +31,9 @@ pub(super) struct BadValue {
     pub(super) error: Error,
 }
 
-impl Bindings {
-    pub(super) fn with(mut self, value: impl ToSql + Sync + Send + 'static, kind: Type) -> Self {
-        self.0.push((Arc::new(value), kind));
-        self
-    }
-
-    /// As the client takes them.
-    pub(super) fn borrowed(&self) -> Vec<(&(dyn ToSql + Sync), Type)> {
-        self.0.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect()
-    }
-
-    /// Adds `others`, the first of them with the number `first`. Parameters in between are null.
-    pub(super) fn with_from(mut self, first: usize, others: &Self) -> Self {
-        self.0.resize(first - 1, (Arc::new(None::<bool>), Type::BOOL));
-        self.0.extend_from_slice(&others.0);
-        self
-    }
-}
-
 impl Query {
     /// `what` says in an error what was being done.
-    pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Bindings) -> Self {
+    pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
         Self { what, text: text.into(), parameters, setup: Vec::new(), values: &[] }
     }
 
@@ -77,12 +50,12 @@ impl Query {
 
     /// Makes it follow an index, whatever the statistics say.
     pub(super) fn by_index(self) -> Self {
-        self.after(sql!("query/walk_begin"))
+        self.after(sql::session::BY_INDEX)
     }
 
     /// Lets it write, whatever the role's default is.
     pub(super) fn writing(self) -> Self {
-        self.after(sql!("query/read_write"))
+        self.after(sql::session::READ_WRITE)
     }
 
     pub(super) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
@@ -97,12 +70,13 @@ impl Query {
 
     /// The inner error leaves the session usable, so the caller can look for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
+        let parameters = self.parameters.or(&claim_values(&outbox.claim));
         outbox.with_session(|ready| {
             let (what, text) = (self.what, ready.statements.with(&self.text, self.values));
-            let (setup, parameters) = (self.setup.clone(), self.parameters.clone());
+            let (setup, parameters) = (self.setup.clone(), parameters.clone());
             ready.session.within_limits(what, move |client| {
                 setup.iter().try_for_each(|it| client.batch_execute(it))?;
-                match client.query_typed(&text, &parameters.borrowed()) {
+                match client.rows(&text, parameters) {
                     Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
                     // The COMMIT that follows rolls the failed transaction back.
                     Err(error) => BadValue::of(what, &error).map(Err).ok_or(error),
@@ -139,23 +113,4 @@ impl Fields {
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>> {
         Ok(self.get::<Option<f64>>(name)?.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
     }
-}
-
-impl Outbox {
-    /// The four parameters of `sql/part/due.sql`, outside a drain.
-    pub(super) fn due_parameters(&self) -> Bindings {
-        Bindings::default()
-            .with(seconds(self.claim.min_age), Type::FLOAT8)
-            .with(self.claim.max_age.map(seconds), Type::FLOAT8)
-            .with(i64::from(self.claim.max_failures), Type::INT8)
-            .with(0.0, Type::FLOAT8)
-    }
-}
-
-pub(super) fn seconds(time: Duration) -> f64 {
-    time.min(TIME_MAX).as_secs_f64()
-}
-
-pub(super) fn bigint(count: impl TryInto<i64>) -> i64 {
-    count.try_into().unwrap_or(i64::MAX)
 }

@@ -1,15 +1,12 @@
 //! Fetches PUBLISHED events with their payloads, for a replay. Reads only, and locks nothing.
 
-use postgres::types::Type;
-
-use super::query::{Query, bigint};
+use super::query::Query;
 use crate::error::Result;
 use crate::event::{Event, Payload};
-use crate::message::HEADERS_TEXT_MAX;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, values};
 
 const WHAT: &str = "fetching events to replay";
 
@@ -19,7 +16,7 @@ pub(crate) type Refetched = (Event, std::result::Result<Payload, &'static str>);
 impl Outbox {
     /// Splits rows into runs of at most so many bytes. A larger row goes alone.
     pub(crate) fn by_size(&mut self, rows: &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
-        let Ok(sized) = self.of_rows(sql!("query/replay_sizes"), rows).attempt(self)? else {
+        let Ok(sized) = Self::of_rows(sql::replay::SIZES, rows).attempt(self)? else {
             return Ok(rows.iter().map(|row| vec![*row]).collect());
         };
         let (mut runs, mut bytes) = (Vec::<Vec<i64>>::new(), 0);
@@ -39,8 +36,8 @@ impl Outbox {
 
     /// Those of these rows that are still PUBLISHED, in id order. One that cannot be read is found by halving.
     pub(crate) fn refetch(&mut self, rows: &[i64]) -> Result<Vec<Refetched>> {
-        match self.of_rows(sql!("query/replay_fetch"), rows).attempt(self)? {
-            Ok(found) => (found.iter().map(|row| fetch::read(&row.0)))
+        match Self::of_rows(sql::replay::FETCH, rows).attempt(self)? {
+            Ok(found) => (found.iter().map(|row| &row.0).map(fetch::reader()))
                 .map(|read| read.map(|it| (it.event, Ok(it.payload))).map_err(|error| failure(WHAT, &error)))
                 .collect(),
             Err(_) if rows.len() > 1 => {
@@ -48,18 +45,15 @@ impl Outbox {
                 Ok(self.refetch(first)?.into_iter().chain(self.refetch(second)?).collect())
             }
             Err(bad) => Ok(Vec::from_iter(self.listed(rows)?.into_iter().map(|it| {
-                // Cut as in `fetched.sql`.
+                // Cut as in `{fetched}`.
                 let ordering_key = it.ordering_key.map(|key| key.chars().take(256).collect());
                 (Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) }, Err(bad.why))
             }))),
         }
     }
 
-    fn of_rows(&self, text: &str, rows: &[i64]) -> Query {
-        let parameters = (self.due_parameters())
-            .with(bigint(self.claim.payload_max), Type::INT8)
-            .with(bigint(HEADERS_TEXT_MAX), Type::INT8)
-            .with(rows.to_vec(), Type::INT8_ARRAY);
+    fn of_rows(text: &str, rows: &[i64]) -> Query {
+        let parameters = values![ids = rows.to_vec()];
         Query::new(WHAT, text, parameters).filling(&[("over_max_age", "false")]).by_index()
     }
 }

@@ -1,18 +1,16 @@
 //! Everything about one event, and why it is or is not due. Reads only, but for a lock that is gone at once.
 
-use postgres::types::Type;
-
 use super::filter::{Reference, Status};
 use super::list::{Listed, text};
-use super::query::{Bindings, Fields, Query, bigint};
+use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
 use crate::config::{OnDead, Routing};
 use crate::error::Result;
 use crate::event::{Event, Headers, Outcome, Payload};
-use crate::message::{self, HEADERS_TEXT_MAX};
+use crate::message;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
-use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::sql::{self, quoted_table, values};
 
 /// Which event to show.
 #[derive(Debug, Clone)]
@@ -120,16 +118,16 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
-        let key = Bindings::default().with(key, Type::VARCHAR);
+        let key = values![key];
         let found =
-            Query::new("looking for the head of a key", sql!("query/key_head"), key).by_index().rows(self)?;
+            Query::new("looking for the head of a key", sql::show::KEY_HEAD, key).by_index().rows(self)?;
         found.first().map_or(Ok(None), |head| self.shown(head.get("id")?, false))
     }
 
     /// The earlier event of its key that holds a row back: one that cannot be claimed, or the first while it is being sent.
     fn blocker(&mut self, id: i64) -> Result<Option<Shown>> {
-        let parameters = self.due_parameters().with(id, Type::INT8);
-        let query = Query::new("looking at an event's key", sql!("query/key_blocker"), parameters);
+        let parameters = values![id];
+        let query = Query::new("looking at an event's key", sql::show::KEY_BLOCKER, parameters);
         // A damaged key cannot be compared with others.
         let Some(earlier) = query.by_index().attempt(self)?.unwrap_or_default().pop() else {
             return Ok(None);
@@ -154,11 +152,8 @@ impl Outbox {
         let Some(row) = found.first() else { return Ok(None) };
         let mut shown = read(row, &unreadable, self.claim.on_dead)?;
         if shown.standing.awaits_claim() && row.get("may_lock")? {
-            let id = Bindings::default().with(id, Type::INT8);
-            if Query::new("asking for a row's lock", sql!("query/row_lock"), id)
-                .writing()
-                .rows(self)?
-                .is_empty()
+            let id = values![id];
+            if Query::new("asking for a row's lock", sql::show::ROW_LOCK, id).writing().rows(self)?.is_empty()
             {
                 shown.standing = Standing::Sending;
             }
@@ -167,14 +162,13 @@ impl Outbox {
     }
 
     fn show_query(&self, id: i64, payload: bool, unreadable: &[&'static str]) -> Query {
-        let parameters = self
-            .due_parameters()
-            .with(id, Type::INT8)
-            .with(unreadable.to_vec(), Type::TEXT_ARRAY)
-            .with(payload, Type::BOOL)
-            .with(bigint(HEADERS_TEXT_MAX), Type::INT8)
-            .with(quoted_table(&self.database.table), Type::TEXT);
-        Query::new("looking at an event", sql!("query/show"), parameters)
+        let parameters = values![
+            id,
+            unreadable = unreadable.to_vec(),
+            with_payload = payload,
+            table = quoted_table(self.table())
+        ];
+        Query::new("looking at an event", sql::show::EVENT, parameters)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Why an event is or is not due, in words. `sql/part/due.sql` decides it. Pure.
+//! Why an event is or is not due, in words. the part `due` decides it. Pure.
 
 use std::fmt;
 use std::time::Duration;

@@ -3,13 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use postgres::types::Type;
 use postgres::{Client, Row};
 
-use super::query::{Query, bigint, seconds};
+use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, bigint, integer, seconds, values};
 
 /// The search for blocked keys looks at this many keys, and at this many refused events.
 pub const KEYS_MAX: u64 = 5_000;
@@ -77,12 +76,9 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn blocked_keys(&mut self) -> Result<BlockedKeys> {
-        let parameters = self
-            .due_parameters()
-            .with(bigint(KEYS_MAX), Type::INT8)
-            .with(DESCRIBED, Type::INT8)
-            .with(bigint(DEPTH_MAX + 1), Type::INT8);
-        let query = Query::new("looking for blocked keys", sql!("query/blocked_keys"), parameters);
+        let parameters =
+            values![keys_max = integer(KEYS_MAX), heads_max = DESCRIBED, depth_max = bigint(DEPTH_MAX + 1)];
+        let query = Query::new("looking for blocked keys", sql::status::BLOCKED_KEYS, parameters);
         let rows = query.by_index().rows(self)?;
         let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
         let heads = self.listed(&ids.collect::<Result<Vec<_>>>()?)?;
@@ -125,8 +121,8 @@ pub(in crate::outbox) fn read_old_snapshots(
     age: Duration,
     transactions: u64,
 ) -> std::result::Result<Vec<OldSnapshot>, postgres::Error> {
-    let least = [(&seconds(age) as _, Type::FLOAT8), (&bigint(transactions) as _, Type::INT8)];
-    client.query_typed(sql!("query/old_snapshots"), &least)?.iter().map(old_snapshot).collect()
+    let least = values![seconds = seconds(age), transactions = bigint(transactions)];
+    client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(old_snapshot).collect()
 }
 
 /// A snapshot is old when vacuum had to wait for it for this long.
@@ -173,12 +169,12 @@ impl fmt::Display for OldSnapshot {
 
 fn old_snapshot(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> {
     Ok(OldSnapshot {
-        kind: row.try_get(0)?,
-        name: row.try_get(1)?,
-        application: row.try_get(2)?,
-        age: age(row.try_get(3)?),
-        transactions: u64::try_from(row.try_get::<_, i64>(4)?).unwrap_or(0),
-        state: row.try_get(5)?,
+        kind: row.try_get("kind")?,
+        name: row.try_get("name")?,
+        application: row.try_get("application")?,
+        age: age(row.try_get("seconds")?),
+        transactions: u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0),
+        state: row.try_get("state")?,
     })
 }
 

@@ -1,21 +1,16 @@
 //! The walk that `list`, `retry`, `skip` and `purge` share: it finds the matching rows, page by page.
 
-use postgres::types::Type;
-
 use super::filter::Filter;
-use super::query::{Bindings, Query, bigint};
+use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{filled, sql};
+use crate::outbox::sql::{self, Values, bigint, filled, values};
 
 /// Most rows that one statement looks at.
 const PAGE_ROWS: u64 = 5_000;
 
 /// Most matches that one page yields.
 const BATCH_ROWS: u64 = 1_000;
-
-/// The number of a command's first own parameter, both in `page.sql` and in its own statement.
-pub(super) const OWN_FROM: usize = 15;
 
 /// What a command looks for.
 #[derive(Default)]
@@ -33,7 +28,7 @@ pub(super) struct Selection {
     pub(super) ends: Option<&'static str>,
     /// Whether rows past their deadline are reported as such.
     pub(super) leaves_overdue: bool,
-    pub(super) own: Bindings,
+    pub(super) own: Values<'static>,
 }
 
 /// What one page held.
@@ -50,7 +45,7 @@ pub(super) struct Matches {
 /// How far a search has come.
 pub(super) struct Cursor<'a> {
     selection: &'a Selection,
-    filter: Bindings,
+    filter: Values<'static>,
     page_rows: u64,
     /// The last row that was looked at.
     pub(super) after: Option<i64>,
@@ -66,7 +61,7 @@ impl<'a> Cursor<'a> {
         Ok(Self::new(selection, selection.filter.parameters(rows, now)))
     }
 
-    fn new(selection: &'a Selection, filter: Bindings) -> Self {
+    fn new(selection: &'a Selection, filter: Values<'static>) -> Self {
         let left = selection.limit.unwrap_or(u64::MAX);
         Self { selection, filter, page_rows: PAGE_ROWS, after: selection.after, left, is_done: false }
     }
@@ -106,15 +101,15 @@ impl<'a> Cursor<'a> {
             ("applies", applies.unwrap_or("true")),
             ("ends", ends.unwrap_or("false")),
         ];
-        let parameters = (self.filter.clone())
-            .with(self.after, Type::INT8)
-            .with(bigint(self.page_rows), Type::INT8)
-            .with(bigint(batch), Type::INT8)
+        let parameters = values![
+            after = self.after,
+            page_rows = bigint(self.page_rows),
+            matches_max = bigint(batch),
             // The index of keys makes the page itself compare keys, and a page of one row must not fail.
-            .with(if self.page_rows > 1 { filter.index() } else { "primary" }, Type::TEXT)
-            .with(*leaves_overdue, Type::BOOL)
-            .with_from(OWN_FROM, own);
-        Query::new(what, filled(sql!("query/page"), &words), parameters).by_index()
+            index = if self.page_rows > 1 { filter.index() } else { "primary" },
+            leaves_overdue = *leaves_overdue
+        ];
+        Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own)).by_index()
     }
 
     fn advance(&mut self, page: &Matches) {
@@ -147,7 +142,7 @@ mod tests {
         ];
         for (limit, page_last, page_length, matches, expected) in cases {
             let selection = Selection { after: Some(0), limit: Some(limit), ..Selection::default() };
-            let mut cursor = Cursor::new(&selection, Bindings::default());
+            let mut cursor = Cursor::new(&selection, values![]);
             cursor.advance(&Matches {
                 rows: (1..=matches).collect(),
                 page_last,

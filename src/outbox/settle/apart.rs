@@ -3,15 +3,12 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
-use postgres::types::{ToSql, Type};
-
 use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result};
 use crate::event::Tally;
 use crate::outbox::Identity;
-use crate::outbox::claim::search::count;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, Values, integer, values};
 use crate::policy::{self, Settlement};
 
 use super::halves::{Before, SETTLE_MAX};
@@ -64,13 +61,10 @@ impl Settle<'_> {
             // What the server said as it ended the session tells more.
             return Err(if why.is_transient() { why } else { lost });
         }
-        self.execute(sql!("query/claim_begin"))?;
+        self.execute(sql::claim::BEGIN)?;
         let (ids, identities): (Vec<i64>, Vec<Identity>) = identities.iter().unzip();
         let age = claimed.elapsed().as_secs_f64();
-        let ours = self.ids(
-            sql!("query/settle_lock"),
-            &[(&ids, Type::INT8_ARRAY), (&age, Type::FLOAT8), (&identities, Type::INT8_ARRAY)],
-        )?;
+        let ours = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
         let is_ours = |(id, it): &(i64, Settlement)| *it == Settlement::Released || ours.contains(id);
         let (ours, others): (Vec<_>, Vec<_>) = settlements.into_iter().partition(is_ours);
 
@@ -114,7 +108,7 @@ impl Settle<'_> {
         let (mut ids, mut fail_counts, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
         for (row, settlement) in settlements.iter().filter(|(row, _)| !refused.contains(row)) {
             let (fail_count, reason) = match settlement {
-                Settlement::Failed { fail_count, .. } => (Some(count(*fail_count)), None),
+                Settlement::Failed { fail_count, .. } => (Some(integer(*fail_count)), None),
                 Settlement::Unconfirmed { reason, .. } => (None, Some(self.storable(reason))),
                 Settlement::Released => continue,
                 _ => (None, None),
@@ -123,10 +117,7 @@ impl Settle<'_> {
             fail_counts.push(fail_count);
             reasons.push(reason);
         }
-        let kept = self.ids(
-            sql!("query/settle_kept"),
-            &[(&ids, Type::INT8_ARRAY), (&fail_counts, Type::INT4_ARRAY), (&reasons, Type::TEXT_ARRAY)],
-        )?;
+        let kept = self.ids(sql::settle::KEPT, values![ids, fail_counts, reasons])?;
         let twin = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
         let error = Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
             .with_remedy(format!(
@@ -135,13 +126,9 @@ impl Settle<'_> {
         Ok(unsettled(settlements.iter().filter(|(row, _)| kept.contains(row)), &error, true))
     }
 
-    pub(super) fn ids(
-        &mut self,
-        sql: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
-    ) -> Result<HashSet<i64>> {
-        let rows = self.client.query_typed(&self.statements.of(sql), parameters);
-        rows.and_then(|rows| rows.iter().map(|row| row.try_get(0)).collect()).map_err(failed)
+    pub(super) fn ids(&mut self, sql: &str, parameters: Values<'_>) -> Result<HashSet<i64>> {
+        let rows = self.client.rows(&self.statements.of(sql), parameters);
+        rows.and_then(|rows| rows.iter().map(|row| row.try_get("id")).collect()).map_err(failed)
     }
 
     pub(super) fn execute(&mut self, sql: &str) -> Result<()> {

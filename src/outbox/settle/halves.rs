@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use postgres::error::SqlState;
-use postgres::types::Type;
 
 use crate::error::{Error, Kind, Result};
 use crate::event::Tally;
 use crate::outbox::Claim;
 use crate::outbox::connect::failure::{failure, lacks_replica_identity};
-use crate::outbox::sql::{filled, sql};
+use crate::outbox::sql::{self, filled, values};
 use crate::policy::Settlement;
 
 use super::apart::{Unsettled, failed, unsettled};
@@ -60,7 +59,7 @@ impl Settle<'_> {
             return Ok((tally, refused));
         }
         self.update_no_row()?;
-        self.execute(sql!("query/settle_apart"))?;
+        self.execute(sql::settle::APART)?;
         let mut hangs = before == Before::Hanging;
         let mut parts = if before == Before::Untried { [rows.as_slice(), &[]] } else { halves(&rows) };
         let (mut suspects, mut last_error) = (Vec::new(), None);
@@ -88,7 +87,7 @@ impl Settle<'_> {
                 None => break,
             }
         }
-        self.execute(sql!("query/settle_limits"))?;
+        self.execute(sql::settle::LIMITS)?;
         Ok((tally, refused))
     }
 
@@ -99,8 +98,8 @@ impl Settle<'_> {
     /// What fails here is no row's fault. It also locks the table, so no wait for that lock is blamed on a row later.
     fn update_no_row(&mut self) -> Result<()> {
         // Together these two write every column that any settle writes.
-        for sql in [sql!("query/settle_published"), sql!("query/settle_failed")] {
-            let updated = self.attempt(NOTHING_MAX, |it| it.update(sql, &Arrays::default().parameters()))?;
+        for sql in [sql::settle::PUBLISHED, sql::settle::FAILED] {
+            let updated = self.attempt(NOTHING_MAX, |it| it.update(sql, Arrays::default().parameters()))?;
             updated.map(drop).or_else(|error| table_trouble(WHAT, &error))?;
         }
         Ok(())
@@ -112,10 +111,7 @@ impl Settle<'_> {
         limit: Duration,
         write: impl FnOnce(&mut Self) -> std::result::Result<T, postgres::Error>,
     ) -> Result<std::result::Result<T, postgres::Error>> {
-        self.execute(&filled(
-            sql!("query/settle_part"),
-            &[("milliseconds", &limit.as_millis().to_string())],
-        ))?;
+        self.execute(&filled(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())]))?;
         match write(self) {
             Ok(written) => self.execute("release savepoint part").map(|()| Ok(written)),
             Err(error) => match self.execute("rollback to savepoint part; release savepoint part") {
@@ -134,13 +130,12 @@ impl Claim {
             (Arc::clone(&self.ready.statements), Vec::from_iter(self.identities.keys().copied()));
         self.ready.session.call(WHAT, move |client| {
             let mut settle = Settle { client, statements: &statements, began: Instant::now() };
-            settle.execute(concat!("savepoint sample;", sql!("query/settle_apart")))?;
+            settle.execute(&format!("savepoint sample; {}", sql::settle::APART))?;
             let mut takes_one = false;
-            for id in settle.ids(sql!("query/settle_sample"), &[(&rows, Type::INT8_ARRAY)])? {
+            for id in settle.ids(sql::settle::SAMPLE, values![ids = &rows])? {
                 if !takes_one && settle.has_time() {
-                    let mark = |it: &mut Settle<'_>| {
-                        it.update(sql!("query/settle_published"), &[(&vec![id], Type::INT8_ARRAY)])
-                    };
+                    let mark =
+                        |it: &mut Settle<'_>| it.update(sql::settle::PUBLISHED, values![ids = vec![id]]);
                     takes_one = matches!(settle.attempt(HANGING_MAX, mark)?, Ok(1));
                 }
             }
@@ -151,7 +146,7 @@ impl Claim {
     /// Makes sure that the table takes updates at all. If not, whatever is sent would be sent again by the next run.
     pub(crate) fn probe(&mut self) -> Result<()> {
         let what = "making sure that events can be marked";
-        let probe = self.ready.statements.of(sql!("query/settle_probe"));
+        let probe = self.ready.statements.of(sql::settle::PROBE);
         self.ready.session.call(what, move |client| {
             let undo = "rollback to savepoint probe; release savepoint probe";
             client.batch_execute(&format!("{probe}; {undo}")).or_else(|error| {

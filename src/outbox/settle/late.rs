@@ -4,12 +4,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use postgres::types::{ToSql, Type};
-
 use crate::confirm::Receipt;
 use crate::error::Result;
 use crate::last_error::{RESENT, RETRIED};
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, values};
 use crate::outbox::{Identity, Outbox};
 use crate::policy::Settlement;
 
@@ -72,10 +70,10 @@ impl Outbox {
     /// Which events these rows hold now. Rows that are finished or gone are left out.
     pub(crate) fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
         self.with_session(|ready| {
-            let (rows, sql) = (rows.to_vec(), ready.statements.of(sql!("query/late_identities")));
+            let (rows, sql) = (rows.to_vec(), ready.statements.of(sql::settle::LATE_IDENTITIES));
             ready.session.within_limits("looking at unmarked events", move |client| {
-                let rows = client.query_typed(&sql, &[(&rows, Type::INT8_ARRAY)])?;
-                rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
+                let rows = client.rows(&sql, values![ids = rows])?;
+                rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()
             })
         })
     }
@@ -88,24 +86,17 @@ impl Settle<'_> {
         let marks = Vec::from([RETRIED, RESENT].map(|mark| format!("{mark}%")));
         let ask = |settle: &mut Self, sql: &str| {
             let ages: Vec<f64> = confirmed.iter().map(|it| it.since.elapsed().as_secs_f64()).collect();
-            let parameters: &[(&(dyn ToSql + Sync), Type)] = &[
-                (&ids, Type::INT8_ARRAY),
-                (&retried, Type::TEXT_ARRAY),
-                (&marks, Type::TEXT_ARRAY),
-                (&ages, Type::FLOAT8_ARRAY),
-                (&identities, Type::INT8_ARRAY),
-            ];
-            settle.ids(sql, parameters)
+            settle.ids(sql, values![ids = &ids, retried = &retried, marks = &marks, ages, identities])
         };
-        self.execute(sql!("query/claim_begin"))?;
-        let ours = ask(self, sql!("query/late_lock"))?;
+        self.execute(sql::claim::BEGIN)?;
+        let ours = ask(self, sql::settle::LATE_LOCK)?;
         let rows = confirmed.iter().filter(|it| ours.contains(&it.row));
         let rows: Vec<_> = rows.map(|it| (it.row, Settlement::Published(it.receipt.clone()))).collect();
         let (tally, mut refused) = self.write_in_halves(&rows, Before::Untried)?;
         if tally.gone > 0 {
             refused.extend(self.silently_refused(&rows, &refused)?);
         }
-        let open = ask(self, sql!("query/late_open"))?;
+        let open = ask(self, sql::settle::LATE_OPEN)?;
         self.commit()?;
         let written = rows.iter().map(|(row, _)| *row).filter(|row| !open.contains(row)).collect();
         Ok(Late { written, refused, open: open.into_iter().collect() })

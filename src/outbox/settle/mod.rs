@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use postgres::Client;
-use postgres::types::{ToSql, Type};
 
 use crate::error::Error;
 use crate::event::Tally;
@@ -17,7 +16,7 @@ use crate::policy::Settlement;
 
 use super::connect::failure::failure;
 use super::connect::session::Pending;
-use super::sql::{Statements, sql};
+use super::sql::{self, Run, Statements, Values, values};
 use super::{Claim, Outbox, Ready};
 use apart::Settled;
 
@@ -80,7 +79,7 @@ impl Settle<'_> {
         let ids: Vec<i64> =
             settlements.iter().filter(|(_, it)| it.receipt().is_some()).map(|it| it.0).collect();
         if !ids.is_empty() {
-            tally.published = self.update(sql!("query/settle_published"), &[(&ids, Type::INT8_ARRAY)])?;
+            tally.published = self.update(sql::settle::PUBLISHED, values![ids = &ids])?;
             tally.gone = (ids.len() as u64).saturating_sub(tally.published);
         }
         tally += self.write_others(settlements)?;
@@ -88,12 +87,8 @@ impl Settle<'_> {
     }
 
     /// Counts the rows that are as the statement wanted them.
-    fn update(
-        &mut self,
-        sql: &str,
-        parameters: &[(&(dyn ToSql + Sync), Type)],
-    ) -> Result<u64, postgres::Error> {
-        let rows = self.client.query_typed(&self.statements.of(sql), parameters)?;
+    fn update(&mut self, sql: &str, parameters: Values<'_>) -> Result<u64, postgres::Error> {
+        let rows = self.client.rows(&self.statements.of(sql), parameters)?;
         rows.iter().map(|row| row.try_get::<_, bool>(0).map(u64::from)).sum()
     }
 

@@ -1,11 +1,8 @@
 //! Writing the settlements that are no confirms: FAILED, DEAD, EXPIRED and unconfirmed.
 
-use postgres::types::{ToSql, Type};
-
 use crate::event::Tally;
 use crate::last_error;
-use crate::outbox::claim::search::count;
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, Values, integer, values};
 use crate::policy::Settlement;
 
 use super::Settle;
@@ -20,13 +17,9 @@ pub(super) struct Arrays {
 }
 
 impl Arrays {
-    pub(super) fn parameters(&self) -> [(&(dyn ToSql + Sync), Type); 4] {
-        [
-            (&self.ids, Type::INT8_ARRAY),
-            (&self.fail_counts, Type::INT4_ARRAY),
-            (&self.backoffs_s, Type::FLOAT8_ARRAY),
-            (&self.reasons, Type::TEXT_ARRAY),
-        ]
+    pub(super) fn parameters(&self) -> Values<'_> {
+        let Self { ids, fail_counts, backoffs_s: backoffs, reasons } = self;
+        values![ids].or(&values![fail_counts, backoffs, reasons])
     }
 }
 
@@ -49,19 +42,19 @@ impl Settle<'_> {
                 Settlement::Published(_) | Settlement::Released => continue,
             };
             arrays.ids.push(*id);
-            arrays.fail_counts.push(count(fail_count));
+            arrays.fail_counts.push(integer(fail_count));
             arrays.backoffs_s.push(backoff.map(|it| it.as_secs_f64()));
             arrays.reasons.push(self.storable(reason));
         }
         for (sql, mut arrays, written) in [
-            (sql!("query/settle_failed"), failed, &mut tally.failed),
-            (sql!("query/settle_dead"), dead, &mut tally.dead),
-            (sql!("query/settle_expired"), expired, &mut tally.expired),
-            (sql!("query/settle_unconfirmed"), unconfirmed, &mut tally.unconfirmed),
+            (sql::settle::FAILED, failed, &mut tally.failed),
+            (sql::settle::DEAD, dead, &mut tally.dead),
+            (sql::settle::EXPIRED, expired, &mut tally.expired),
+            (sql::settle::UNCONFIRMED, unconfirmed, &mut tally.unconfirmed),
         ] {
             if !arrays.ids.is_empty() {
                 self.escape_if_needed(&mut arrays.reasons)?;
-                *written = self.update(sql, &arrays.parameters())?;
+                *written = self.update(sql, arrays.parameters())?;
                 tally.gone += (arrays.ids.len() as u64).saturating_sub(*written);
             }
         }
@@ -70,9 +63,7 @@ impl Settle<'_> {
 
     /// A reason may quote a routing key with letters that the database's encoding lacks.
     fn escape_if_needed(&mut self, reasons: &mut [String]) -> Result<(), postgres::Error> {
-        if reasons.iter().all(|it| it.is_ascii())
-            || self.client.query_typed_one(sql!("query/settle_encoding"), &[])?.try_get(0)?
-        {
+        if reasons.iter().all(|it| it.is_ascii()) || self.client.value(sql::settle::ENCODING, values![])? {
             return Ok(());
         }
         let escaped = |c: char| if c.is_ascii() { c.to_string() } else { c.escape_unicode().to_string() };

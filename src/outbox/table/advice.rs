@@ -9,7 +9,7 @@ use super::{Queried, function, ids, index, trial};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::session::{Opening, within_limits};
-use crate::outbox::sql::sql;
+use crate::outbox::sql::{self, Run, values};
 use crate::outbox::{Outbox, Ready};
 
 const WHAT: &str = "looking at the table";
@@ -145,7 +145,7 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Flaw>> {
     if names.is_empty() {
         return Ok(None);
     }
-    let zone: String = client.query_typed_one(sql!("query/session_zone"), &[])?.try_get(0)?;
+    let zone: String = client.row(sql::session::ZONE, values![])?.try_get("name")?;
     let (table, columns) = (&shape.table, names.join(", "));
     let what = format!(
         "table {table} holds times without a zone ({columns}), which are read as those of the session's zone {zone}"

@@ -2,9 +2,9 @@
 
 use crate::config::TableName;
 
-use crate::outbox::sql::{filled, part, quoted, quoted_table, sql, suffixed};
+use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, without_comments};
 
-const INDEXES: &str = sql!("schema/0002_indexes");
+const INDEXES: &str = schema!("0002_indexes");
 
 /// How the names of our indexes end, in the order of the schema's files.
 pub(super) const INDEX_SUFFIXES: [&str; 6] =
@@ -18,28 +18,28 @@ pub(super) fn create(table: &TableName) -> String {
 
 /// Creates the table, or adds the columns that it lacks.
 pub(super) fn columns(table: &TableName) -> String {
-    named(sql!("schema/0001_event_outbox"), table)
+    named(schema!("0001_event_outbox"), table)
 }
 
 /// Validates the constraint that was added with the columns.
 pub(super) fn validation(table: &TableName) -> String {
-    named(sql!("schema/0007_validation"), table)
+    named(schema!("0007_validation"), table)
 }
 
 /// Sets autovacuum for a queue.
 pub(super) fn autovacuum(table: &TableName) -> String {
-    named(sql!("schema/0003_autovacuum"), table)
+    named(schema!("0003_autovacuum"), table)
 }
 
 /// Builds one index without blocking writers. Cannot run in a transaction.
 pub(super) fn index_create(table: &TableName, suffix: &str) -> String {
-    let all = part(&[INDEXES, sql!("schema/0008_event_id")].concat());
+    let all = without_comments(&[INDEXES, schema!("0008_event_id")].concat());
     let statement = all.split(';').zip(INDEX_SUFFIXES).find(|(_, it)| *it == suffix);
     named(statement.unwrap_or_default().0, table)
 }
 
 pub(super) fn index_drop(table: &TableName, suffix: &str) -> String {
-    filled(sql!("query/index_drop"), &[("index", &quoted_index(table, suffix))])
+    filled(sql::init::INDEX_DROP, &[("index", &quoted_index(table, suffix))])
 }
 
 /// An index's quoted name, in the table's schema.
@@ -49,7 +49,7 @@ pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
 
 /// Creates the table's schema, if its name has one.
 pub(super) fn schema_create(table: &TableName) -> String {
-    let create = |schema: &String| filled(sql!("query/schema_create"), &[("schema", &quoted(schema))]);
+    let create = |schema: &String| filled(sql::init::SCHEMA_CREATE, &[("schema", &quoted(schema))]) + "\n";
     table.schema.as_ref().map(create).unwrap_or_default()
 }
 
@@ -62,14 +62,14 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
     }
     let statement = statement(&TableName { schema: Some(UNKNOWN.into()), name: table.name.clone() });
     filled(
-        sql!("query/in_schema"),
+        sql::init::IN_SCHEMA,
         &[
             ("statement", &statement.replace('%', "%%").replace(&quoted(UNKNOWN), "%1$s")),
             ("outer", &dollar_quote("do", table)),
             ("inner", &dollar_quote("sql", table)),
             ("table_name", &literal(table)),
         ],
-    )
+    ) + "\n"
 }
 
 /// A dollar quote that does not occur in the table's name: `$word$`, else `$word1$`, and so on.

@@ -1,7 +1,6 @@
 //! The functions that writers call: their names, their texts, and whether the database has the current ones.
 
 use postgres::Client;
-use postgres::types::Type;
 
 use crate::config::TableName;
 
@@ -9,14 +8,14 @@ use super::advice::Flaw;
 use super::ddl::dollar_quote;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
-use crate::outbox::sql::{filled, quoted_table, sql, suffixed};
+use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
 
 /// The quotes around a function's body.
 const BODY: &str = "$body$";
 
 /// The append function of the first release. It is never replaced: that release's `init` would try to put it back, and
 /// fail in an application that does not own it.
-const FIRST_APPEND: &str = sql!("schema/0004_append");
+const FIRST_APPEND: &str = schema!("0004_append");
 
 /// A function that `init` makes beside the table.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,9 +70,9 @@ impl Function {
 
     fn text(self) -> &'static str {
         match self {
-            Self::LockKeys => sql!("schema/0009_lock_keys"),
-            Self::AppendOrdered => sql!("schema/0012_append_ordered"),
-            Self::Append | Self::AppendBytes => sql!("schema/0013_append"),
+            Self::LockKeys => schema!("0009_lock_keys"),
+            Self::AppendOrdered => schema!("0012_append_ordered"),
+            Self::Append | Self::AppendBytes => schema!("0013_append"),
         }
     }
 
@@ -115,7 +114,7 @@ impl Function {
         payload: PayloadType,
     ) -> Queried<FunctionState> {
         let signature = self.signature(table);
-        let rows = client.query_typed(sql!("query/append_state"), &[(&signature, Type::TEXT)])?;
+        let rows = client.rows(sql::table::FUNCTION_STATE, values![signature])?;
         let Some(row) = rows.first() else {
             return Ok(if self == Self::Append { FunctionState::Missing } else { FunctionState::Earlier });
         };
@@ -167,9 +166,9 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
 /// An application's own function with the name of the append function.
 pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Flaw>> {
     let ours = Function::Append.signature(&home.table);
-    let rows = client.query_typed(sql!("query/append_overload"), &[(&ours, Type::TEXT)])?;
+    let rows = client.rows(sql::table::FUNCTION_OVERLOAD, values![signature = &ours])?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let theirs: &str = row.try_get(0)?;
+    let theirs: &str = row.try_get("signature")?;
     let what = format!(
         "function {theirs} shares its name with outboxd's, so a call may be ambiguous or reach the wrong one"
     );

@@ -6,7 +6,7 @@ use super::Queried;
 use super::advice::Flaw;
 use super::shape::Shape;
 use super::trial::attempt;
-use crate::outbox::sql::{filled, quoted_table, sql};
+use crate::outbox::sql::{self, filled, quoted_table, values};
 
 /// What to do about unfinished rows with one id.
 pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; give the newer row a new id \
@@ -34,15 +34,15 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Flaw>> {
         return Ok(Vec::new());
     }
     let table = &shape.table;
-    let question = filled(sql!("query/table_bad_ids"), &[("table", &quoted_table(table))]);
+    let question = filled(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
     // A role that may not read the table hears of that elsewhere.
-    let found = attempt(client, &question, &[])?.unwrap_or_default();
+    let found = attempt(client, &question, values![])?.unwrap_or_default();
     let flaws = found.iter().map(|row| {
-        let (which, remedy) = match row.try_get::<_, Option<i64>>(0)? {
+        let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
             Some(id) => (format!("that share the id {id}"), RENUMBER),
             None => ("with a null id".into(), "give each an id, and the column a default"),
         };
-        let count: i64 = row.try_get(1)?;
+        let count: i64 = row.try_get("count")?;
         Ok(Flaw::new("events", format!("table {table}: rows {which} are not sent ({count})"), remedy))
     });
     flaws.collect()

@@ -1,14 +1,13 @@
 //! Which of our indexes the table lacks.
 
 use postgres::Client;
-use postgres::types::Type;
 
 use super::advice::Flaw;
 use super::ddl::{INDEX_SUFFIXES, quoted_index};
 use super::shape::Shape;
 use super::{Queried, init_command};
 use crate::config::TableName;
-use crate::outbox::sql::{quoted_table, sql};
+use crate::outbox::sql::{self, Run, quoted_table, values};
 
 /// How to recognise one of our partial indexes.
 struct PartialIndex {
@@ -50,21 +49,21 @@ pub(super) fn partial() -> Vec<&'static str> {
 /// The suffixes of the indexes that lookups by event id need, and that the table has under no name.
 pub(super) fn for_event_id(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
-    let row =
-        client.query_typed_one(sql!("query/index_event_id"), &[(&quoted_table(&shape.table), Type::TEXT)])?;
-    let served =
-        [("event_id", row.try_get(0)?), ("event_text", column.kind != "character" || row.try_get(1)?)];
+    let row = client.row(sql::table::INDEX_EVENT_ID, values![table = quoted_table(&shape.table)])?;
+    let served = [
+        ("event_id", row.try_get("by_column")?),
+        ("event_text", column.kind != "character" || row.try_get("by_text")?),
+    ];
     Ok(served.into_iter().filter(|(_, is_served)| !is_served).map(|(suffix, _)| suffix).collect())
 }
 
 pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Queried<IndexState> {
     let (index, table) = (quoted_index(table, suffix), quoted_table(table));
-    let rows =
-        client.query_typed(sql!("query/index_state"), &[(&index, Type::TEXT), (&table, Type::TEXT)])?;
+    let rows = client.rows(sql::table::INDEX_STATE, values![index, table])?;
     let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
-    let definition = row.try_get(2)?;
+    let definition = row.try_get("definition")?;
     let fits = INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, it)| *name == suffix && it.fits(definition));
-    Ok(match (row.try_get(0)?, row.try_get(1)?) {
+    Ok(match (row.try_get("is_ours")?, row.try_get("is_valid")?) {
         (false, _) => IndexState::Foreign,
         (true, false) => IndexState::Invalid,
         (true, true) if fits => IndexState::Usable,

@@ -1,14 +1,13 @@
 //! The trigger that notifies relays of commits: its names, its text, and whether the database has the current one.
 
 use postgres::Client;
-use postgres::types::Type;
 
 use super::Queried;
 use super::function::FunctionState;
 use crate::config::TableName;
-use crate::outbox::sql::{filled, quoted, quoted_table, sql, suffixed};
+use crate::outbox::sql::{self, Run, filled, quoted, quoted_table, schema, suffixed, values};
 
-const CREATE: &str = sql!("schema/0006_notify");
+const CREATE: &str = schema!("0006_notify");
 
 /// The quotes around the function's body.
 const BODY: &str = "$body$";
@@ -32,10 +31,9 @@ pub(crate) fn signature(table: &TableName) -> String {
 /// The state of function and trigger together. `table` must have its schema.
 pub(super) fn state(client: &mut Client, table: &TableName) -> Queried<FunctionState> {
     let (signature, name) = (signature(table), quoted_table(table));
-    let rows =
-        client.query_typed(sql!("query/notify_state"), &[(&signature, Type::TEXT), (&name, Type::TEXT)])?;
+    let rows = client.rows(sql::table::NOTIFY_STATE, values![signature, table = &name])?;
     let Some(row) = rows.first() else { return Ok(FunctionState::Missing) };
-    let (found, has_trigger): (&str, bool) = (row.try_get(0)?, row.try_get(1)?);
+    let (found, has_trigger): (&str, bool) = (row.try_get("body")?, row.try_get("has_trigger")?);
     Ok(if has_trigger && CREATE.split(BODY).nth(1) == Some(found) {
         FunctionState::Current
     } else if found.contains("pg_notify('outboxd_'") {

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use postgres::Client;
 use postgres::error::SqlState;
-use postgres::types::Type;
 
 use super::advice::refuse;
 use super::function::{Function, FunctionState};
@@ -20,7 +19,7 @@ use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::Opening;
-use crate::outbox::sql::{filled, quoted_table, sql};
+use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 use crate::shell;
 
 /// How long `init` waits for another one, and for locks on a table in use.
@@ -143,8 +142,8 @@ impl Init<'_> {
     }
 
     fn refuse_long_keys(&mut self) -> Result<()> {
-        let question = filled(sql!("query/index_long_key"), &[("table", &quoted_table(self.table))]);
-        let row: Option<i64> = self.patiently(|client| client.query_typed_one(&question, &[])?.try_get(0))?;
+        let question = filled(sql::table::INDEX_LONG_KEY, &[("table", &quoted_table(self.table))]);
+        let row: Option<i64> = self.patiently(|client| client.value(&question, values![]))?;
         let Some(row) = row else { return Ok(()) };
         let what = format!("table {}: the ordering_key of row {row} is too long for an index", self.table);
         Err(Error::new(Kind::Configuration, what)
@@ -154,17 +153,13 @@ impl Init<'_> {
     /// Sets the session's limits, and waits for other inits.
     fn prepare_session(&mut self) -> Result<()> {
         // A transaction pooler would hand the lock and the limits on to other clients.
-        if !self
-            .patiently(|client| client.query_typed_one(sql!("query/direct"), &[])?.try_get::<_, bool>(0))?
-        {
+        if !self.patiently(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
             return Err(Error::new(Kind::Configuration, "init reaches the database through a pooler")
                 .with_remedy("run it with an address that leads to the server directly"));
         }
-        self.patiently(|client| client.batch_execute(sql!("query/init_begin")))?;
+        self.patiently(|client| client.batch_execute(sql::init::BEGIN))?;
         let (name, started) = (quoted_table(self.table), Instant::now());
-        let lock = |client: &mut Client| {
-            client.query_typed_one(sql!("query/init_lock"), &[(&name, Type::TEXT)])?.try_get::<_, bool>(0)
-        };
+        let lock = |client: &mut Client| client.value::<bool>(sql::init::LOCK, values![table = &name]);
         while !self.patiently(lock)? {
             if started.elapsed() > PATIENCE {
                 let what = format!("another outboxd init has worked on {} for over {PATIENCE:?}", self.table);

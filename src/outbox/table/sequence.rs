@@ -1,12 +1,11 @@
 //! The sequence that gives the table its ids. Logical replication and `copy` move rows and leave it behind.
 
 use postgres::Client;
-use postgres::types::Type;
 
 use super::advice::Suggestion;
 use super::{Queried, init_command};
 use crate::config::TableName;
-use crate::outbox::sql::{filled, quoted_table, sql};
+use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// How a sequence stands to the table's ids.
 pub(crate) struct Sequence {
@@ -61,18 +60,18 @@ impl Sequence {
 /// `None` if the ids come from elsewhere.
 pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Sequence>> {
     let table = quoted_table(table);
-    let rows = client.query_typed(sql!("query/sequence_of"), &[(&table, Type::TEXT)])?;
+    let rows = client.rows(sql::sequence::OF_TABLE, values![table = &table])?;
     let Some(row) = rows.first() else { return Ok(None) };
     let (name, is_readable): (String, bool) = (row.try_get("name")?, row.try_get("is_readable")?);
-    let question = filled(sql!("query/sequence_behind"), &[("sequence", &name), ("table", &table)]);
+    let question = filled(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
     let (falls, id_bytes): (bool, i16) = (row.try_get("falls")?, row.try_get("id_bytes")?);
     let mut ask =
-        |sql: &str| if is_readable && !falls { client.query_typed(sql, &[]) } else { Ok(Vec::new()) };
-    let end = filled(sql!("query/sequence_end"), &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
-    let near_end = ask(&end)?.pop().map(|it| it.try_get(0)).transpose()?;
+        |sql: &str| if is_readable && !falls { client.rows(sql, values![]) } else { Ok(Vec::new()) };
+    let end = filled(sql::sequence::END, &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
+    let near_end = ask(&end)?.pop().map(|it| it.try_get("last_value")).transpose()?;
     let answer = ask(&question)?.pop();
     let has_room = answer.as_ref().map_or(Ok(false), |it| it.try_get("has_room"))?;
     let behind = answer.map(|it| it.try_get("highest")).transpose()?;
-    let advance = filled(sql!("query/sequence_advance"), &[("behind", &question), ("table", &table)]);
+    let advance = filled(sql::sequence::ADVANCE, &[("behind", &question), ("table", &table)]);
     Ok(Some(Sequence { name, is_readable, falls, near_end, behind, advance: has_room.then_some(advance) }))
 }

@@ -2,7 +2,6 @@
 //!
 //! Each session reads them once, so that a missing table or column is one clear line instead of an odd failure.
 
-use postgres::types::Type;
 use postgres::{Client, Row};
 
 use super::advice::{Flaw, refuse};
@@ -10,7 +9,7 @@ use super::{Queried, init_command, missing, trial};
 use crate::config::TableName;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{Fit, quoted_table, sql};
+use crate::outbox::sql::{self, Fit, Run, quoted_table, values};
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];
 const TIMES: &[&str] = &["timestamp with time zone", "timestamp without time zone"];
@@ -84,7 +83,7 @@ impl PayloadType {
     }
 }
 
-/// A row of `table_shape.sql`.
+/// A row of `sql::table::SHAPE`.
 pub(super) struct Column {
     pub(super) name: String,
     /// The base type, without a length.
@@ -149,8 +148,7 @@ impl Shape {
     /// Reads the columns, and refuses a table whose names or types are not an outbox's.
     pub(super) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
         let columns = within_limits(client, begin, "reading the table's columns", |client| {
-            let rows =
-                client.query_typed(sql!("query/table_shape"), &[(&quoted_table(table), Type::TEXT)])?;
+            let rows = client.rows(sql::table::SHAPE, values![table = quoted_table(table)])?;
             rows.iter().map(Column::read).collect()
         })?;
         let shape = Self { table: table.clone(), columns };
@@ -270,10 +268,8 @@ pub(super) struct Home {
 
 impl Home {
     pub(super) fn read(client: &mut Client, table: &TableName) -> Queried<Self> {
-        let row = client.query_typed_one(
-            sql!("query/table_home"),
-            &[(&quoted_table(table), Type::TEXT), (&table.schema, Type::TEXT)],
-        )?;
+        let row =
+            client.row(sql::table::HOME, values![table = quoted_table(table), schema = &table.schema])?;
         Ok(Self {
             table: TableName { schema: row.try_get("schema")?, name: table.name.clone() },
             has_schema: row.try_get("has_schema")?,

@@ -3,14 +3,13 @@
 //! The server evaluates types and constraints on made-up values. Nothing is written, and no trigger runs.
 
 use postgres::error::SqlState;
-use postgres::types::{ToSql, Type};
 use postgres::{Client, Row};
 
 use super::Queried;
 use super::advice::Flaw;
 use super::shape::{Column, Home, Shape, column_names};
 use crate::outbox::connect::failure::{failure, lacks_replica_identity};
-use crate::outbox::sql::{filled, quoted, quoted_table, sql};
+use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
 
 /// The shortest `last_error` that holds the relay's marks, in characters.
 const LAST_ERROR_MIN: usize = 64;
@@ -37,7 +36,7 @@ struct Write {
     values: Vec<(&'static str, Option<String>)>,
 }
 
-/// Mirrors the settle statements, `retry.sql`, `skip.sql` and the append function.
+/// Mirrors the settle statements, `sql::operate::RETRY`, `sql::operate::SKIP` and the append function.
 fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
     let reason = |length: usize| "x".repeat(length.min(shape.last_error_max()));
     let (short, long, limit) = (reason(16), reason(1000), max_failures.to_string());
@@ -125,14 +124,14 @@ struct Objection<'a> {
 pub(crate) fn attempt(
     client: &mut Client,
     statement: &str,
-    parameters: &[(&(dyn ToSql + Sync), Type)],
+    parameters: Values<'_>,
 ) -> Queried<Queried<Vec<Row>>> {
-    client.batch_execute(sql!("query/trial_begin"))?;
+    client.batch_execute(sql::trial::BEGIN)?;
     let is_trouble =
         |code: &SqlState| ["08", "40", "53", "55P03", "57"].iter().any(|it| code.code().starts_with(it));
-    match client.query_typed(statement, parameters) {
+    match client.rows(statement, parameters) {
         Err(error) if error.code().is_none_or(is_trouble) => Err(error),
-        answer => client.batch_execute(sql!("query/trial_end")).map(|()| answer),
+        answer => client.batch_execute(sql::trial::END).map(|()| answer),
     }
 }
 
@@ -152,7 +151,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
             format!("fix it with: alter table {table} alter last_error type text"),
         ));
     }
-    let update = attempt(client, &filled(sql!("query/trial_update"), &[("table", &table)]), &[])?;
+    let update = attempt(client, &filled(sql::trial::UPDATE, &[("table", &table)]), values![])?;
     if let Some(error) = update.err().filter(|it| it.as_db_error().is_some_and(lacks_replica_identity)) {
         let what = "the table is published without a usable replica identity, so it refuses every update";
         let error = failure(what, &error);
@@ -164,9 +163,9 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
 /// A default that the relay never picks up.
 pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Flaw>> {
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
-    let question = filled(sql!("query/trial_status"), &[("default", default), ("type", base)]);
-    let Some(row) = attempt(client, &question, &[])?.unwrap_or_default().pop() else { return Ok(None) };
-    let (table, status): (_, &str) = (&shape.table, row.try_get(0)?);
+    let question = filled(sql::trial::STATUS, &[("default", default), ("type", base)]);
+    let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
+    let (table, status): (_, &str) = (&shape.table, row.try_get("status")?);
     Ok(Some(Flaw::new(
         "status",
         format!(
@@ -211,8 +210,8 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
     if !column.is_restricted {
         return Ok(None);
     }
-    let cast = filled(sql!("query/trial_value"), &[("value", &literal(value)), ("type", &column.declared)]);
-    let refused = attempt(client, &cast, &[])?.err();
+    let cast = filled(sql::trial::VALUE, &[("value", &literal(value)), ("type", &column.declared)]);
+    let refused = attempt(client, &cast, values![])?.err();
     Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
         SqlState::INVALID_TEXT_REPRESENTATION => Some(Obstacle::Enum),
         SqlState::CHECK_VIOLATION | SqlState::NOT_NULL_VIOLATION => Some(Obstacle::Domain),
@@ -228,7 +227,7 @@ fn of_constraints<'a>(
 ) -> Queried<Vec<Objection<'a>>> {
     let mut objections = Vec::new();
     let table = quoted_table(&shape.table);
-    for row in client.query_typed(sql!("query/table_constraints"), &[(&table, Type::TEXT)])? {
+    for row in client.rows(sql::trial::CONSTRAINTS, values![table])? {
         let (names, condition): (Vec<&str>, String) = (row.try_get("columns")?, row.try_get("condition")?);
         let columns: Vec<_> = names.iter().filter_map(|name| shape.column(name)).collect();
         let applies =
@@ -239,8 +238,8 @@ fn of_constraints<'a>(
             let samples = write.row(&columns, |it| if it.is_time() { "'now'" } else { "'1'" });
             let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
             // An error proves nothing: the sample may not fit, or the role may lack a right.
-            let answer = attempt(client, &filled(sql!("query/trial_row"), &values), &[])?.unwrap_or_default();
-            if answer.first().map_or(Ok(false), |it| it.try_get(0))? {
+            let answer = attempt(client, &filled(sql::trial::ROW, &values), values![])?.unwrap_or_default();
+            if answer.first().map_or(Ok(false), |it| it.try_get("refuses"))? {
                 refused.push(write);
             }
         }

@@ -66,7 +66,7 @@ impl Row {
             || (self.status == Status::Failed && self.fail_count >= config.max_failures)
     }
 
-    /// The condition of `due.sql`.
+    /// The condition of `{due}`.
     pub(super) fn is_due(&self, config: &ClaimConfig, now: u64, drain_age: u64) -> bool {
         let is_old = self.status == Status::Failed || self.created_at + micros(config.min_age) <= now;
         let is_tried = self.last_retried_at.is_some_and(|at| at + drain_age >= now);
@@ -75,7 +75,7 @@ impl Row {
                 || (self.available_at.is_none_or(|at| at <= now) && is_old && !is_tried))
     }
 
-    /// The last condition of `held.sql`: a head that is not to be had for a while.
+    /// The last condition of `{held}`: a head that is not to be had for a while.
     pub(super) fn is_held(&self, config: &ClaimConfig, now: u64) -> bool {
         let waits = self.available_at.is_some_and(|at| at > now) && !self.is_over(config, now);
         self.status == Status::Dead || waits
@@ -251,7 +251,7 @@ impl Rows {
         true
     }
 
-    /// `late_lock.sql`, what follows it, and `late_open.sql`.
+    /// `sql::settle::LATE_LOCK`, what follows it, and `sql::settle::LATE_OPEN`.
     pub(super) fn settle_late(&mut self, confirmed: &[Confirmed]) -> Late {
         let (mut late, now) = (Late::default(), self.now);
         for it in confirmed {

@@ -13,6 +13,7 @@ mod refusing_bounds;
 mod restarts;
 mod settling;
 mod silence;
+mod statements;
 mod tls;
 mod zones;
 

@@ -2,15 +2,13 @@
 
 use std::collections::HashSet;
 
-use postgres::types::Type;
-
 use super::Audit;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{DatabaseSession, Opening};
 use crate::outbox::inbox::{check_name, with_inbox_remedy};
-use crate::outbox::operate::query::{Bindings, Fields};
-use crate::outbox::sql::sql;
+use crate::outbox::operate::query::Fields;
+use crate::outbox::sql::{self, Run, Values, values};
 use crate::outbox::{Outbox, describe};
 
 const WHAT: &str = "reading event_inbox";
@@ -46,11 +44,11 @@ impl InboxReader {
             skew: 0.0,
             records_purges: false,
         };
-        let state = reader.row(sql!("query/inbox_state"), Bindings::default().with(0.0, Type::FLOAT8))?;
+        let state = reader.row(sql::inbox::STATE, values![age = 0.0])?;
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
         if reader.has_url {
             // In this order, the time between the two answers can only move events to "not known".
-            let theirs: f64 = reader.row(sql!("query/now"), Bindings::default())?.get("now")?;
+            let theirs: f64 = reader.row(sql::session::NOW, values![])?.get("now")?;
             reader.skew = outbox.now()? - theirs;
         }
         Ok(reader)
@@ -65,8 +63,8 @@ impl InboxReader {
         let (mut after, mut oldest) = (String::new(), None);
         loop {
             let parameters =
-                self.named().with(after, Type::TEXT).with(PAGE_ROWS, Type::INT8).with(wants_ids, Type::BOOL);
-            let page = self.row(sql!("query/inbox_page"), parameters)?;
+                values![consumer = self.consumer.clone(), after, page_rows = PAGE_ROWS, wants_ids];
+            let page = self.row(sql::inbox::PAGE, parameters)?;
             let Some(last) = page.get("last")? else { break };
             after = last;
             let received = page.get::<f64>("oldest")? + self.skew;
@@ -88,8 +86,8 @@ impl InboxReader {
 
     /// Those of these events that the consumer has handled.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
-        let parameters = self.named().with(event_ids, Type::TEXT_ARRAY);
-        self.row(sql!("query/inbox_handled"), parameters)?.get::<Vec<String>>("ids").map(HashSet::from_iter)
+        let parameters = values![consumer = self.consumer.clone(), event_ids];
+        self.row(sql::inbox::HANDLED, parameters)?.get::<Vec<String>>("ids").map(HashSet::from_iter)
     }
 
     /// Up to when the inbox was purged, as far as that was recorded.
@@ -97,18 +95,14 @@ impl InboxReader {
         if !self.records_purges {
             return Ok(None);
         }
-        let purged: Option<f64> = self.row(sql!("query/inbox_purged"), Bindings::default())?.get("purged")?;
+        let purged: Option<f64> = self.row(sql::inbox::PURGED, values![])?.get("purged")?;
         Ok(purged.map(|it| it + self.skew))
     }
 
-    fn named(&self) -> Bindings {
-        Bindings::default().with(self.consumer.clone(), Type::TEXT)
-    }
-
-    fn row(&mut self, text: &'static str, parameters: Bindings) -> Result<Fields> {
+    fn row(&mut self, text: &'static str, parameters: Values<'static>) -> Result<Fields> {
         let answer = self.session.within_limits(WHAT, move |client| {
-            client.batch_execute(sql!("query/walk_begin"))?;
-            Ok(client.query_typed_one(text, &parameters.borrowed()))
+            client.batch_execute(sql::session::BY_INDEX)?;
+            Ok(client.row(text, parameters))
         })?;
         let other = if self.has_url {
             "check the inbox's URL"

@@ -1,0 +1,76 @@
+//! Turns each `sql/TOPIC.sql` into a module with a constant for each statement. `src/outbox/sql/mod.rs` describes the
+//! format. A statement that uses an undeclared parameter, or declares an unused one, fails the build.
+
+#![allow(clippy::print_stdout)]
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::Path;
+use std::{env, fs};
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed=sql");
+    let mut files = fs::read_dir("sql")?.map(|it| it.map(|it| it.path())).collect::<Result<Vec<_>, _>>()?;
+    files.retain(|it| it.extension().is_some_and(|it| it == "sql"));
+    files.sort();
+    let (mut code, mut parts, mut statements) = (String::new(), BTreeMap::new(), Vec::new());
+    for file in files {
+        let topic = file.file_stem().unwrap_or_default().to_string_lossy();
+        let text = fs::read_to_string(&file)?;
+        let lines: Vec<&str> = text.lines().collect();
+        code += &format!("pub(crate) mod {topic} {{\n");
+        for section in lines.chunk_by(|_, next| heading(next).is_none()) {
+            let [first, rest @ ..] = section else { continue };
+            let Some((kind, name)) = heading(first) else { continue };
+            let sql = compile(rest).map_err(|why| format!("{}, {name}: {why}", file.display()))?;
+            if kind == "name" {
+                code += &format!("    pub(crate) const {}: &str = {sql:?};\n", name.to_uppercase());
+                statements.push((format!("{topic}::{name}"), sql));
+            } else if parts.insert(name.to_owned(), sql).is_some() {
+                return Err(format!("{}: there is another part named {name}", file.display()).into());
+            }
+        }
+        code += "}\n";
+    }
+    let out = env::var_os("OUT_DIR").ok_or("OUT_DIR is not set")?;
+    let out = Path::new(&out);
+    fs::write(out.join("topics.rs"), code)?;
+    fs::write(out.join("parts.rs"), format!("&{:?}", Vec::from_iter(parts)))?;
+    // For the test that prepares them all.
+    Ok(fs::write(out.join("statements.rs"), format!("&{statements:?}"))?)
+}
+
+fn heading(line: &str) -> Option<(&str, &str)> {
+    line.strip_prefix("-- ")?.split_once(": ").filter(|(kind, _)| ["name", "part"].contains(kind))
+}
+
+/// Drops the comments, and writes each `$name` as its name and type between NULs. No SQL text can hold a NUL, so nothing
+/// that is filled in later can pass for a parameter.
+fn compile(lines: &[&str]) -> Result<String, String> {
+    if !lines.first().is_some_and(|it| it.starts_with("-- ")) {
+        return Err("it needs a header that says what it is for".into());
+    }
+    let declared: BTreeMap<&str, &str> =
+        lines.iter().filter_map(|it| it.strip_prefix("-- $")?.split(':').next()?.split_once(' ')).collect();
+    let body: Vec<&str> = lines.iter().copied().filter(|it| !it.trim_start().starts_with("--")).collect();
+    let body = body.join("\n");
+    let (mut sql, mut rest, mut unused) = (String::new(), body.trim(), declared.clone());
+    while let Some((before, after)) = rest.split_once('$') {
+        rest = after.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        let name = after.strip_suffix(rest).unwrap_or_default();
+        sql += before;
+        match declared.get(name) {
+            Some(kind) => sql += &format!("\0{name} {kind}\0"),
+            // The end of a regular expression, a dollar quote, or `%1$s` of format().
+            None if name.is_empty() || rest.starts_with('$') || before.ends_with(char::is_numeric) => {
+                sql += &format!("${name}")
+            }
+            None => return Err(format!("declare ${name} in the header: -- ${name} TYPE")),
+        }
+        unused.remove(name);
+    }
+    match unused.keys().next() {
+        Some(name) => Err(format!("${name} is declared and not used")),
+        None => Ok(sql + rest),
+    }
+}

@@ -1,0 +1,97 @@
+-- When an event is due, and which keys are held back. Claims and the operator's commands share these rules.
+
+-- part: state
+-- Why an unfinished event is or is not to be claimed now. This is the only place that decides it.
+--   expired, over_max_age, at_limit   claimed whatever its due time, to be ended unsent
+--   backing_off, scheduled            its available_at has not come
+--   young                             stage 1 still has its chance
+--   tried                             tried during this drain; without this rule a drain could go on for ever
+--   due                               claimed, to be sent
+-- $min_age float8: in seconds
+-- $max_age float8: in seconds, or null
+-- $max_failures int4
+-- $drain_age float8: how long this drain has run, in seconds
+case
+    when expired_at <= statement_timestamp() then 'expired'
+    when status = 'WAITING' and created_at < statement_timestamp() - make_interval(secs => $max_age) then 'over_max_age'
+    when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
+    -- The last attempt is dated in the future. If the clock was set back since, the back-off is void. But a column
+    -- without a zone also reads an hour ahead before summer time ends, and there the back-off must hold. Local
+    -- time tells the two apart.
+    when last_retried_at > statement_timestamp() + interval '1 minute'
+        and (status = 'FAILED' or last_error is not null)
+        and available_at is distinct from 'infinity' then
+        case
+            when last_retried_at > statement_timestamp()::timestamp + interval '1 minute' then 'due'
+            when available_at > statement_timestamp()::timestamp then 'backing_off'
+            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age) then 'tried'
+            else 'due'
+        end
+    when available_at > statement_timestamp() then
+        case
+            -- `retry` clears both columns, so the events that it spreads over time are scheduled.
+            when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then 'backing_off'
+            when status = 'WAITING' and last_error is not null then 'backing_off'
+            else 'scheduled'
+        end
+    -- An application's clock may be a little ahead. An event that is dated further ahead is old enough.
+    when status = 'WAITING'
+        and created_at > statement_timestamp() - make_interval(secs => $min_age)
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age)
+        and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
+    else 'due'
+end
+
+-- part: due
+-- Whether an unfinished event is to be claimed now.
+({state} not in ('backing_off', 'scheduled', 'young', 'tried'))
+
+-- part: candidates
+-- For each key, its first event that may hold the key back: one that is dead or has a due time. A recursive table expression.
+-- Index: the one of such events; one step for each key, however many events the key has.
+-- $keys_max int4
+candidates as (
+    (
+        select (ordering_key collate "C") as key, id, 1 as number
+        from {table}
+        where ordering_key is not null
+            and status in ({holding})
+            and (status = 'DEAD' or available_at is not null)
+        order by (ordering_key collate "C"), id
+        limit 1
+    )
+    union all
+    select later.key, later.id, candidates.number + 1
+    from candidates
+    cross join lateral (
+        select (ordering_key collate "C") as key, id
+        from {table}
+        where ordering_key is not null
+            and status in ({holding})
+            and (status = 'DEAD' or available_at is not null)
+            and (ordering_key collate "C") > candidates.key
+        order by (ordering_key collate "C"), id
+        limit 1
+    ) as later
+    where candidates.number < $keys_max
+)
+
+-- part: held
+-- The keys whose first unfinished event is dead, backs off or is scheduled.
+-- Index: that of `candidates`, and the one on key and id. Locks: none.
+-- Only a hint: `order::unfinished` finds what it misses. It reads one page
+-- when nothing is held, and takes 90 ms for 5,000 keys.
+with recursive {candidates}
+select candidates.key::text
+from candidates
+join {table} as head using (id)
+where (status = 'DEAD' or {state} in ('backing_off', 'scheduled'))
+    and not exists (
+        select
+        from {table} as earlier
+        where (earlier.ordering_key collate "C") = candidates.key
+            and earlier.ordering_key is not null
+            and earlier.status in ({holding})
+            and earlier.id < candidates.id
+    )

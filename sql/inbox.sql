@@ -1,0 +1,88 @@
+-- The consumer's inbox.
+
+-- name: first_time
+-- Writes down that a consumer handles an event, in the caller's transaction; no row when it is written down already.
+-- By the primary key. Waits for another transaction that writes the same: it is the first time if that one is rolled
+-- back.
+-- $consumer text
+-- $event_id text
+insert into event_inbox (consumer, event_id)
+values ($consumer, $event_id)
+on conflict do nothing
+
+-- name: lock
+-- Lets one `init` of the inbox work at a time: `create table if not exists` fails when another one is creating it.
+-- Locks: an advisory one, until the transaction ends; waited for.
+select pg_advisory_xact_lock(hashtextextended('outboxd init event_inbox', 0))
+
+-- name: state
+-- The inbox's time, and whether this role may record a purge: null if an older `init` made the inbox without that table.
+-- Locks: none.
+-- $age float8: how many seconds to go back
+select
+    clock_timestamp() - make_interval(secs => $age) as moment,
+    bool_and(has_table_privilege(to_regclass('event_inbox_purged'), privilege)) as may_record
+from unnest(array['select', 'insert', 'update']) as privilege
+
+-- name: purge
+-- Forgets some of what was received long ago.
+-- Looks through the table. Locks: the rows that it deletes; passes over those that are locked.
+-- $before timestamptz
+-- $rows_max int8
+delete from event_inbox
+where ctid = any(
+    array(
+        select ctid
+        from event_inbox
+        where received_at < $before
+        limit $rows_max
+        for update skip locked
+    )
+)
+
+-- name: purge_record
+-- Records that rows before a time are about to be purged.
+-- Locks: the table's only row.
+-- $before timestamptz
+insert into event_inbox_purged (received_before)
+values ($before)
+on conflict (only_row) do update
+set received_before = greatest(event_inbox_purged.received_before, excluded.received_before)
+
+-- name: purged
+-- Up to when the inbox was purged, in seconds since 1970; null if never.
+-- Locks: none.
+select date_part('epoch', max(received_before)) as purged from event_inbox_purged
+
+-- name: page
+-- One page of a consumer's inbox: where it ends, and its oldest rows.
+-- Index: primary key. Locks: none.
+-- $consumer text
+-- $after text: an event id
+-- $page_rows int8
+-- $wants_ids bool: whether to return all event ids
+with page as materialized (
+    select event_id, received_at
+    from event_inbox
+    where consumer = $consumer and event_id > $after
+    order by event_id
+    limit $page_rows
+)
+select
+    max(event_id) as last,
+    date_part('epoch', min(received_at)::timestamptz) as oldest,
+    array(select event_id from page where received_at = (select min(received_at) from page)) as oldest_ids,
+    array(select event_id from page where $wants_ids) as ids
+from page
+
+-- name: handled
+-- Which of these events a consumer has handled.
+-- Index: primary key. Locks: none.
+-- The LIMIT forces one look-up for each id. Without statistics the planner may read all rows of the consumer.
+-- $consumer text
+-- $event_ids text[]
+select array(
+    select wanted.event_id
+    from unnest($event_ids) as wanted (event_id)
+    cross join lateral (select from event_inbox where consumer = $consumer and event_id = wanted.event_id limit 1) as found
+) as ids

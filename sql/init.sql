@@ -1,0 +1,40 @@
+-- What `init` runs besides the files of `schema/`.
+
+-- name: begin
+-- Prepares init's session. Writers that queue behind its wait for a lock wait a second at most. The role's other limits
+-- must not end an index build; transaction_timeout exists from PostgreSQL 17 on.
+set lock_timeout = '1s';
+set default_transaction_read_only = off;
+set default_transaction_isolation = 'read committed';
+set statement_timeout = 0;
+select set_config('transaction_timeout', '0', false) where current_setting('transaction_timeout', true) is not null
+
+-- name: lock
+-- Takes the lock that lets one `init` work at a time, if it is free. It ends with the session.
+-- Asked for again and again rather than waited for: a session that waits holds a snapshot, and building an index
+-- concurrently waits for all snapshots, so two inits would wait for each other.
+-- $table text: its quoted name
+select pg_try_advisory_lock(hashtextextended('outboxd init ' || $table, 0))
+
+-- name: schema_create
+-- Creates the schema that the table is to live in.
+create schema if not exists {schema};
+
+-- name: in_schema
+-- Fills in the table's schema, so that the function below works under any search path.
+do {outer}
+begin
+execute format({inner}
+{statement}{inner}, (
+    select '"' || replace(nspname, '"', '""') || '"'
+    from pg_class
+    join pg_namespace on pg_namespace.oid = relnamespace
+    where pg_class.oid = to_regclass({table_name})
+));
+end
+{outer};
+
+-- name: index_drop
+-- Makes room for a new index where a concurrent build was interrupted and left an unusable one.
+-- Cannot run in a transaction. Locks: none that keep readers or writers out.
+drop index concurrently if exists {index}

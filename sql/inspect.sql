@@ -1,0 +1,198 @@
+-- What `check` asks. Nothing here writes.
+
+-- name: server
+-- The server's version, the session's role, and whether the server is a standby.
+-- Locks: none.
+select
+    current_setting('server_version') as version,
+    current_setting('server_version_num')::integer as version_number,
+    current_user::text as role,
+    pg_is_in_recovery() as is_standby
+
+-- name: privileges
+-- All tables with a name, and the role's rights on each. The one that the name resolves to comes first.
+-- Reads the catalogue only, and needs no right on the table or its schema. Locks: none.
+-- $schema text: or null
+-- $name text
+-- $read text[]: the columns that a relay reads
+-- $written text[]: those that it writes
+select
+    namespace.nspname::text as schema,
+    $schema is not null or pg_table_is_visible(relation.oid) as is_meant,
+    has_schema_privilege(namespace.oid, 'usage') as may_use_schema,
+    coalesce(known.are_readable, true) as may_read,
+    coalesce(known.are_writable, true) as may_write,
+    has_table_privilege(relation.oid, 'delete') as may_delete,
+    row_security_active(relation.oid) as has_row_security,
+    coalesce(policies.may_read and policies.may_write, false) as has_policy,
+    pg_relation_size(relation.oid) as bytes
+from pg_class as relation
+join pg_namespace as namespace on namespace.oid = relation.relnamespace
+cross join lateral (
+    select
+        bool_and(has_column_privilege(relation.oid, attnum, 'select')) filter (where attname = any($read)) as are_readable,
+        bool_and(has_column_privilege(relation.oid, attnum, 'update')) filter (where attname = any($written)) as are_writable
+    from pg_attribute
+    where attrelid = relation.oid
+        and not attisdropped
+) as known
+cross join lateral (
+    -- With row security, the role needs at least one permissive policy.
+    select bool_or(polcmd in ('r', '*')) as may_read, bool_or(polcmd in ('w', '*')) as may_write
+    from pg_policy
+    where polrelid = relation.oid
+        and polpermissive
+        and exists (select from unnest(polroles) as role where role = 0 or pg_has_role(role, 'usage'))
+) as policies
+where relation.relname = $name
+    and relation.relkind in ('r', 'p', 'v', 'f')
+    and ($schema is null or namespace.nspname = $schema)
+order by 2 desc, 1
+limit 20
+
+-- name: onlookers
+-- The triggers, rules and policies that see a settle, by kind and quoted name. Triggers count if they are enabled, not
+-- internal, and fire on an update of these columns. Policies count if they apply to the role and filter anything. That
+-- includes select policies, because the updated row must pass them.
+-- Reads the catalogue only. Locks: none.
+-- $table text: its quoted name
+-- $written text[]: the columns that a relay writes
+with recursive relation as (
+    select to_regclass($table)::oid as oid, false as is_child
+    union
+    -- Partitions, and what inherits in the old way: the table's rows may be in any of them.
+    select inhrelid, true
+    from relation
+    join pg_inherits on inhparent = relation.oid
+)
+select 'trigger' as kind, quote_ident(tgname) || case when is_child then ' on ' || relation.oid::regclass else '' end as name
+from relation
+join pg_trigger on tgrelid = relation.oid
+where not tgisinternal
+    and tgenabled in ('O', 'A')
+    -- The bit of the events that means UPDATE.
+    and tgtype & 16 <> 0
+    -- On a child only row triggers fire. Leave out a partition's copies of its parent's.
+    and (not is_child or (tgtype & 1 <> 0 and tgparentid = 0))
+    and (
+        cardinality(tgattr::int2[]) = 0
+        or exists (
+            select
+            from pg_attribute
+            where attrelid = tgrelid and attnum = any(tgattr::int2[]) and attname = any($written)
+        )
+    )
+union all
+select 'rule', quote_ident(rulename)
+from pg_rewrite
+where ev_class = to_regclass($table)
+    and ev_enabled in ('O', 'A')
+    and ev_type = '2'
+union all
+select 'policy', quote_ident(polname)
+from pg_policy
+where polrelid = to_regclass($table)
+    and row_security_active(polrelid)
+    and polcmd in ('r', 'w', '*')
+    and exists (select from unnest(polroles) as role where role = 0 or pg_has_role(role, 'usage'))
+    and not (
+        coalesce(pg_get_expr(polqual, polrelid), '') = 'true'
+        and coalesce(pg_get_expr(polwithcheck, polrelid), 'true') = 'true'
+    )
+order by 1 desc, 2
+
+-- name: explain
+-- How the server would do a statement, without doing it.
+-- Locks: the weakest one on the table.
+explain (costs off)
+{statement}
+
+-- name: kinds
+-- Counts the first and the last events of some statuses by type and destination. Texts are grouped and returned as bytes,
+-- whatever their collation is.
+-- Index: the partial one of these statuses, from both ends (see `session::by_index`). Locks: none.
+-- $sample int8: how many events from either end
+-- $kinds_max int8
+-- $left_out int8[]: row ids
+-- $only_delayed bool: whether only events with an x-delay header count
+with seen as (
+    (
+        select id, event_type, exchange, routing_key, headers, ordering_key is null as keyless
+        from {table}
+        where status in ({statuses})
+        order by id
+        limit $sample
+    )
+    union all
+    (
+        select id, event_type, exchange, routing_key, headers, ordering_key is null
+        from {table}
+        where status in ({statuses})
+        order by id desc
+        limit $sample
+    )
+)
+select
+    convert_to(left(coalesce(event_type::text, ''), 256), {wire}) as event_type,
+    convert_to(left(exchange, 256), {wire}) as exchange,
+    convert_to(left(routing_key, 256), {wire}) as routing_key,
+    count(distinct id) as events,
+    count(distinct id) filter (where keyless) as keyless
+from seen
+where case when id = any($left_out) then false else not $only_delayed or strpos(headers::text, '"x-delay"') > 0 end
+group by 1, 2, 3
+order by 4 desc, 1
+limit $kinds_max
+
+-- name: overtaking
+-- One of the first unfinished rows that was created over an hour after the row with the highest id. A sequence that is
+-- behind makes such rows. The hour allows for long transactions.
+-- Index: primary key, and the partial one of unfinished rows. Locks: none.
+select min(id)::bigint
+from (select id, created_at from {table} where status in ('WAITING', 'FAILED') order by id limit 10000) as lowest
+where created_at <= statement_timestamp()
+    and created_at > (select created_at + interval '1 hour' from {table} order by id desc limit 1)
+
+-- name: strays
+-- Among the newest rows: those without a known status, and unfinished ones dated over a minute ahead. For each, a count and the
+-- lowest id.
+-- Index: primary key, and the partial one of unfinished rows. Locks: none.
+select *
+from (
+    select count(*) as without_status, min(id)::bigint as first_without_status
+    from (select id, status from {table} order by id desc limit 100000) as newest
+    where {status} is null
+) as without_status
+cross join (
+    select count(*) as future, min(id)::bigint as first_future
+    from (select id, created_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit 100000) as newest
+    where created_at > statement_timestamp() + interval '1 minute'
+) as future
+
+-- name: page
+-- The next ids of events with these statuses.
+-- Index: the partial one of these statuses. Locks: none.
+-- $first_id int8
+select outbox.id::bigint
+from {table} as outbox
+where status in ({statuses}) and outbox.id >= $first_id
+order by outbox.id
+limit 1000
+
+-- name: readable
+-- Reads what the messages of rows need, and fails if a value is damaged or cannot be had as UTF-8.
+-- Index: primary key. Locks: none.
+-- $ids int8[]
+-- $seconds float8: after which it reads no further row
+select sum(
+    octet_length(convert_to(concat_ws(' ', event_id, event_type, ordering_key, headers, exchange, routing_key), 'UTF8'))
+    + octet_length(convert_to(concat(payload), 'UTF8'))
+)
+from {table}
+where id = any($ids) and clock_timestamp() < statement_timestamp() + make_interval(secs => $seconds)
+
+-- name: event_id
+-- A row's event id, as bytes.
+-- Index: primary key. Locks: none.
+-- $id int8
+select convert_to(left(coalesce(event_id::text, ''), 256), {wire}) as event_id from {table} where id = $id

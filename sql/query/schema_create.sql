@@ -1,3 +1,0 @@
--- Creates the schema that the table is to live in.
-create schema if not exists {schema};
-

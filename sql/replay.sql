@@ -1,0 +1,85 @@
+-- What a replay fetches, and its checkpoint.
+
+-- name: sizes
+-- How many bytes these rows bring into memory.
+-- Index: primary key. Locks: none.
+-- $ids int8[]
+select id::bigint, {size} as size
+from {table} as outbox
+where id = any($ids)
+order by outbox.id
+
+-- name: fetch
+-- Fetches those of these rows that are still PUBLISHED.
+-- Index: primary key. Locks: none.
+-- $ids int8[]
+select {fetched}
+from {table} as outbox, (select true as fits) as always
+where outbox.id = any($ids) and status::text = 'PUBLISHED'
+order by outbox.id
+
+-- name: lock
+-- Lets one replay at a time send from an outbox to a queue.
+-- Locks: an advisory one, waited for until lock_timeout. It belongs to the transaction, so it works through a pooler.
+-- $table text: its quoted name
+-- $vhost text
+-- $queue text
+-- $idle_ms text: claim_max_idle
+select
+    set_config('idle_in_transaction_session_timeout', $idle_ms, true),
+    pg_advisory_xact_lock(hashtextextended(concat_ws(' ', 'outboxd replay', to_regclass($table)::oid, $vhost, $queue), 0))
+
+-- name: table
+-- Whether this role may keep bookmarks; null if their table is missing.
+-- Locks: none.
+-- $table text: its quoted name
+select bool_and(has_table_privilege(to_regclass($table), privilege)) as is_usable
+from unnest(array['select', 'insert', 'update', 'delete']) as privilege
+
+-- name: table_lock
+-- Lets one replay at a time create the bookmarks' table: `create table if not exists` fails beside another one.
+-- Locks: an advisory one, until the transaction ends; waited for.
+select pg_advisory_xact_lock(hashtextextended('outboxd init replays', 0))
+
+-- name: read
+-- The bookmark of an unfinished replay.
+-- Index: primary key. Locks: none.
+-- $vhost text
+-- $queue text
+-- $selection text
+select date_part('epoch', began_at) as began, after_id, last_id, refused, held_back, held_keys
+from {replays}
+where (vhost, queue, selection) = ($vhost, $queue, $selection)
+
+-- name: save
+-- Writes a replay's bookmark.
+-- Index: primary key. Locks: its row.
+-- $vhost text
+-- $queue text
+-- $selection text
+-- $began float8: in seconds since 1970
+-- $after_id int8
+-- $last_id int8
+-- $refused int8
+-- $held_back int8
+-- $held_keys text[]
+insert into {replays} (vhost, queue, selection, began_at, after_id, last_id, refused, held_back, held_keys)
+values ($vhost, $queue, $selection, to_timestamp($began), $after_id, $last_id, $refused, $held_back, $held_keys)
+on conflict (vhost, queue, selection) do update
+set began_at = excluded.began_at, after_id = $after_id, last_id = $last_id,
+    refused = $refused, held_back = $held_back, held_keys = $held_keys
+
+-- name: finish
+-- Deletes the bookmark of a replay that has ended.
+-- Index: primary key. Locks: its row.
+-- $vhost text
+-- $queue text
+-- $selection text
+delete from {replays} where (vhost, queue, selection) = ($vhost, $queue, $selection)
+
+-- name: forget
+-- Deletes all bookmarks of a queue that is gone.
+-- Index: primary key. Locks: their rows.
+-- $vhost text
+-- $queue text
+delete from {replays} where (vhost, queue) = ($vhost, $queue)

@@ -1,0 +1,231 @@
+-- The table and its server as a whole, for `status`, the metrics and the status page.
+
+-- name: counts
+-- How many events have which status. A status that is none of ours may be unreadable, so a row that has it is named.
+-- Scans the table. Locks: none.
+select {status} as status, events, example
+from (select status, count(*) as events, min(id)::bigint as example from {table} group by status) as counted
+
+-- name: unfinished_counts
+-- How many events wait, have failed, and are dead.
+-- Index: the one of unfinished rows, and that of refused ones; finished rows, however many, are not looked at.
+-- Locks: none.
+select unfinished.waiting, unfinished.failed, dead.events as dead
+from (
+    select
+        count(*) filter (where status = 'WAITING') as waiting,
+        count(*) filter (where status = 'FAILED') as failed
+    from {table}
+    where status in ('WAITING', 'FAILED')
+) as unfinished
+cross join (
+    select count(*) as events
+    from {table}
+    where status = 'DEAD'
+) as dead
+
+-- name: backlog_begin
+-- Makes the backlog be counted by hashing, whatever the statistics say. A sort would go to disk, and a nested loop would
+-- compare every event with every blocked key.
+-- For the transaction, as a pooler drops settings of the session.
+set local enable_sort = off;
+set local enable_nestloop = off;
+set local enable_mergejoin = off;
+set local jit = off
+
+-- name: backlog
+-- The unfinished events, counted by their state and by whether an earlier event of their key holds them back.
+-- Index: the one of unfinished rows, and the one of keys. Locks: none, so what a relay is sending counts as due.
+-- $min_age float8
+-- $by_key bool: whether to look at keys
+with blockers as materialized (
+    select (ordering_key collate "C") as key, min(id) as blocker
+    from {table}
+    where $by_key and ordering_key is not null and status in ({holding}) and (status = 'DEAD' or not {due})
+    group by 1
+),
+counted as (
+    select
+        {state} as state,
+        coalesce(id > blockers.blocker, false) as held,
+        count(*) as events,
+        min(nullif(
+            greatest(
+                available_at,
+                case
+                    when status = 'FAILED' then last_retried_at
+                    when created_at <= statement_timestamp() then created_at + make_interval(secs => $min_age)
+                end
+            ),
+            '-infinity'
+        )) as due_at,
+        min(created_at) filter (
+            where status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) and isfinite(created_at)
+        ) as refused_at
+    from {table}
+    left join blockers on $by_key and blockers.key = (ordering_key collate "C")
+    where status in ('WAITING', 'FAILED')
+    group by 1, 2
+)
+select
+    state,
+    held,
+    events,
+    greatest({age due_at}, 0) as due_for,
+    case when refused_at is not null then greatest({age refused_at}, 0) end as refused_age
+from counted
+
+-- name: has_due
+-- Whether any event is due and not held back: it has no key, or is the first of its key.
+-- `held` saves a look into the index for each event of a blocked key.
+-- Index: the one of unfinished rows, up to the first such event; the one of keys. Locks: none.
+select true
+from {table} as outbox
+where status in ('WAITING', 'FAILED')
+    and {due}
+    and case
+        when ordering_key is null then true
+        when (ordering_key::text collate "C") in ({held}) then false
+        else id = (
+            select head.id
+            from {table} as head
+            where (head.ordering_key collate "C") = outbox.ordering_key and head.status in ({holding})
+            order by head.id
+            limit 1
+        )
+    end
+order by id
+limit 1
+
+-- name: blocked_keys
+-- The events that block their keys: dead ones and those that back off, then scheduled ones, the longest blocked first.
+-- Index: the one of refused events, so that many scheduled events cannot hide them; that of `candidates`; the one of keys.
+-- Locks: none. Returns at least one row.
+-- $keys_max int4: how many candidates and how many refused events to look at
+-- $heads_max int8: how many events to return
+-- $depth_max int8: how many events to count behind each
+with recursive {candidates},
+refused as materialized (
+    select (ordering_key collate "C") as key
+    from {table}
+    where status in ('FAILED', 'DEAD')
+    order by id
+    limit $keys_max
+),
+unfinished as not materialized (
+    select
+        id,
+        (ordering_key collate "C") as key,
+        status,
+        {state} as state,
+        last_error is not null as has_error,
+        coalesce(last_retried_at, created_at) as since
+    from {table}
+    where status in ({holding})
+),
+blocked as materialized (
+    select head.*
+    from (select key from refused union select key from candidates) as keys
+    cross join lateral (select * from unfinished where key = keys.key order by id limit 1) as head
+    where case
+        when head.status = 'DEAD' then true
+        when head.state not in ('backing_off', 'scheduled') then false
+        -- An event that `retry` has scheduled only waits for its turn.
+        when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
+        else exists (select from unfinished where key = head.key and id > head.id)
+    end
+)
+select
+    totals.more,
+    totals.blocked,
+    head.id::bigint,
+    {age head.since} as age,
+    (select count(*) from (select from unfinished where key = head.key and id > head.id limit $depth_max) as behind) as depth
+from (
+    select
+        (select count(*) >= $keys_max from refused) or (select count(*) >= $keys_max from candidates) as more,
+        (select count(*) from blocked) as blocked
+) as totals
+left join (select * from blocked order by status = 'WAITING', since, id limit $heads_max) as head on true
+order by head.status = 'WAITING', head.since, head.id
+
+-- name: old_snapshots
+-- What keeps vacuum from removing the dead rows of this database: sessions, prepared transactions and replication
+-- slots with an old snapshot. No query texts, they may hold data.
+-- Reads the server's own views. Without the rights of pg_read_all_stats other users' sessions show no times.
+-- $seconds float8: the least age
+-- $transactions int8: the least age of those whose time is not visible
+with held as (
+    select
+        'session' as kind,
+        pid::text as name,
+        application_name as application,
+        extract(epoch from clock_timestamp() - xact_start)::float8 as seconds,
+        age(backend_xmin)::bigint as transactions,
+        state
+    from pg_stat_activity
+    where backend_xmin is not null
+        and pid <> pg_backend_pid()
+        and (datid = (select oid from pg_database where datname = current_database()) or datid is null)
+        -- Vacuum's own snapshot does not hold vacuum back.
+        and backend_type is distinct from 'autovacuum worker'
+    union all
+    select
+        'prepared transaction',
+        left(gid, 200),
+        null,
+        extract(epoch from clock_timestamp() - prepared)::float8,
+        age(transaction)::bigint,
+        null
+    from pg_prepared_xacts
+    where database = current_database()
+    union all
+    select 'replication slot', slot_name::text, null, null, age(xmin)::bigint, null
+    from pg_replication_slots
+    where xmin is not null
+)
+select kind, name, nullif(application, '') as application, seconds, transactions, state
+from held
+where seconds >= $seconds or (seconds is null and transactions >= $transactions)
+order by seconds desc nulls last, transactions desc
+limit 20
+
+-- name: server
+-- What the operator wants to know of the server.
+-- A read-only default does not count: the relay opens its transactions READ WRITE.
+-- Locks: none.
+select
+    current_setting('server_version') as version,
+    pg_is_in_recovery() as is_standby
+
+-- name: peers
+-- Shows other relays what this one knows about itself, and compares that with what they show.
+-- Returns a row for each other session: who it is, and for each fact whether it is the same.
+-- $table text: its quoted name
+-- $facts text[]
+-- $application_name text: what the session was opened with, or null to only look
+--
+-- Locks: a shared advisory one for each fact, never waited for, until the session ends. Its first key stands for the
+-- table and the fact's place, its second for the value. Every role may read pg_locks.
+-- Behind a pooler the locks would outlive the relay, so none is taken. A pooler opens the server's sessions under
+-- another application_name or none, and changes it with SET.
+with facts as (
+    select place, hashtext('outboxd relay ' || to_regclass($table)::oid || ' ' || place) as key, hashtext(fact) as value
+    from unnest($facts) with ordinality as given (fact, place)
+), shown as materialized (
+    select count(pg_try_advisory_lock_shared(key, value))
+    from facts
+    where exists (
+        select from pg_settings where name = 'application_name' and source = 'client' and setting = $application_name::name
+    )
+), others as (
+    select pid, array_agg(objid = value::oid order by place) as same
+    from pg_locks join facts on classid = key::oid
+    where locktype = 'advisory' and objsubid = 2 and pid <> pg_backend_pid()
+        and database = (select oid from pg_database where datname = current_database())
+    group by pid
+)
+select concat('session ', pid, ' of ' || usename, ' from ' || host(client_addr)) as who, same
+from shown left join others on true left join pg_stat_activity using (pid)
+order by pid
+limit 1000

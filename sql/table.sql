@@ -1,0 +1,177 @@
+-- What the catalog says of the table: columns, indexes and functions.
+
+-- name: shape
+-- The table's columns. A domain counts as its base type.
+-- No rows if there is no such table. Reads the catalogue. Printing an expression takes the weakest lock on the table, so
+-- this waits behind DDL.
+-- $table text: its quoted name
+select
+    attname::text as name,
+    format_type(type.oid, null) as kind,
+    format_type(atttypid, atttypmod) as declared,
+    concat(format_type(type.oid, base.typmod), ' collate ' || nullif(attcollation, 0)::regcollation) as base,
+    -- A domain over an enum cannot be compared with a literal.
+    type.typcategory = 'S' or (type.typtype = 'e' and type.oid = atttypid) as holds_words,
+    type.typtype = 'e' or type.oid <> atttypid as is_restricted,
+    case when type.oid in ('varchar'::regtype, 'bpchar'::regtype) and base.typmod > 4 then base.typmod - 4 end as length,
+    attnotnull as is_not_null,
+    attname = 'id' and exists (
+        select
+        from pg_index
+        where indrelid = attrelid and indisunique and indisvalid and indnkeyatts = 1 and indkey[0] = attnum and indpred is null
+    ) as is_unique,
+    (
+        select min(oid::regclass::text)
+        from pg_inherits
+        join pg_class on oid = inhrelid
+        where attname = 'id' and inhparent = attrelid and not relispartition
+    ) as child,
+    attgenerated <> '' or attidentity <> '' as is_generated,
+    coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default_value,
+    -- The statuses that an enum, or a CHECK that looks like a list of statuses, does not mention. Only a hint.
+    array(
+        select status
+        from unnest(array['FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED']) as status
+        where attname = 'status' and case
+            when type.typtype = 'e' then not exists (select from pg_enum where enumtypid = type.oid and enumlabel = status)
+            else checks.sql like all (array['%''WAITING''%', '%''PUBLISHED''%'])
+                and strpos(checks.sql, quote_literal(status)) = 0
+        end
+    ) as unlisted
+from pg_attribute
+left join pg_attrdef on adrelid = attrelid and adnum = attnum
+cross join lateral (
+    with recursive layer (oid, typmod) as (
+        select atttypid, atttypmod
+        union all
+        select typbasetype, typtypmod from layer join pg_type using (oid) where typtype = 'd'
+    )
+    select oid, typmod from layer
+) as base
+join pg_type as type on type.oid = base.oid and type.typtype <> 'd'
+cross join lateral (
+    select string_agg(pg_get_constraintdef(oid), ' ') as sql
+    from pg_constraint
+    where attname = 'status' and conrelid = attrelid and contype = 'c' and attnum = any(conkey)
+) as checks
+where attrelid = to_regclass($table) and attnum > 0 and not attisdropped
+order by attnum
+
+-- name: home
+-- Where the table is, or would be created, and what kind of relation it is.
+-- Always one row. Reads the catalogue only.
+-- $table text: its quoted name
+-- $schema text: if the name has one
+select
+    coalesce(nspname::text, $schema, current_schema()::text) as schema,
+    -- `create schema if not exists` needs the right to create one even if it exists.
+    $schema is null or to_regnamespace(quote_ident($schema)) is not null as has_schema,
+    case
+        when relkind = 'p' then 'partitioned'
+        when relkind in ('v', 'm') then 'a view'
+        when relkind = 'f' then 'a foreign table'
+        when relkind <> 'r' then 'not a table'
+    end as unsupported,
+    coalesce(reloptions::text like '%autovacuum%', false) as has_autovacuum,
+    -- The bits mean: for each row (1), before (2), update (16).
+    exists (
+        select from pg_trigger where tgrelid = relation and tgtype & 19 = 19 and tgenabled in ('O', 'A')
+    ) as rewrites_updates
+from to_regclass($table) as relation
+left join pg_class on pg_class.oid = relation
+left join pg_namespace on pg_namespace.oid = relnamespace
+
+-- name: bad_ids
+-- Among the newest unfinished rows: the lowest id that several have, and null if some have none. With how many.
+-- Index: the partial ones on id. Locks: none.
+select distinct on (id is null) id::bigint, count(*)
+from (
+    (select id from {table} where status in ('WAITING', 'FAILED') order by id desc limit 100000)
+    union all
+    (select id from {table} where status = 'DEAD' order by id desc limit 100000)
+) as unfinished
+group by id
+having id is null or count(*) > 1
+order by id is null, 1
+
+-- name: index_state
+-- Whether an index belongs to the table, whether it is valid, and its definition.
+-- No rows when nothing of that name exists. Reads the catalogue only.
+-- $index text: its quoted name
+-- $table text: its quoted name
+select
+    coalesce(index.indrelid = to_regclass($table), false) as is_ours,
+    coalesce(index.indisvalid, false) as is_valid,
+    coalesce(substring(pg_get_indexdef(relation.oid) from ' USING (.*)$'), '') as definition
+from pg_class as relation
+left join pg_index as index on index.indexrelid = relation.oid
+where relation.oid = to_regclass($index)
+
+-- name: index_event_id
+-- Whether some usable index begins with event_id, and whether one begins with event_id as text.
+-- Reads the catalogue only.
+-- $table text: its quoted name
+select
+    coalesce(bool_or(indkey[0] = attnum), false) as by_column,
+    coalesce(bool_or(indkey[0] = 0 and pg_get_expr(indexprs, indrelid) = '(event_id)::text'), false) as by_text
+from pg_index
+join pg_attribute on attrelid = indrelid and attname = 'event_id'
+join pg_class on pg_class.oid = indexrelid
+join pg_am on pg_am.oid = relam
+where indrelid = to_regclass($table)
+    and indisvalid
+    and indpred is null
+    and indcollation[0] = attcollation
+    and amname in ('btree', 'hash')
+
+-- name: index_long_key
+-- The first row whose key is too long for our indexes. A B-tree entry takes a third of a page, after compression.
+-- Reads the whole table, as the index build would. Locks: none.
+select min(id)::bigint
+from only {table}
+where status in ('WAITING', 'FAILED', 'DEAD')
+    -- Less the headers and the id: 2684 bytes with the usual pages.
+    and pg_column_size(ordering_key) > (select current_setting('block_size')::integer / 3 - 46)
+
+-- name: function_state
+-- Describes the function that has the name of one of ours.
+-- No rows if there is none. Reads the catalogue only.
+-- $signature text: with quoted names
+select
+    prosrc as body,
+    coalesce(proconfig::text like '%search_path=%', false) as has_path,
+    -- It is ours, for a table that has since been renamed or moved.
+    target is not null and to_regclass(target) is null as is_orphan,
+    target
+from pg_proc
+cross join coalesce(
+    substring(prosrc from 'kind (".*")[.]event_type%type;'),
+    substring(prosrc from 'outbox constant regclass := [$]name[0-9]*[$](".*")[$]name[0-9]*[$];')
+) as target
+where oid = to_regprocedure($signature)
+
+-- name: function_overload
+-- Another function with the name of one of ours, whose calls may fit ours too: they have two to nine arguments.
+-- Reads the catalogue only.
+-- $signature text: of ours, with quoted names
+select other.oid::regprocedure::text as signature
+from pg_proc as ours
+join pg_proc as other using (proname, pronamespace)
+where ours.oid = to_regprocedure($signature)
+    and other.oid <> ours.oid
+    and other.pronargs >= ours.pronargs - ours.pronargdefaults
+    and other.pronargs - other.pronargdefaults <= ours.pronargs
+limit 1
+
+-- name: notify_state
+-- The text of the trigger's function, and whether the trigger that calls it is there and enabled for ordinary sessions.
+-- No rows when there is no such function. Reads the catalogue only.
+-- $signature text: the function's, with quoted names
+-- $table text: its quoted name
+select prosrc as body, exists (
+    select
+    from pg_trigger
+    where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
+) as has_trigger
+from pg_proc
+where oid = to_regprocedure($signature)

@@ -1,0 +1,102 @@
+//! Every statement of `sql/`, prepared on a real server with the types that its header declares.
+
+use outboxd::postgres::types::Type;
+
+use crate::world::World;
+
+type Texts = &'static [(&'static str, &'static str)];
+
+const STATEMENTS: Texts = include!(concat!(env!("OUT_DIR"), "/statements.rs"));
+const PARTS: Texts = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
+
+/// A sample for each placeholder that the code fills in. `topic::name` stands for that statement. A key may begin with
+/// `topic.`, and then holds for that topic only.
+const SAMPLES: Texts = &[
+    ("append", "outbox_append"),
+    ("applies", "{retryable} and {published_within}"),
+    ("behind", "sequence::behind"),
+    ("beyond", ">"),
+    ("channel", "outboxd"),
+    ("claim_max_idle_ms", "1"),
+    ("column", "payload"),
+    ("condition", "n > 0"),
+    ("default", "'NEW'"),
+    ("direction", "asc"),
+    ("ends", "{recent}"),
+    ("first", "1 as n"),
+    ("function", "outbox_lock_keys"),
+    ("holding", "'WAITING'"),
+    ("id_bytes", "8"),
+    ("index", "event_outbox_keys"),
+    ("init.statement", "select"),
+    ("inner", "$inner$"),
+    ("last", "max"),
+    ("last_error_max", "100"),
+    ("lock", "claim::backlog"),
+    ("loose_ids", "true"),
+    ("milliseconds", "1"),
+    ("outer", "$outer$"),
+    ("over_max_age", "false"),
+    ("payload_text", "payload"),
+    ("payload_type", "text"),
+    ("replays", "event_outbox_replays"),
+    ("schema", "app"),
+    ("second", "2"),
+    ("sequence", "event_outbox_id_seq"),
+    ("share", "1"),
+    ("statement", "claim::walk"),
+    ("statuses", "'DEAD'"),
+    ("table", "event_outbox"),
+    ("table_name", "'event_outbox'"),
+    ("time_zone", "default"),
+    ("type", "text"),
+    ("value", "'x'"),
+];
+
+#[test]
+fn the_server_prepares_every_statement_with_its_declared_parameters() {
+    let mut world = World::new();
+    for arguments in [&["init", "--inbox", "--print"][..], &["replay", "--print-schema"]] {
+        let schema = world.outboxd(arguments).stdout;
+        world.client.batch_execute(&schema).unwrap();
+    }
+    let mut refused = Vec::new();
+    for (name, text) in STATEMENTS {
+        let text = filled(text, name.split_once("::").unwrap().0);
+        // The server prepares one command at a time.
+        let commands = if text.starts_with("do ") { vec![&*text] } else { text.split(";\n").collect() };
+        for command in commands {
+            let (mut sql, mut types) = (String::new(), Vec::new());
+            for (place, piece) in command.split('\0').enumerate() {
+                if place % 2 == 0 {
+                    sql += piece;
+                    continue;
+                }
+                let kind = piece.split_once(' ').unwrap().1;
+                let oid = world.client.query_one("select $1::text::regtype::oid", &[&kind]).unwrap().get(0);
+                types.push(Type::from_oid(oid).unwrap());
+                sql += &format!("${}", types.len());
+            }
+            match world.client.prepare_typed(&sql, &types) {
+                Ok(prepared) => assert_eq!(prepared.params(), types, "{name}"),
+                Err(error) => refused.push(format!("{name}: {}", error.as_db_error().unwrap())),
+            }
+        }
+    }
+    assert!(STATEMENTS.len() > 100);
+    assert!(refused.is_empty(), "a new placeholder needs a sample in {}: {refused:#?}", file!());
+}
+
+fn filled(text: &str, topic: &str) -> String {
+    let find = |texts: Texts, name: &str| texts.iter().find(|it| it.0 == name).map(|it| it.1);
+    let Some((before, after)) = text.split_once('{') else { return text.into() };
+    let (placeholder, rest) = after.split_once('}').unwrap_or_default();
+    let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
+    match find(SAMPLES, &format!("{topic}.{name}")).or(find(PARTS, name)).or(find(SAMPLES, name)) {
+        Some(value) => {
+            let value = find(STATEMENTS, value).unwrap_or(value).replace("{column}", column);
+            [before, &filled(&value, topic), &filled(rest, topic)].concat()
+        }
+        None => [before, "{", &filled(after, topic)].concat(),
+    }
+}
