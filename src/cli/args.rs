@@ -11,9 +11,9 @@ use outboxd::config::{Group, SETTINGS, Setting};
 use super::enqueue::{self, Enqueue};
 use super::once::{self, Once};
 use super::operate::{self, Operate};
-use super::secrets::may_be_secret;
 use super::settings::CONFIG;
 use super::{check, config};
+use crate::text::may_be_secret;
 
 /// A command line that was understood.
 #[derive(Debug)]

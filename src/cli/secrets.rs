@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use outboxd::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
+use crate::text::may_be_secret;
+
 /// Where systemd puts a service's credentials.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
@@ -111,11 +113,6 @@ pub(super) fn read(path: &Path, name: &str, origin: Origin) -> io::Result<Vec<Gi
 /// Why a file cannot be read. These errors never quote its content.
 pub(super) fn why(error: &io::Error) -> String {
     format!("cannot read it: {error}")
-}
-
-/// Whether a text may be a server's address, given in the wrong place.
-pub(super) fn may_be_secret(text: &str) -> bool {
-    text.contains("://") || text.contains("password")
 }
 
 /// A path for a message; hidden if it may be a secret.

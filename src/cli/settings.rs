@@ -12,6 +12,7 @@ use outboxd::config::{
 use super::installed::{self, Access};
 use super::logging;
 use super::secrets::{self, Secrets, why};
+use crate::text::may_be_secret;
 
 /// Collects the given values, and has one of the library's `from_given` constructors read them.
 ///
@@ -230,7 +231,7 @@ impl Gathered {
     fn add_file(&mut self, given_as: &str, path: &Path) {
         let shown = path.to_string_lossy();
         // A URL in the wrong place may hold a password.
-        let shown = if shown.contains("://") { "(hidden)".into() } else { shown };
+        let shown = if may_be_secret(&shown) { "(hidden)".into() } else { shown };
         let unread = |error| Problem::new(format!("{given_as} {shown:?}"), why(&error));
         let parsed = read_text(path, FILE_MAX)
             .map_err(|error| Problems(vec![unread(error)]))

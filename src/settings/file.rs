@@ -14,6 +14,9 @@ use super::setting::{RouteKey, Setting};
 
 const ABOVE: &str = "put settings above the first [[route]]";
 
+/// Most top-level keys: far more than there are settings.
+const KEYS_MAX: usize = 200;
+
 /// Reads the text of a configuration file in TOML; `path` is only what problems call it.
 ///
 /// # Errors
@@ -21,7 +24,12 @@ const ABOVE: &str = "put settings above the first [[route]]";
 /// below a `[[route]]`.
 pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>), Problems> {
     let document = DeTable::parse(text).map_err(|error| Problems(vec![syntax(text, path, &error)]))?;
-    let mut file = File { text, path, problems: Vec::new() };
+    if document.get_ref().len() > KEYS_MAX {
+        let why = format!("has more than {KEYS_MAX} top-level keys; is it outboxd's configuration?");
+        return Err(Problems(vec![Problem::new(path.escape_debug(), why)]));
+    }
+    let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
+    let mut file = File { line_ends, path, problems: Vec::new() };
     let (mut given, mut routes) = (Vec::new(), Vec::new());
     for (key, value) in file.in_order(document.get_ref()) {
         if key.get_ref() == "route" {
@@ -31,7 +39,7 @@ pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>
         let known = Setting::named(key.get_ref()).is_some();
         given.extend(file.entry(key, value, known, str::to_owned));
     }
-    if file.problems.is_empty() { Ok((given, routes)) } else { Err(Problems(file.problems)) }
+    if file.problems.is_empty() { Ok((given, routes)) } else { Err(Problems::first_of(file.problems)) }
 }
 
 fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
@@ -41,12 +49,13 @@ fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     };
     let before = text.get(..span.start).unwrap_or(text);
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
-    let subject = format!("{} line {} column {column}", path.escape_debug(), line(text, &span));
+    let line = before.matches('\n').count() + 1;
+    let subject = format!("{} line {line} column {column}", path.escape_debug());
     let is_setting_in_route = text.get(span.clone()).and_then(Setting::named).is_some()
         && before.lines().any(|line| line.trim_start().starts_with("[["));
     // The character at the error first: a valid string before it may hold another.
     let at_error = text.get(span.start..).unwrap_or_default().chars().take(1);
-    let in_line = text.lines().nth(line(text, &span) - 1).unwrap_or_default().trim_start_matches('\u{feff}');
+    let in_line = text.lines().nth(line - 1).unwrap_or_default().trim_start_matches('\u{feff}');
     match at_error.chain(in_line.chars()).find_map(lookalike) {
         Some(stray) => Problem::new(subject, format!("{}; the line holds {stray}", error.message())),
         // `exchange` and `routing_key` are settings and keys of a route.
@@ -57,16 +66,11 @@ fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     }
 }
 
-/// The line that `span` begins in, counted from 1.
-fn line(text: &str, span: &Range<usize>) -> usize {
-    text.bytes().take(span.start).filter(|byte| *byte == b'\n').count() + 1
-}
-
 type Key<'d> = Spanned<DeString<'d>>;
 type Value<'d> = Spanned<DeValue<'d>>;
 
 struct File<'d> {
-    text: &'d str,
+    line_ends: Vec<usize>,
     path: &'d str,
     problems: Vec<Problem>,
 }
@@ -80,7 +84,8 @@ impl<'d> File<'d> {
     }
 
     fn origin(&self, span: &Range<usize>) -> Origin {
-        Origin::File { path: self.path.into(), line: Some(line(self.text, span)) }
+        let line = self.line_ends.partition_point(|end| *end < span.start) + 1;
+        Origin::File { path: self.path.into(), line: Some(line) }
     }
 
     /// One key and its value. A list or table is a problem. Under an unknown name it passes, so that the name is reported.

@@ -90,7 +90,7 @@ pub(super) const COMMAND: Form<Option<String>> = Form {
     placeholder: "COMMAND",
     expected: "none, or a shell command whose first line of output is the password",
     parse: |text, _| match text.trim() {
-        "" | "none" => Ok(None),
+        text if text.is_empty() || text.eq_ignore_ascii_case("none") => Ok(None),
         text if text.contains('\0') => Err(None),
         // The shell would take it for a letter, and its complaint would not show it.
         text => match text.chars().find_map(lookalike) {
@@ -117,7 +117,8 @@ pub(super) const TIME_ZONE: Form<Option<String>> =
     });
 
 pub(super) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
-    one_of(text, &[("on", true), ("true", true), ("off", false), ("false", false)])
+    let (on, off) = (["on", "true", "yes", "1"], ["off", "false", "no", "0"]);
+    one_of(text, &[on.map(|it| (it, true)), off.map(|it| (it, false))].concat())
 });
 
 pub(super) const ON_DEAD: Form<OnDead> = Form::new("WHAT", "block or skip", |text, _| {
@@ -160,8 +161,9 @@ pub(super) const MEDIA_TYPE: Form<String> =
         bare(text, |text| (1..=SHORT_STRING_MAX).contains(&text.len()).then(|| text.into()))
     });
 
-pub(super) const UNROUTABLE: Form<Unroutable> =
-    Form::new("WHAT", "fail or accept", |text, _| bare(text, |text| Unroutable::parse(text).ok()));
+pub(super) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accept", |text, _| {
+    bare(text, |text| Unroutable::parse(&text.to_ascii_lowercase()).ok())
+});
 
 /// humantime 2.4 panics if nanoseconds carry the sum of a duration's parts past `u64::MAX` seconds
 /// (`18446744073709551615s 1000ms`). Eleven digits in all stay below that, even in years. So do 32 parts of ten digits.
@@ -202,13 +204,13 @@ pub(super) fn within<T: PartialOrd>(
 /// `none`, or what `parse` reads.
 pub(super) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Parsed<Option<T>> {
     match text.trim() {
-        "none" => Ok(None),
+        text if text.eq_ignore_ascii_case("none") => Ok(None),
         text => parse(text).map(Some),
     }
 }
 
 fn one_of<T: Copy>(text: &str, choices: &[(&str, T)]) -> Parsed<T> {
-    bare(text.trim(), |text| choices.iter().find(|(word, _)| *word == text).map(|(_, value)| *value))
+    bare(text.trim(), |text| choices.iter().find(|it| it.0.eq_ignore_ascii_case(text)).map(|it| it.1))
 }
 
 /// A whole number in decimal digits alone: no sign, no separators.
@@ -226,11 +228,11 @@ pub(super) fn parse_size(text: &str) -> Option<usize> {
     let text = text.trim();
     let unit_at = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at_checked(unit_at)?;
-    let unit: usize = match unit.trim_start() {
-        "B" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
+    let unit: usize = match unit.trim_start().to_ascii_lowercase().as_str() {
+        "b" => 1,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
         _ => return None,
     };
     number.parse::<usize>().ok()?.checked_mul(unit)
@@ -337,7 +339,7 @@ mod tests {
             ("MiB", None),
             ("8MB", None),
             ("8M", None),
-            ("8mib", None),
+            ("8mib", Some(8_388_608)),
             ("8MiB/s", None),
             ("-8MiB", None),
             ("+8MiB", None),
@@ -382,8 +384,13 @@ mod tests {
 
     #[test]
     fn a_limit_may_be_none() {
-        let cases =
-            [("none", Some(None)), (" none ", Some(None)), ("5", Some(Some(5))), ("None", None), ("", None)];
+        let cases = [
+            ("none", Some(None)),
+            (" none ", Some(None)),
+            ("5", Some(Some(5))),
+            ("None", Some(None)),
+            ("", None),
+        ];
         for (text, expected) in cases {
             assert_eq!(
                 or_none(text, |text| within(text, "1", "9", parse_count::<u32>)).ok(),

@@ -5,6 +5,13 @@ use std::fmt;
 use super::setting::Setting;
 use super::table::SETTINGS;
 use crate::config::is_libpq_variable;
+use crate::text::{cut, names_password};
+
+/// Most characters of a name or a value that a problem shows.
+pub(super) const SHOWN_MAX: usize = 80;
+
+/// Most problems that are listed.
+const PROBLEMS_MAX: usize = 50;
 
 /// One value that was given, under the name that its origin uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +61,7 @@ impl Origin {
 
     /// Names `what` and its place in one line, such as `window in outboxd.toml line 3`.
     pub(super) fn place(&self, what: &str) -> String {
+        let what = cut(what, SHOWN_MAX);
         let what = what.escape_debug();
         match self {
             Self::Code | Self::Flag | Self::Environment | Self::VariableFile => what.to_string(),
@@ -109,6 +117,17 @@ impl fmt::Display for Problem {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 
+impl Problems {
+    /// The first of these, and how many more there are.
+    pub(super) fn first_of(mut problems: Vec<Problem>) -> Self {
+        if problems.len() > PROBLEMS_MAX {
+            let more = problems.drain(PROBLEMS_MAX..).count();
+            problems.push(Problem::new("errors that are not shown", more));
+        }
+        Self(problems)
+    }
+}
+
 impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, problem) in self.0.iter().enumerate() {
@@ -125,10 +144,8 @@ impl std::error::Error for Problems {}
 
 /// The given value that wins for this setting.
 pub(super) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
-    given
-        .iter()
-        .filter(|given| setting_of(given).is_some_and(|setting| setting.name == name))
-        .max_by_key(|given| given.origin.rank())
+    let setting = Setting::named(name)?;
+    given.iter().filter(|it| setting.spelled(&it.origin) == it.name).max_by_key(|it| it.origin.rank())
 }
 
 impl Setting {
@@ -160,10 +177,19 @@ pub(super) fn is_fallback(given: &Given) -> bool {
     given.origin == Origin::Environment && is_libpq_variable(&given.name)
 }
 
-/// Whether a text is an address with a password in it.
-pub(super) fn holds_login(text: &str) -> bool {
+/// Whether it is one of the variables that Kubernetes sets for a service whose name begins with `outboxd`.
+pub(super) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
+    let is_port =
+        name.ends_with("_PORT") && matches!(value.split_once("://"), Some(("tcp" | "udp" | "sctp", _)));
+    let is_numbered = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(char::is_numeric));
+    let is_service = name.ends_with("_SERVICE_HOST") || name.contains("_SERVICE_PORT");
+    *origin == Origin::Environment && (is_port || is_numbered || is_service)
+}
+
+/// Whether a text is an address, even an invalid one, with a password in it.
+pub(super) fn holds_password(text: &str) -> bool {
     let login = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
-    login.is_some_and(|(login, _)| login.contains(':'))
+    login.is_some_and(|(login, _)| login.contains(':')) || (text.contains('=') && names_password(text))
 }
 
 /// Where each value that is not a default comes from, in the order of the settings, such as `--workers` or `window in
@@ -179,11 +205,6 @@ pub fn origins(given: &[Given]) -> Vec<String> {
 pub fn exposed_flags(given: &[Given]) -> Vec<&'static Setting> {
     let flags = given.iter().filter(|it| it.origin == Origin::Flag && holds_password(&it.value));
     flags.filter_map(setting_of).filter(|setting| setting.is_url()).collect()
-}
-
-/// Whether an address, even an invalid one, may hold a password.
-fn holds_password(text: &str) -> bool {
-    text.contains("password") || holds_login(text)
 }
 
 #[cfg(test)]
@@ -225,6 +246,7 @@ mod tests {
             ("postgres://u:p@h:x/d", true),
             ("amqp://u:a@b@h", true),
             ("host=h password=p", true),
+            ("Host=h;Pwd = p", true),
             ("postgres://h/d?password=p", true),
             ("postgres://u@h:5432/d", false),
             ("postgres://h:5432/d", false),

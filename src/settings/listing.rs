@@ -4,6 +4,7 @@ use super::given::{Given, GivenRoute, effective, is_fallback};
 use super::read::Values;
 use super::table::{ROUTE_KEYS, SETTINGS};
 use crate::config::Database;
+use crate::text::may_be_secret;
 use crate::{outbox, publisher};
 
 const HIDDEN: &str = "(hidden)";
@@ -72,12 +73,7 @@ impl InEffect {
         let value = winner.map(|it| match it.value.as_str() {
             text @ ("" | "none") => text,
             // An address under the wrong name may hold a password.
-            text if is_secret
-                || text.contains("://")
-                || (text.contains("password") && text.contains('=')) =>
-            {
-                HIDDEN
-            }
+            text if is_secret || may_be_secret(text) => HIDDEN,
             text => text,
         });
         Self {

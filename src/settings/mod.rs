@@ -156,7 +156,7 @@ impl From<Config> for Parts {
 /// What `build` makes, unless there are problems before or after it.
 fn checked<T>(mut problems: Vec<Problem>, build: impl FnOnce(&mut Vec<Problem>) -> T) -> Result<T, Problems> {
     let value = build(&mut problems);
-    if problems.is_empty() { Ok(value) } else { Err(Problems(problems)) }
+    if problems.is_empty() { Ok(value) } else { Err(Problems::first_of(problems)) }
 }
 
 #[cfg(test)]

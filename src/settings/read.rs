@@ -5,7 +5,10 @@ use std::time::Duration;
 use std::{fmt, mem};
 
 use super::form::{EXCHANGE, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
-use super::given::{Given, GivenRoute, Problem, effective, holds_login, is_fallback, setting_of};
+use super::given::{
+    Given, GivenRoute, Problem, SHOWN_MAX, effective, holds_password, is_fallback, is_service_link,
+    setting_of,
+};
 use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
 use super::sources::Password;
@@ -15,6 +18,7 @@ use crate::config::{
 };
 use crate::outbox;
 use crate::route::{CONTENT_TYPE, Destination, Route, Template, Unroutable};
+use crate::text::{cut, may_be_secret};
 
 /// Everything that was read. A command takes the sections that it uses, and reports only their problems.
 pub(super) struct Values {
@@ -254,14 +258,14 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
 
 /// Refuses a URL with a password in a setting that is no secret, because such values appear in logs.
 fn without_login<T>(text: &str, value: T) -> Parsed<T> {
-    if holds_login(text) {
+    if holds_password(text) {
         return Err(Some("an address with a password belongs in database_url or amqp_url".into()));
     }
     Ok(value)
 }
 
 fn unknown_name(given: &Given) -> Option<Problem> {
-    if setting_of(given).is_some() || is_fallback(given) || given.is_path() {
+    if setting_of(given).is_some() || is_fallback(given) || is_service_link(given) || given.is_path() {
         return None;
     }
     if let Some(stray) = given.name.chars().find_map(lookalike) {
@@ -288,19 +292,10 @@ fn malformed(subject: String, why: Option<String>, form: &str) -> Problem {
     }
 }
 
-/// Most characters of a value that a problem shows.
-const SHOWN_MAX: usize = 80;
-
 /// A value in quotes, on one line. One that looks like a server's address may hold a password and was put
 /// under the wrong name, so it stays hidden.
 fn shown(value: &str) -> String {
-    if value.contains("://") || value.contains("password") {
-        return "(hidden)".into();
-    }
-    match value.char_indices().nth(SHOWN_MAX) {
-        Some((end, _)) => format!("{:?}...", value.get(..end).unwrap_or_default()),
-        None => format!("{value:?}"),
-    }
+    if may_be_secret(value) { "(hidden)".into() } else { format!("{:?}", cut(value, SHOWN_MAX)) }
 }
 
 /// The least similarity (Jaro-Winkler, 0 to 1) that counts as a typo.
@@ -309,7 +304,7 @@ const NEAR: f64 = 0.85;
 /// The known name that `written` was probably meant to be. The common prefix is left out,
 /// or every variable would be near to every other.
 fn nearest(written: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    let written = written.trim_start_matches('-').replace('-', "_").to_lowercase();
+    let written = cut(written, SHOWN_MAX).trim_start_matches('-').replace('-', "_").to_lowercase();
     let written = written.strip_prefix("outboxd_").unwrap_or(&written);
     known
         .map(|name| (strsim::jaro_winkler(written, name), name))
@@ -354,7 +349,7 @@ mod tests {
             ("amqp://user:hunter2@host", "(hidden)".into()),
             ("host=db password=hunter2", "(hidden)".into()),
             (&eighty, format!("{eighty:?}")),
-            (&more, format!("{eighty:?}...")),
+            (&more, format!("\"{eighty}...\"")),
         ];
         for (value, expected) in cases {
             assert_eq!(shown(value), expected);

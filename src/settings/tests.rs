@@ -235,8 +235,8 @@ fn who_listens_sends_at_once_unless_told_otherwise() {
     assert_eq!(age(&[(file(1), "listen", "true")]), 0);
     assert_eq!(age(&[(file(1), "listen", "false")]), 30);
     let wrong =
-        problems(&[(Origin::Flag, "--listen", "yes"), (file(3), "listen_url", "mysql://u:hunter2@h")]);
-    assert!(wrong.contains("--listen \"yes\": expected on or off"), "{wrong}");
+        problems(&[(Origin::Flag, "--listen", "maybe"), (file(3), "listen_url", "mysql://u:hunter2@h")]);
+    assert!(wrong.contains("--listen \"maybe\": expected on or off"), "{wrong}");
     assert!(wrong.contains("listen_url in o.toml line 3") && !wrong.contains("hunter2"), "{wrong}");
     let code = Config::new(DB, MQ).unwrap().listening();
     assert!(code.listen && code.claim.min_age.is_zero());
