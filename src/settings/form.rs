@@ -76,7 +76,7 @@ pub(super) const DATABASE_URL: Form<Secret> =
     Form::url("a PostgreSQL URL or key=value text, such as postgres://user@host:5432/database", database_url);
 
 pub(super) const LISTEN_URL: Form<Option<Secret>> =
-    Form::url("none, or the like of database_url", |text, fallbacks| {
+    Form::url("none, or a URL as for database_url", |text, fallbacks| {
         or_none(text, |it| database_url(it, fallbacks))
     });
 

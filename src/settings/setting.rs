@@ -45,12 +45,12 @@ impl Group {
     pub fn title(self) -> &'static str {
         match self {
             Self::Servers => "Servers",
-            Self::Pace => "Pace",
+            Self::Pace => "Polling",
             Self::Claim => "Claim",
             Self::Publish => "Publish",
             Self::Failures => "Failures",
             Self::Log => "Log",
-            Self::Watching => "Watching",
+            Self::Watching => "Monitoring",
         }
     }
 }

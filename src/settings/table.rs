@@ -27,73 +27,73 @@ settings! {
             AMQP_URL => broker.url;
         table = "event_outbox", "the outbox, as [schema.]table",
             TABLE => database.table, table;
-        time_zone = "none", "zone of times that are stored without one",
+        time_zone = "none", "zone of timestamps without time zone",
             TIME_ZONE => database.time_zone;
-        open_timeout = "10s", "longest wait for a usable session",
+        open_timeout = "10s", "timeout for connecting and logging in",
             duration!("1s" to "5m", like "10s") => database.open_timeout, broker.open_timeout;
         database_password_command = "none", "prints the password for each database session",
             COMMAND => database_password.command;
         database_password_lifetime = "none", "its validity; reused for half of that",
             duration!(none or "1s" to "30d", like "15m") => database_password.lifetime;
-        amqp_password_command = "none", "prints the password for each broker session",
+        amqp_password_command = "none", "prints the password for each broker connection",
             COMMAND => amqp_password.command;
-        amqp_password_lifetime = "none", "its validity; the session is replaced in time",
+        amqp_password_lifetime = "none", "its validity; the relay reconnects in time",
             duration!(none or "1s" to "30d", like "1h") => amqp_password.lifetime;
     }
     Pace {
-        interval = "30s", "beat of the fixed rate",
+        interval = "30s", "poll interval",
             duration!("10ms" to "24h", like "30s, 500ms or 3m") => interval;
         min_age = "30s", "age at which a WAITING event is due",
             duration!("0s" to "30d", like "30s") => claim.min_age;
         max_age = "none", "age at which a WAITING event expires",
             duration!(none or "1s" to "3650d", like "3m or 1d") => claim.max_age;
-        grace = "10s", "longest time from SIGTERM to the end",
+        grace = "10s", "shutdown timeout after SIGTERM",
             duration!("1s" to "10m", like "10s") => grace;
         listen = "off", "a commit wakes the relay; min_age is 0s then",
             SWITCH => listen;
-        listen_url = "none", "where it listens, if not at database_url",
+        listen_url = "none", "URL for LISTEN, if not database_url",
             LISTEN_URL => listen_url;
         listen_password_command = "none", "prints the password for listen_url",
             COMMAND => listen_password.command;
     }
     Claim {
-        batch_rows = "2000", "most events that a claim grows to",
+        batch_rows = "2000", "max. events per claim (one locked batch)",
             count!(usize, "1" to "10000") => claim.batch_rows;
-        batch_bytes = "8MiB", "most payload in one claim",
+        batch_bytes = "8MiB", "max. payload bytes per claim",
             size!("1KiB" to "256MiB", like "8MiB") => claim.batch_bytes;
-        claim_max_idle = "60s", "the server ends a claim idle this long",
+        claim_max_idle = "60s", "idle-in-transaction timeout of a claim",
             duration!("5s" to "1h", like "60s") => database.claim_max_idle;
     }
     Publish {
         workers = "2", "publishing threads, a channel each",
             count!(usize, "1" to "32") => broker.workers;
-        window = "256", "most unconfirmed messages per channel",
+        window = "256", "max. unconfirmed messages per channel",
             count!(usize, "1" to "10000") => broker.window;
-        window_bytes = "4MiB", "most unconfirmed bytes per channel",
+        window_bytes = "4MiB", "max. unconfirmed bytes per channel",
             size!("1KiB" to "64MiB", like "4MiB") => broker.window_bytes;
-        publish_timeout = "15s", "longest wait for the next confirm",
+        publish_timeout = "15s", "timeout for a publisher confirm",
             duration!("1s" to "10m", like "15s") => broker.publish_timeout;
         payload_max = "16MiB", "largest payload that is sent",
             size!("1KiB" to "512MiB", like "16MiB") => routing.payload_max, claim.payload_max;
-        exchange = "", "where events go that no route names",
+        exchange = "", "exchange for events that match no route",
             EXCHANGE => routing.fallback.exchange;
         routing_key = "{event_type}", "their routing key",
             ROUTING_KEY => routing.fallback.routing_key;
     }
     Failures {
-        max_failures = "3", "refusals until an event is DEAD",
+        max_failures = "3", "failed attempts until an event is DEAD",
             count!(u32, "1" to "1000") => retry.max_failures, claim.max_failures;
         on_dead = "block", "what a DEAD event does to its ordering key",
             ON_DEAD => claim.on_dead;
-        backoff_base = "30s", "first longest wait after a refusal; doubles",
+        backoff_base = "30s", "first retry delay, at most; doubles",
             duration!("1ms" to "24h", like "30s") => retry.backoff_base;
-        backoff_max = "10m", "longest wait after any refusal",
+        backoff_max = "10m", "maximum retry delay",
             duration!("1ms" to "24h", like "10m") => retry.backoff_max;
         retention = "none", "age at which finished events are purged",
             duration!(none or "1s" to "3650d", like "30d") => retention;
     }
     Log {
-        log_format = "text", "what lines of the log look like",
+        log_format = "text", "log format",
             LOG_FORMAT => log_format;
     }
     Watching {
