@@ -151,12 +151,19 @@ impl Session {
     /// # Errors
     /// The connection is lost.
     pub fn queue_depth(&mut self, queue: &str) -> Result<Result<Option<u32>, String>, Error> {
-        let mut depth = None;
+        Ok(self.queue_counts(queue)?.map(|counts| counts.map(|(ready, _)| ready)))
+    }
+
+    /// The numbers of a queue's ready messages and of its consumers, if the broker tells them.
+    #[allow(clippy::type_complexity)]
+    pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
+        let mut counts = None;
         let presence = self.ask(|channel| {
-            depth = channel.queue_declare_passive(queue)?.declared_message_count();
+            let queue = channel.queue_declare_passive(queue)?;
+            counts = queue.declared_message_count().zip(queue.declared_consumer_count());
             Ok(())
         })?;
-        Ok(presence.into_result().map(|()| depth))
+        Ok(presence.into_result().map(|()| counts))
     }
 
     /// Makes the next check of a missing exchange ask again.

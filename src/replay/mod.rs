@@ -81,6 +81,11 @@ pub struct Replayed {
     /// Those of the skipped that may be lost: the queue is not seen to hold so many. Counted only for
     /// [named](Rows::named) rows, or if the interrupted run began over a day ago.
     pub unaccounted: u64,
+    /// Messages that left the queue during this run while it had no consumer: it overflowed, or was purged or replaced.
+    /// Messages that expired or were fetched with `basic.get` count too.
+    pub dropped: u64,
+    /// Messages that left the queue while its consumers were behind. The broker does not say who took them.
+    pub maybe_dropped: u64,
     /// Listed rows that are left for the next replay, because they come after the end of the interrupted one.
     pub postponed: u64,
     /// Why it did not reach its end. A dry run says why it would not begin, and still counts.
@@ -131,9 +136,9 @@ impl Replay {
 }
 
 impl Replayed {
-    /// Whether it reached its end with no event refused, postponed or unaccounted for.
+    /// Whether it reached its end with no event refused, dropped, postponed or unaccounted for.
     pub fn is_complete(&self) -> bool {
-        self.stopped.is_none() && self.refused == 0 && self.postponed == 0 && self.unaccounted == 0
+        self.stopped.is_none() && self.refused + self.dropped + self.postponed + self.unaccounted == 0
     }
 }
 

@@ -44,6 +44,8 @@ struct Run<'a> {
     /// Whether the bookmark is stored, by this run or an interrupted one.
     has_begun: bool,
     is_queue_gone: bool,
+    /// The queue's ready messages and consumers at the last look, and how many events had been sent by then.
+    seen: (Option<(u32, u32)>, u64),
     /// How many events were read from the outbox.
     fetched: u64,
     /// When the rate lets the next window go.
@@ -66,15 +68,15 @@ pub(super) fn run(
         session.close(CLOSE_MAX);
         return Ok(Replayed { stopped: Some(Stopped::AnotherReplay), ..Replayed::default() });
     }
-    let depth = session.queue_depth(&replay.queue)?;
-    if depth.is_err() && !replay.dry_run {
+    let counts = session.queue_counts(&replay.queue)?;
+    if counts.is_err() && !replay.dry_run {
         outbox.forget_queue(&name)?;
     }
-    let depth = depth.map_err(|why| no_queue(&replay.queue, &why))?;
+    let counts = counts.map_err(|why| no_queue(&replay.queue, &why))?;
     let (stored, fresh) = (outbox.bookmark(&name)?, span(replay, outbox)?);
     let (was_stored, stored) = (stored.is_some(), stored.filter(|_| !replay.restart));
     let resumed = stored.as_ref().map(|it| Duration::from_secs((fresh.began - it.span.began) as u64));
-    let Start { bookmark, objection, skipped_max } = Start::new(replay, stored, fresh, depth);
+    let Start { bookmark, objection, skipped_max } = Start::new(replay, stored, fresh, counts.map(|it| it.0));
     let Bookmark { span, refused, held_back, .. } = bookmark;
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
@@ -91,6 +93,7 @@ pub(super) fn run(
         bookmark,
         has_begun: resumed.is_some(),
         is_queue_gone: false,
+        seen: (counts, 0),
         fetched: 0,
         next_window,
         waves: 0,
@@ -265,7 +268,7 @@ impl Run<'_> {
             let ready = window.ready(self.replay, self.config, &self.bookmark.held_keys, fetched.elapsed());
             let count = ready.len();
             if count == 0 {
-                return Ok(());
+                return if self.replay.dry_run { Ok(()) } else { self.count_dropped() };
             }
             if self.replay.dry_run {
                 self.replayed.sent += count as u64;
@@ -294,6 +297,24 @@ impl Run<'_> {
                 self.pause_until(Instant::now() + NACK_PAUSE)?;
             }
         }
+    }
+
+    /// A queue that drops its head confirms every message, so only its length shows a loss.
+    fn count_dropped(&mut self) -> Result<()> {
+        let (Some((was_ready, had_consumers)), was_sent) = self.seen else { return Ok(()) };
+        let counts = self.session.queue_counts(&self.replay.queue)?.map_err(|why| {
+            self.is_queue_gone = true;
+            no_queue(&self.replay.queue, &why)
+        })?;
+        let Some((ready, consumers)) = counts else { return Ok(()) };
+        let left = (u64::from(was_ready) + self.replayed.sent - was_sent).saturating_sub(ready.into());
+        if consumers == 0 && had_consumers == 0 {
+            self.replayed.dropped += left;
+        } else if ready > 0 || was_ready > 0 {
+            self.replayed.maybe_dropped += left;
+        }
+        self.seen = (counts, self.replayed.sent);
+        Ok(())
     }
 
     /// The next outcome; no fate for a nack. What would hit all other events too is an error.

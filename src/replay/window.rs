@@ -3,13 +3,17 @@
 //! As in a drain, an event leaves only after the one before it of its key is confirmed.
 
 use std::collections::{BTreeSet, HashSet};
+use std::mem::{replace, take};
 use std::time::Duration;
 
 use super::Replay;
 use crate::config::{Config, OnDead};
 use crate::event::{Event, Outcome, Payload};
-use crate::message::{Message, POSSIBLE_DUPLICATE};
+use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 use crate::outbox::Refetched;
+
+/// The headers with the exchange and the routing key of the event's first message.
+const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];
 
 /// What became of an event.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,13 +93,20 @@ fn message(
     if expires_in == Some(Duration::ZERO) {
         return Err(Fate::Expired);
     }
-    let (exchange, routing_key) = (Some(String::new()), Some(replay.queue.clone()));
-    let event = Event { exchange, routing_key, expires_in, ..event.clone() };
-    let mut message =
-        Message::of(&event, payload.clone(), &config.routing).map_err(|it| match it.outcome {
-            Outcome::Refused(why) | Outcome::Invalid(why) => Fate::Refused(why),
-            other => Fate::Refused(format!("{other:?}")),
-        })?;
+    let of = |routing_key| {
+        Message::of(&Event { routing_key, expires_in, ..event.clone() }, payload.clone(), &config.routing)
+    };
+    // Today's route may have no routing key for an old event, and a replay needs none.
+    let made = of(event.routing_key.clone()).or_else(|_| of(Some(String::new())));
+    let mut message = made.map_err(|it| match it.outcome {
+        Outcome::Refused(why) | Outcome::Invalid(why) => Fate::Refused(why),
+        other => Fate::Refused(format!("{other:?}")),
+    })?;
+    let origin = [take(&mut message.exchange), replace(&mut message.routing_key, replay.queue.clone())];
+    message.headers.extend(ORIGIN.map(String::from).into_iter().zip(origin.map(Into::into)));
+    if check_frame(&message, FRAME_MAX).is_err() {
+        message.headers.retain(|name, _| !ORIGIN.contains(&name.as_str()));
+    }
     // Whatever its route accepts, a queue that is gone must be noticed.
     message.mandatory = true;
     // The default exchange would deliver it to the queues that these headers name.

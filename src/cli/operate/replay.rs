@@ -3,6 +3,7 @@
 mod guards;
 mod ids;
 mod input;
+mod lines;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -39,7 +40,7 @@ pub(super) fn command() -> Command {
     filter::of_published(command, "filter_id")
         .arg(
             ids.help_heading("Which events")
-                .help("the output of audit --json, or one id a line; - is standard input"),
+                .help("the output of audit --json, one id a line, or CSV; - is standard input"),
         )
         .after_help(examples(
             "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
@@ -69,8 +70,9 @@ fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Ex
     if let Some(why) = filter::refuse_times(&replay.filter) {
         return Ok(report::usage(why));
     }
-    if replay.filter.is_empty() && !asked.contains_id("ids") {
-        guards::refuse_piped_input();
+    // With `--id` or `--key`, the input is usually that of a `while read` loop around the command.
+    if !["ids", "filter_id", "filter_key"].iter().any(|it| asked.contains_id(it)) {
+        guards::refuse_input();
     }
     if !replay.dry_run {
         guards::explain_signals();
@@ -97,6 +99,7 @@ fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Ex
     } else {
         summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
     }
+    warn_of_drops(&replay.queue, &replayed);
     stopped.iter().for_each(|it| print::error(&it.1));
     Ok(match (replayed.is_complete(), not_found) {
         (false, _) => Exit::Incomplete,
@@ -145,6 +148,20 @@ fn say_if_resumed(replayed: &Replayed) {
     }
 }
 
+fn warn_of_drops(queue: &str, Replayed { dropped, maybe_dropped, .. }: &Replayed) {
+    if *dropped > 0 {
+        print::error(format_args!(
+            "queue {queue:?} dropped messages ({dropped}) while it had no consumer: it has a length limit or a TTL, was \
+             purged or replaced, or is read with basic.get; start its consumer, then audit and replay again with --rate"
+        ));
+    } else if *maybe_dropped > 0 {
+        print::error(format_args!(
+            "warning: the consumers of queue {queue:?} fell behind; if it has a length limit or was replaced, it may \
+             have dropped messages: audit again when it is empty"
+        ));
+    }
+}
+
 /// A word for scripts, and a sentence for people.
 fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
     let (word, why) = match stopped {
@@ -178,6 +195,8 @@ fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
         "refused": replayed.refused,
         "held_back": replayed.held_back,
         "refusals": Value::from_iter(replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why }))),
+        "dropped": replayed.dropped,
+        "maybe_dropped": replayed.maybe_dropped,
         "postponed": replayed.postponed,
         "skipped": replayed.skipped,
         "unaccounted": replayed.unaccounted,

@@ -55,7 +55,7 @@ fn what_a_deleted_queue_lost_is_found_and_sent_to_it_alone() {
 #[test]
 fn a_message_is_as_it_was_first_sent_and_cc_reaches_nobody() {
     let mut shop = Shop::with(1);
-    let (_, other) = fan_out(&shop);
+    let (exchange, other) = fan_out(&shop);
     let headers =
         json!({ "trace": { "n": [1, true] }, "x-outboxd-priority": 5, "CC": [other], "BCC": [other] });
     shop.set(&format!("status = 'WAITING', published_at = null, payload = ' é,1', headers = '{headers}'"));
@@ -64,6 +64,8 @@ fn a_message_is_as_it_was_first_sent_and_cc_reaches_nobody() {
     shop.run(0, REPLAY);
     first.headers.remove("CC").unwrap();
     first.headers.insert("x-outboxd-possible-duplicate".into(), AmqpValue::Boolean(true));
+    first.headers.insert("x-outboxd-original-exchange".into(), AmqpValue::LongString(exchange));
+    first.headers.insert("x-outboxd-original-routing-key".into(), AmqpValue::LongString("order.paid".into()));
     let expected = [Message { exchange: String::new(), routing_key: shop.queue.clone(), ..first }];
     assert_eq!(format!("{:?}", shop.take()), format!("{expected:?}"));
     assert_eq!(shop.world.broker.queue_len(&other), 0);
@@ -174,8 +176,6 @@ fn slips_on_the_command_line_are_named() {
     }
     shop.says(74, &format!("{AUDIT} --key none --metrics-file /dev/null/a"), &["/dev/null/a"]);
     shop.says(64, &format!("{REPLAY} --ids 5"), &["file \"5\"", "use --id"]);
-    shop.says(64, &format!("echo 2 | {REPLAY}"), &["add --ids -"]);
-    shop.json(0, &format!("true | {REPLAY}"), json!({ "sent": 2 }));
 }
 
 #[test]
@@ -185,4 +185,81 @@ fn a_signal_ends_it_with_advice() {
     shop.world.broker.drain(&shop.queue, 1, DEADLINE);
     replay.signal("TERM");
     assert!(replay.wait(DEADLINE).stderr.contains("goes on from here"));
+}
+
+#[test]
+fn ids_are_read_as_people_have_them_or_nothing_is_sent() {
+    let shop = Shop::with(4);
+    let line = |input: &str| format!("printf -- '{input}' | {REPLAY} --ids -");
+    for input in [
+        r"\xef\xbb\xbfe2\r\ne3\r\n",
+        r#"\xef\xbb\xbf{"events": [{"id": 2, "event_id": "e2"}, {"id": 3, "event_id": "e3"}]}"#,
+        r#""e2"\n"e3"\n"#,
+        r#"id,note,event_id\n1,"a, ""b""",e2\n4,,"e3"\n,,\n"#,
+        r"Event ID;Amount\ne2;1,5\ne3;2\n",
+        r" id \n----\n  2\n  3\n(2 rows)\n\n",
+        r"+---+----------+\n| n | event_id |\n+---+----------+\n| 1 | e2       |\n| 4 | e3       |\n+---+----------+\n",
+    ] {
+        shop.run(0, &line(input));
+        assert_eq!(shop.arrivals(), named([2, 3]), "{input}");
+    }
+    for (code, input, words) in [
+        (64, r"\xff\xfe2\0\n\0", "UTF-16"),
+        (64, r"2|e2\n", "under a header"),
+        (64, r"Lost events\ne2\n", "\"Lost events\" is not an id"),
+        (64, r"n,id\n1,2\n1,3,4\n", "line 3"),
+        (66, r"event_id\n2\n", "sent 0"),
+        (0, r" id \n----\n(0 rows)\n", "sent 0"),
+    ] {
+        shop.says(code, &line(input), &[words]);
+    }
+    assert!(shop.take().is_empty());
+}
+
+#[test]
+fn a_list_on_standard_input_without_ids_sends_nothing() {
+    let shop = Shop::with(2);
+    for line in [
+        format!("echo 2 | {REPLAY}"),
+        format!("echo 2 | {REPLAY} --type 'order.*'"),
+        format!("{REPLAY} < Cargo.toml"),
+        format!("(sleep 5; echo 2) | {REPLAY}"),
+    ] {
+        shop.says(64, &line, &["add --ids -"]);
+    }
+    shop.run(0, &format!("seq 2 | while read id; do {REPLAY} --allow-nonempty --id $id; done"));
+    assert_eq!(shop.arrivals(), named([1, 2]));
+    shop.json(0, &format!("true | {REPLAY}"), json!({ "sent": 2 }));
+}
+
+#[test]
+fn a_queue_that_drops_its_head_or_is_replaced_is_no_success() {
+    let shop = Shop::with(10);
+    let replace = |arguments: &[_]| {
+        shop.world.broker.delete_queue(&shop.queue);
+        shop.world.broker.declare_queue(&shop.queue, arguments);
+    };
+    for kind in ["quorum", "classic"] {
+        replace(&[
+            ("x-queue-type", AmqpValue::LongString(kind.into())),
+            ("x-max-length", AmqpValue::LongInt(13)),
+        ]);
+        shop.run(0, &format!("{REPLAY} --window 3"));
+        shop.says(75, &format!("{REPLAY} --allow-nonempty"), &["dropped messages (7)"]);
+    }
+    let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
+    let channel = connection.open_channel(None).unwrap();
+    channel.qos(0, 1, false).unwrap();
+    let stuck = channel.basic_consume(&shop.queue, Default::default()).unwrap();
+    shop.says(0, &format!("{REPLAY} --allow-nonempty"), &["may have dropped"]);
+    drop(stuck);
+
+    replace(&[]);
+    let mut config = shop.config();
+    config.broker.window = 5;
+    let replayed = outboxd::replay::Replay::to(&shop.queue).run(&config, |_| {
+        replace(&[]);
+        true
+    });
+    assert_eq!(replayed.map(|it| (it.dropped, it.is_complete())), Ok((5, false)));
 }

@@ -89,12 +89,23 @@ fn a_full_queue_slows_it_down_and_reorders_no_key() {
     let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
     shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(5)), overflow]);
     shop.json(75, &format!("{REPLAY} --publish-timeout 2s"), json!({ "sent": 5, "stopped": "queue_full" }));
-    let (replay, mut arrived) = (shop.start(REPLAY), Vec::new());
-    wait_until("all events", DEADLINE, || {
-        arrived.extend(shop.arrivals());
-        (arrived.len() >= 20).then_some(())
+    let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
+    let channel = connection.open_channel(None).unwrap();
+    channel.qos(0, 1, false).unwrap();
+    let (consumer, replay) =
+        (channel.basic_consume(&shop.queue, Default::default()).unwrap(), shop.start(REPLAY));
+    wait_until("the queue to be full again", DEADLINE, || {
+        let ready = channel.queue_declare_passive(&shop.queue).unwrap().declared_message_count();
+        (ready == Some(5)).then_some(())
     });
-    assert_eq!((replay.wait(DEADLINE).code, arrived), (Some(0), named(1..=20)));
+    for id in named(1..=20) {
+        let Ok(amiquip::ConsumerMessage::Delivery(it)) = consumer.receiver().recv_timeout(DEADLINE) else {
+            panic!("no {id}")
+        };
+        assert_eq!(it.properties.message_id(), &Some(id));
+        consumer.ack(it).unwrap();
+    }
+    assert_eq!(replay.wait(DEADLINE).code, Some(0));
 }
 
 #[test]

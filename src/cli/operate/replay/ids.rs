@@ -10,6 +10,7 @@ use outboxd::outbox::{Filter, List, Outbox, Reference, Status};
 use outboxd::replay::Rows;
 
 use super::input::{self, Entry, Failure};
+use super::lines::SEPARATORS;
 use crate::cli::print;
 use crate::cli::secrets::why;
 
@@ -23,11 +24,12 @@ const NOT_FOUND_SHOWN: u64 = 10;
 pub(super) struct Found {
     pub(super) rows: Rows,
     pub(super) not_found: u64,
+    is_from_file: bool,
 }
 
 pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<Found, Failure> {
     let mut batch = Vec::from_iter(names.iter().map(|it| Entry { name: it.to_string(), row: None }));
-    let mut found = Found::default();
+    let mut found = Found { is_from_file: path.is_some(), ..Found::default() };
     let each = &mut |entry| {
         batch.push(entry);
         if batch.len() < BATCH { Ok(()) } else { found.add(&mut outbox, std::mem::take(&mut batch)) }
@@ -47,7 +49,7 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
             input::read(File::open(path).map_err(unread)?, each)?
         }
     };
-    found.add(&mut outbox, batch).map_err(Failure::Database)?;
+    found.add(&mut outbox, batch)?;
     if let Some(selection) = selection {
         found.rows = found.rows.named(selection);
     }
@@ -55,13 +57,24 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
 }
 
 impl Found {
-    fn add(&mut self, outbox: &mut Outbox, entries: Vec<Entry>) -> Result<(), Error> {
+    fn add(&mut self, outbox: &mut Outbox, entries: Vec<Entry>) -> Result<(), Failure> {
         let names = Vec::from_iter(entries.iter().filter(|it| it.row.is_none()).map(|it| it.name.clone()));
-        let mut named = outbox.named(&names)?.into_iter();
+        let mut named = outbox.named(&names).map_err(Failure::Database)?.into_iter();
         let rows = entries.iter().map(|it| it.row.map(|row| vec![row]).or_else(|| named.next()));
         let rows = Vec::from_iter(rows.map(Option::unwrap_or_default));
-        let published = published(outbox, rows.concat())?;
+        let published = published(outbox, rows.concat()).map_err(Failure::Database)?;
         for (entry, mut rows) in entries.iter().zip(rows) {
+            // Any text can be an event id, so only the outbox can tell one from a title or from several columns.
+            if self.is_from_file
+                && rows.is_empty()
+                && entry.name.contains(|it: char| it.is_whitespace() || SEPARATORS.contains(&it))
+            {
+                return Err(Failure::Input(format!(
+                    "\"{:.40}\" is not an id: give one id a line, or columns under a header with event_id or id; to \
+                     audit and list, add --json",
+                    entry.name
+                )));
+            }
             // In another outbox, or after a restore, the same row id is another event.
             rows.retain(|row| published.get(row).is_some_and(|id| entry.row.is_none() || *id == entry.name));
             if rows.is_empty() {

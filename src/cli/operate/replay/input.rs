@@ -1,4 +1,4 @@
-//! Reads what `--ids` is given, one entry at a time: a JSON document with `events`, or one id a line.
+//! Reads what `--ids` is given, one entry at a time: a JSON document with `events`, or a list of ids.
 
 use std::cell::Cell;
 use std::fmt;
@@ -8,14 +8,15 @@ use outboxd::error::Error;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
+use super::lines::{Header, is_frame};
 use crate::cli::print;
 use crate::cli::secrets::why;
 
 /// Most bytes of JSON without an event in them. An audit's list of types has to fit.
 const GAP_MAX: usize = 4 << 20;
 
-/// Most bytes of an id, with its prefix and line end.
-const NAME_MAX: usize = 2048;
+/// Most bytes of an id, or of a line.
+const NAME_MAX: usize = 16 << 10;
 
 /// One event of the input.
 #[derive(Debug, PartialEq)]
@@ -31,12 +32,20 @@ pub(super) enum Failure {
     Database(Error),
 }
 
-type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Error>;
+type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Failure>;
 
 /// Gives `each` the entries, and returns the document's `selection`.
 pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Failure> {
     let mut input = BufReader::new(input);
-    match input.fill_buf().map_err(|it| Failure::Input(why(&it)))?.trim_ascii_start().first() {
+    let unread = |error| Failure::Input(why(&error));
+    match input.fill_buf().map_err(unread)? {
+        [0xEF, 0xBB, 0xBF, ..] => input.consume(3),
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => {
+            return Err(Failure::Input("the input is UTF-16: save it as UTF-8".into()));
+        }
+        _ => {}
+    }
+    match input.fill_buf().map_err(unread)?.trim_ascii_start().first() {
         Some(b'{' | b'[') => read_document(input, each),
         _ => read_lines(input, each).map(|()| None),
     }
@@ -46,13 +55,8 @@ fn is_name(text: &str) -> bool {
     text.len() < NAME_MAX && !text.contains('\0')
 }
 
-/// Whether this is the heading of the table that `audit` or `list` print for people.
-fn is_report(line: &str) -> bool {
-    line.trim_start().starts_with("ID  ")
-}
-
 fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
-    let mut is_empty = true;
+    let mut header = None;
     for number in 1_u64.. {
         let mut line = String::new();
         let wrong = |why: &str| Failure::Input(format!("line {number}: {why}"));
@@ -60,26 +64,19 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
             break;
         }
         if !is_name(&line) {
-            return Err(wrong("expected an id"));
-        }
-        if number == 1 && is_report(&line) {
-            return Err(wrong("this is a report, not an id: add --json to the command that printed it"));
+            return Err(wrong("expected an id, in a line of at most 16 KiB"));
         }
         // The first half of a row id is the id of another row.
         if !line.ends_with('\n') {
-            return Err(wrong("it has no line end, so it may be cut off"));
+            return Err(wrong("it has no line end, so it may be cut off: if it is complete, add one"));
         }
-        let name = line.trim_end_matches(['\r', '\n']);
-        if !name.is_empty() {
-            is_empty = false;
-            each(Entry { name: name.into(), row: None }).map_err(Failure::Database)?;
+        if let Some(found) = header.is_none().then(|| Header::parse(&line)).flatten() {
+            header = Some(found);
+        } else if !is_frame(&line) {
+            each(Entry { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
         }
     }
-    if is_empty {
-        Err(Failure::Input("the input is empty, as after an audit that failed".into()))
-    } else {
-        Ok(())
-    }
+    header.map(drop).ok_or_else(|| Failure::Input("the input is empty, as after an audit that failed".into()))
 }
 
 fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Failure> {
@@ -89,7 +86,7 @@ fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Fai
     let read =
         json.deserialize_map(Document(&mut events)).and_then(|selection| json.end().map(|()| selection));
     read.map_err(|error| match events.failed {
-        Some(error) => Failure::Database(error),
+        Some(failure) => failure,
         None if error.is_eof() => {
             Failure::Input("the input is cut off, as after an audit that failed".into())
         }
@@ -145,7 +142,7 @@ struct Events<'a> {
     each: Each<'a>,
     gap: &'a Cell<usize>,
     /// The error of `each`, which the parser cannot carry.
-    failed: Option<Error>,
+    failed: Option<Failure>,
 }
 
 impl<'de> DeserializeSeed<'de> for &mut Events<'_> {
@@ -170,8 +167,10 @@ impl<'de> Visitor<'de> for &mut Events<'_> {
             let (Some(name), Some(row)) = (name, event.get("id").and_then(Value::as_i64)) else {
                 return Err(de::Error::custom("an event needs id and event_id"));
             };
-            (self.each)(Entry { name: name.into(), row: Some(row) })
-                .map_err(|error| de::Error::custom(self.failed.insert(error)))?;
+            if let Err(failure) = (self.each)(Entry { name: name.into(), row: Some(row) }) {
+                self.failed = Some(failure);
+                return Err(de::Error::custom("stopped"));
+            }
         }
         Ok(())
     }

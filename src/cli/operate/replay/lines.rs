@@ -1,0 +1,50 @@
+//! Finds the id in each line of a list: bare, quoted, CSV with a header, or in `psql`'s frame. Pure.
+
+/// Characters that separate columns.
+pub(super) const SEPARATORS: [char; 5] = [',', ';', '\t', '|', '│'];
+
+/// Column names in order of preference, each with the prefix that keeps a numeric event id from naming a row.
+const COLUMNS: [(&str, &str); 3] = [("eventid", "event:"), ("messageid", "event:"), ("id", "")];
+
+/// A list's header line. Without one, each whole line is an id.
+#[derive(Default)]
+pub(super) struct Header {
+    separator: Option<char>,
+    separators: usize,
+    column: usize,
+    prefix: &'static str,
+}
+
+impl Header {
+    pub(super) fn parse(line: &str) -> Option<Self> {
+        let separator = line.chars().find(|it| SEPARATORS.contains(it));
+        let names = cells(line, separator);
+        COLUMNS.into_iter().find_map(|(name, prefix)| {
+            let column =
+                names.iter().position(|it| it.replace(['_', ' ', '-'], "").eq_ignore_ascii_case(name))?;
+            Some(Self { separator, separators: names.len() - 1, column, prefix })
+        })
+    }
+
+    /// The id in a line, in the form that `--id` takes.
+    pub(super) fn id(&self, line: &str) -> Result<String, &'static str> {
+        let cells = cells(line, self.separator);
+        let id = cells.get(self.column).filter(|it| cells.len() == self.separators + 1 && !it.is_empty());
+        id.map(|id| format!("{}{id}", self.prefix)).ok_or("it has no id, or other columns than the header")
+    }
+}
+
+/// Whether a line is empty, a rule, or a footer such as `(5 rows)`.
+pub(super) fn is_frame(line: &str) -> bool {
+    let footer = line.trim().strip_prefix('(').and_then(|it| it.strip_suffix(')')?.split_once(' '));
+    footer.is_some_and(|(count, _)| count.parse::<u64>().is_ok()) || !line.contains(char::is_alphanumeric)
+}
+
+fn cells(line: &str, separator: Option<char>) -> Vec<&str> {
+    let mut is_quoted = false;
+    let cells = line.split(|it| {
+        is_quoted ^= it == '"';
+        !is_quoted && Some(it) == separator
+    });
+    cells.map(|it| it.trim().trim_matches(['"', '\''])).collect()
+}
