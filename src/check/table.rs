@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
-use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees, Suggestion};
+use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::shell;
 
 use super::{Finding, State};
@@ -159,12 +159,7 @@ fn columns(table: &TableName, payload: &str) -> Finding {
 }
 
 fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
-    let mut findings = Vec::new();
-    for flaw in inspector.flaws()? {
-        let Suggestion { about, what, remedy } = flaw.suggestion;
-        let state = if flaw.is_fatal { State::Error(Kind::Configuration) } else { State::Warning };
-        findings.push(Finding { item: about, state, text: what, remedy: Some(remedy) });
-    }
+    let mut findings = inspector.flaws()?;
     for (item, text) in [
         ("status", "takes every status"),
         ("append", "the functions are there, and the table takes what they write"),
@@ -180,8 +175,8 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
 fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<Vec<Finding>> {
     let Some(sequence) = inspector.sequence()? else { return Ok(Vec::new()) };
     let name = &sequence.name;
-    if let Some(Suggestion { about, what, remedy }) = sequence.suggestion(table) {
-        return Ok(vec![Finding::warning(about, what, remedy)]);
+    if let Some(finding) = sequence.finding(table) {
+        return Ok(vec![finding]);
     }
     if sequence.is_readable {
         return Ok(vec![Finding::ok("sequence", format!("{name} is ahead of all ids"))]);

@@ -16,7 +16,6 @@ use super::connect::session::{DatabaseSession, Opening, within_limits};
 use super::sql::Fit;
 use super::table::Queried;
 
-pub use super::table::advice::Suggestion;
 pub(super) use peers::Peer;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};

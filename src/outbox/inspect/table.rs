@@ -4,13 +4,14 @@ use postgres::Row;
 
 use crate::config::TableName;
 use crate::error::Result;
+use crate::finding::Finding;
 
-use super::{Inspector, Suggestion};
+use super::Inspector;
 use crate::outbox::sql::{
     self, Run, Statements, claim_values, filled, integer, quoted, quoted_table, suffixed, values,
 };
 use crate::outbox::table::Queried;
-use crate::outbox::table::advice::{self, Depth, Flaw};
+use crate::outbox::table::advice::{self, Depth};
 use crate::outbox::table::sequence::{self, Sequence};
 use crate::outbox::table::shape::{self, Shape};
 
@@ -117,15 +118,7 @@ impl Inspector {
         Ok(shape.payload().name())
     }
 
-    /// As [`advice`](crate::outbox::advice), in parts.
-    ///
-    /// # Errors
-    /// The database cannot be reached, or refuses.
-    pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
-        Ok(self.flaws()?.into_iter().map(|it| it.suggestion).collect())
-    }
-
-    pub(crate) fn flaws(&mut self) -> Result<Vec<Flaw>> {
+    pub(crate) fn flaws(&mut self) -> Result<Vec<Finding>> {
         let (database, max_failures) = (self.database.clone(), self.claim.max_failures);
         self.on_session("looking at the table", move |client, begin| {
             advice::flaws(client, begin, &database, max_failures, Depth::Full)

@@ -1,13 +1,12 @@
 //! Collects what is wrong with a complete table, each flaw with its remedy. Reads only.
 
-use std::fmt;
-
 use postgres::Client;
 
 use super::shape::{Home, Shape, column_names};
 use super::{Queried, function, ids, index, trial};
-use crate::config::{Database, TableName};
-use crate::error::{Error, Kind, Result};
+use crate::config::Database;
+use crate::error::Result;
+use crate::finding::Finding;
 use crate::outbox::connect::session::{Opening, within_limits};
 use crate::outbox::sql::{self, Run, values};
 use crate::outbox::{Outbox, Ready};
@@ -16,52 +15,6 @@ const WHAT: &str = "looking at the table";
 
 /// The count of failures to try where the relay's settings are not known.
 const USUAL_FAILURES: u32 = 3;
-
-/// One thing that might be better.
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suggestion {
-    /// The item of `check`, such as `time_zone`, `status` or `indexes`.
-    pub about: &'static str,
-    /// What is found.
-    pub what: String,
-    /// What to do.
-    pub remedy: String,
-}
-
-impl fmt::Display for Suggestion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.what, self.remedy)
-    }
-}
-
-/// A suggestion, and whether the relay cannot do its work without it.
-pub(crate) struct Flaw {
-    pub(crate) suggestion: Suggestion,
-    pub(crate) is_fatal: bool,
-}
-
-impl Flaw {
-    pub(super) fn new(about: &'static str, what: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { suggestion: Suggestion { about, what: what.into(), remedy: remedy.into() }, is_fatal: false }
-    }
-
-    pub(super) fn fatal_if(self, is_fatal: bool) -> Self {
-        Self { is_fatal, ..self }
-    }
-}
-
-/// One error for all fatal flaws, if there are any.
-pub(super) fn refuse(table: &TableName, flaws: &[Flaw]) -> Result<()> {
-    let fatal = flaws.iter().filter(|it| it.is_fatal).map(|it| &it.suggestion);
-    let (reasons, remedies): (Vec<_>, Vec<_>) =
-        fatal.map(|it| (it.what.as_str(), it.remedy.as_str())).unzip();
-    if reasons.is_empty() {
-        return Ok(());
-    }
-    Err(Error::new(Kind::Configuration, format!("table {table} is not an outbox: {}", reasons.join("; ")))
-        .with_remedy(remedies.join("; ")))
-}
 
 impl Outbox {
     /// One sentence for each flaw that is quick to find: times without a zone, missing or unusable indexes, a status that
@@ -102,7 +55,7 @@ fn sentences(ready: &mut Ready, database: &Database, max_failures: u32, depth: D
     let (begin, database) = (ready.session.begin(), database.clone());
     let flaws =
         ready.session.call(WHAT, move |client| flaws(client, &begin, &database, max_failures, depth))?;
-    Ok(flaws.iter().map(|it| it.suggestion.to_string()).collect())
+    Ok(flaws.iter().map(Finding::to_string).collect())
 }
 
 pub(crate) fn flaws(
@@ -111,7 +64,7 @@ pub(crate) fn flaws(
     database: &Database,
     max_failures: u32,
     depth: Depth,
-) -> Result<Vec<Flaw>> {
+) -> Result<Vec<Finding>> {
     let table = &database.table;
     let shape = Shape::read(client, begin, table)?;
     within_limits(client, begin, WHAT, |client| {
@@ -121,7 +74,7 @@ pub(crate) fn flaws(
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
             for mut flaw in trial::flaws(client, &shape, max_failures)? {
-                flaw.suggestion.what.insert_str(0, &format!("table {table}: "));
+                flaw.text.insert_str(0, &format!("table {table}: "));
                 flaws.push(flaw);
             }
         }
@@ -139,7 +92,7 @@ pub(crate) fn flaws(
     })
 }
 
-fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Flaw>> {
+fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let mut names = column_names();
     names.retain(|name| shape.column(name).is_some_and(|it| it.kind == "timestamp without time zone"));
     if names.is_empty() {
@@ -150,5 +103,5 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Flaw>> {
     let what = format!(
         "table {table} holds times without a zone ({columns}), which are read as those of the session's zone {zone}"
     );
-    Ok(Some(Flaw::new("time_zone", what, "set time_zone to the zone of whoever writes them")))
+    Ok(Some(Finding::warning("time_zone", what, "set time_zone to the zone of whoever writes them")))
 }

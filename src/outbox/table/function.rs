@@ -4,10 +4,10 @@ use postgres::Client;
 
 use crate::config::TableName;
 
-use super::advice::Flaw;
 use super::ddl::dollar_quote;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
+use crate::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
 
 /// The quotes around a function's body.
@@ -138,7 +138,7 @@ impl Function {
 }
 
 /// The first function that does not work; else those that an earlier release did not make.
-pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Flaw>> {
+pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Finding>> {
     let (init, mut earlier) = (init_command(&shape.table), Vec::new());
     for function in Function::all(shape.payload()) {
         let name = function.name(&home.table);
@@ -152,7 +152,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
             FunctionState::Foreign => ("does not append to this table", "rename it, then "),
         };
-        return Ok(Some(Flaw::new(
+        return Ok(Some(Finding::warning(
             "append",
             format!("function {name} {what}"),
             format!("{first}run {init}"),
@@ -160,11 +160,12 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
     }
     let what =
         format!("plain appends work, but this version's {} must still be installed", earlier.join(", "));
-    Ok((!earlier.is_empty()).then(|| Flaw::new("append", what, format!("as the table's owner, run {init}"))))
+    Ok((!earlier.is_empty())
+        .then(|| Finding::warning("append", what, format!("as the table's owner, run {init}"))))
 }
 
 /// An application's own function with the name of the append function.
-pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Flaw>> {
+pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Finding>> {
     let ours = Function::Append.signature(&home.table);
     let rows = client.rows(sql::table::FUNCTION_OVERLOAD, values![signature = &ours])?;
     let Some(row) = rows.first() else { return Ok(None) };
@@ -172,7 +173,7 @@ pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Flaw>
     let what = format!(
         "function {theirs} shares its name with outboxd's, so a call may be ambiguous or reach the wrong one"
     );
-    Ok(Some(Flaw::new("append", what, "rename it, and its calls")))
+    Ok(Some(Finding::warning("append", what, "rename it, and its calls")))
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use postgres::Client;
 
 use super::Queried;
-use super::advice::Flaw;
 use super::shape::Shape;
 use super::trial::attempt;
+use crate::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
 
 /// What to do about unfinished rows with one id.
@@ -13,7 +13,7 @@ pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence
     (set id = default), then retry those that are DEAD";
 
 /// What lets two rows have one id.
-pub(super) fn flaw(shape: &Shape) -> Option<Flaw> {
+pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
     let (id, table) = (shape.column("id")?, quoted_table(&shape.table));
     let (cause, fix) = match &id.child {
         _ if !id.is_unique => ("id alone".into(), format!("unique index concurrently on {table} (id)")),
@@ -25,11 +25,11 @@ pub(super) fn flaw(shape: &Shape) -> Option<Flaw> {
         "table {}: no unique index covers {cause}, and unfinished rows that share an id become DEAD",
         shape.table
     );
-    Some(Flaw::new("columns", what, format!("never use an id twice, or fix it with: {verb} {fix}")))
+    Some(Finding::warning("columns", what, format!("never use an id twice, or fix it with: {verb} {fix}")))
 }
 
 /// The unfinished rows that have no id of their own.
-pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Flaw>> {
+pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
     if !shape.fit().loose_ids {
         return Ok(Vec::new());
     }
@@ -43,7 +43,7 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Flaw>> {
             None => ("with a null id".into(), "give each an id, and the column a default"),
         };
         let count: i64 = row.try_get("count")?;
-        Ok(Flaw::new("events", format!("table {table}: rows {which} are not sent ({count})"), remedy))
+        Ok(Finding::warning("events", format!("table {table}: rows {which} are not sent ({count})"), remedy))
     });
     flaws.collect()
 }

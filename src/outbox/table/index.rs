@@ -2,11 +2,11 @@
 
 use postgres::Client;
 
-use super::advice::Flaw;
 use super::ddl::{INDEX_SUFFIXES, quoted_index};
 use super::shape::Shape;
 use super::{Queried, init_command};
 use crate::config::TableName;
+use crate::finding::Finding;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
 /// How to recognise one of our partial indexes.
@@ -71,7 +71,7 @@ pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Que
     })
 }
 
-pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -> Queried<Vec<Flaw>> {
+pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -> Queried<Vec<Finding>> {
     let mut flaws = Vec::new();
     for suffix in suffixes {
         let (index, run) = (quoted_index(table, suffix), format!("run {}", init_command(table)));
@@ -91,7 +91,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
                 format!("drop or rename it, then {run}"),
             ),
         };
-        flaws.push(Flaw::new("indexes", what, remedy));
+        flaws.push(Finding::warning("indexes", what, remedy));
     }
     Ok(flaws)
 }

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 use postgres::error::SqlState;
 
-use super::advice::refuse;
 use super::function::{Function, FunctionState};
 use super::index::{self, IndexState};
 use super::sequence;
+use super::shape::refuse;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, ddl, notify};
 use crate::config::{Database, TableName};
@@ -203,7 +203,7 @@ impl Init<'_> {
         };
         if let Some(advance) = sequence.advance {
             changes.push(advance);
-        } else if let Some(suggestion) = sequence.suggestion(self.table) {
+        } else if let Some(suggestion) = sequence.finding(self.table) {
             log::warn!("{suggestion}");
         } else if !sequence.is_readable {
             log::warn!(

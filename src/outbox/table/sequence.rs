@@ -2,9 +2,9 @@
 
 use postgres::Client;
 
-use super::advice::Suggestion;
 use super::{Queried, init_command};
 use crate::config::TableName;
+use crate::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// How a sequence stands to the table's ids.
@@ -24,7 +24,7 @@ pub(crate) struct Sequence {
 
 impl Sequence {
     /// `None` if nothing is known to be wrong.
-    pub(crate) fn suggestion(&self, table: &TableName) -> Option<Suggestion> {
+    pub(crate) fn finding(&self, table: &TableName) -> Option<Finding> {
         let name = &self.name;
         let (what, remedy) = match (self.falls, self.near_end) {
             (true, _) => (
@@ -39,10 +39,10 @@ impl Sequence {
             ),
             _ => return self.catching_up(table),
         };
-        Some(Suggestion { about: "sequence", what, remedy: remedy.into() })
+        Some(Finding::warning("sequence", what, remedy))
     }
 
-    fn catching_up(&self, table: &TableName) -> Option<Suggestion> {
+    fn catching_up(&self, table: &TableName) -> Option<Finding> {
         let (name, id, init) = (&self.name, self.behind?, init_command(table));
         let what = format!(
             "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
@@ -53,7 +53,7 @@ impl Sequence {
                 "advancing it would leave hardly any ids; renumber or delete that row, or widen the column and the sequence, then run {init}"
             ),
         };
-        Some(Suggestion { about: "sequence", what, remedy })
+        Some(Finding::warning("sequence", what, remedy))
     }
 }
 

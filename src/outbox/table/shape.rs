@@ -4,10 +4,10 @@
 
 use postgres::{Client, Row};
 
-use super::advice::{Flaw, refuse};
 use super::{Queried, init_command, missing, trial};
 use crate::config::TableName;
 use crate::error::{Error, Kind, Result};
+use crate::finding::Finding;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Fit, Run, quoted_table, values};
 
@@ -280,8 +280,20 @@ impl Home {
     }
 
     /// `init` can complete plain tables only.
-    pub(super) fn flaw(&self) -> Option<Flaw> {
+    pub(super) fn flaw(&self) -> Option<Finding> {
         let what = format!("it is {}, which outboxd does not support", self.unsupported.as_ref()?);
-        Some(Flaw::new("table", what, "name a plain table with --table").fatal_if(true))
+        Some(Finding::warning("table", what, "name a plain table with --table").fatal_if(true))
     }
+}
+
+/// One error for all findings that are errors, if there are any.
+pub(super) fn refuse(table: &TableName, findings: &[Finding]) -> Result<()> {
+    let errors = findings.iter().filter(|it| it.is_error());
+    let (reasons, remedies): (Vec<_>, Vec<_>) =
+        errors.map(|it| (it.text.as_str(), it.remedy.as_deref().unwrap_or_default())).unzip();
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new(Kind::Configuration, format!("table {table} is not an outbox: {}", reasons.join("; ")))
+        .with_remedy(remedies.join("; ")))
 }

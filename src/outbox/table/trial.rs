@@ -6,8 +6,8 @@ use postgres::error::SqlState;
 use postgres::{Client, Row};
 
 use super::Queried;
-use super::advice::Flaw;
 use super::shape::{Column, Home, Shape, column_names};
+use crate::finding::Finding;
 use crate::outbox::connect::failure::{failure, lacks_replica_identity};
 use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
 
@@ -136,7 +136,7 @@ pub(crate) fn attempt(
 }
 
 /// Everything that the table would refuse. Runs in the caller's transaction.
-pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Queried<Vec<Flaw>> {
+pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Queried<Vec<Finding>> {
     let home = Home::read(client, &shape.table)?;
     let table = quoted_table(&home.table);
     let mut flaws: Vec<_> = home.flaw().into_iter().map(|it| it.fatal_if(!shape.is_complete())).collect();
@@ -145,7 +145,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     objections.extend(of_constraints(client, shape, &writes)?);
     flaws.extend(objections.iter().filter_map(|it| it.flaw(&home)));
     if shape.last_error_max() < LAST_ERROR_MIN {
-        flaws.push(Flaw::new(
+        flaws.push(Finding::warning(
             "columns",
             format!("column last_error takes fewer than {LAST_ERROR_MIN} characters, so a second copy of an event may not be marked as one"),
             format!("fix it with: alter table {table} alter last_error type text"),
@@ -155,18 +155,20 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     if let Some(error) = update.err().filter(|it| it.as_db_error().is_some_and(lacks_replica_identity)) {
         let what = "the table is published without a usable replica identity, so it refuses every update";
         let error = failure(what, &error);
-        flaws.push(Flaw::new("replica_identity", what, error.remedy().unwrap_or_default()).fatal_if(true));
+        flaws.push(
+            Finding::warning("replica_identity", what, error.remedy().unwrap_or_default()).fatal_if(true),
+        );
     }
     Ok(flaws)
 }
 
 /// A default that the relay never picks up.
-pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Flaw>> {
+pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
     let question = filled(sql::trial::STATUS, &[("default", default), ("type", base)]);
     let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
     let (table, status): (_, &str) = (&shape.table, row.try_get("status")?);
-    Ok(Some(Flaw::new(
+    Ok(Some(Finding::warning(
         "status",
         format!(
             "table {table}: column status defaults to {status:?}, and rows with that status are never sent"
@@ -257,7 +259,7 @@ fn of_constraints<'a>(
 
 impl Objection<'_> {
     /// `None` if no write is refused.
-    fn flaw(&self, home: &Home) -> Option<Flaw> {
+    fn flaw(&self, home: &Home) -> Option<Finding> {
         let (need, column) = (self.writes.iter().map(|it| it.need).min()?, self.columns.first()?);
         let mut statuses: Vec<_> = self.writes.iter().map(|it| it.status).collect();
         statuses.dedup();
@@ -269,7 +271,9 @@ impl Objection<'_> {
         if names == ["status"] {
             let only_skip = if need == Need::Skip { "; outboxd skip needs it" } else { "" };
             let what = format!("its column status does not take {list} ({cause}){only_skip}");
-            return Some(Flaw::new("status", what, remedy).fatal_if(need != Need::Skip && !is_of_child));
+            return Some(
+                Finding::warning("status", what, remedy).fatal_if(need != Need::Skip && !is_of_child),
+            );
         }
         let (about, effect) = match need {
             Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
@@ -291,7 +295,7 @@ impl Objection<'_> {
             && (home.rewrites_updates || reads_others);
         let unless = if may_pass { ", unless a trigger or the application makes the row fit" } else { "" };
         let what = format!("column {}: {cause}, so {effect}{unless}", names.join(", "));
-        Some(Flaw::new(about, what, remedy).fatal_if(need == Need::Relay && !may_pass && !is_of_child))
+        Some(Finding::warning(about, what, remedy).fatal_if(need == Need::Relay && !may_pass && !is_of_child))
     }
 
     /// The cause in words, and the remedy.
