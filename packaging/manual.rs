@@ -2,11 +2,6 @@
 //!
 //! `cargo run --example manual -- FOLDER` lays them out as in `/usr/share`. `deb.sh` does that for the package.
 
-// Only the definition of the command line is used.
-#[allow(dead_code)]
-#[path = "../src/cli/mod.rs"]
-mod cli;
-
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,9 +24,14 @@ fn main() -> io::Result<()> {
         (Shell::Zsh, "zsh/vendor-completions/_outboxd"),
         (Shell::Fish, "fish/vendor_completions.d/outboxd.fish"),
     ] {
-        clap_complete::generate(shell, &mut cli::args::command(), "outboxd", &mut create(&share.join(path))?);
+        clap_complete::generate(
+            shell,
+            &mut outboxd::cli::command(),
+            "outboxd",
+            &mut create(&share.join(path))?,
+        );
     }
-    let mut program = cli::args::command().disable_help_subcommand(true);
+    let mut program = outboxd::cli::command().disable_help_subcommand(true);
     program.build();
     for command in program.get_subcommands().chain([&program]) {
         command_page(command, &share.join("man/man1"))?;

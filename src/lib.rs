@@ -81,11 +81,16 @@
 // The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
 // `settings/table.rs` says how to add a setting, and `outbox/claim/fetch.rs` how to claim another column.
 //
-// Hidden modules are public only for the binary and for programs that use them already.
+// Hidden modules are public only for programs that use them already.
+
+extern crate self as outboxd;
 
 #[doc(hidden)]
 pub mod check;
+#[doc(hidden)]
+pub mod cli;
 mod clock;
+mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod confirm;

@@ -1,10 +1,5 @@
-//! The `outboxd` command. Everything it does is in the library; here are arguments, printing and exit codes.
+//! The `outboxd` command. It is part of the library, so that nothing has to be public for its sake.
 
-mod cli;
-mod text;
-
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    cli::main(std::env::args_os(), std::env::vars_os()).into()
+fn main() -> std::process::ExitCode {
+    outboxd::cli::main()
 }

@@ -7,17 +7,20 @@ mod rules;
 
 use std::time::Duration;
 
-use crate::config::Retry;
 use crate::confirm::Receipt;
 use crate::event::{Event, Outcome};
 use crate::last_error;
+use crate::settings::Settings;
 
+#[doc(hidden)]
+pub use crate::compat::config::{end, settlement};
 #[doc(hidden)]
 pub use crate::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
 };
+pub(crate) use rules::end_unsent;
 #[doc(hidden)]
-pub use rules::{end, frees_key, frees_key_when_written, goes_alone, is_risky, unwritten};
+pub use rules::{frees_key, frees_key_when_written, goes_alone, is_risky, unwritten};
 
 /// After this many attempts in a row without a confirm, an event backs off.
 const BACKOFF_AFTER: u32 = 3;
@@ -70,18 +73,17 @@ impl Settlement {
 }
 
 /// What an outcome makes of its event.
-#[doc(hidden)]
-pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
+pub(crate) fn decide(event: &Event, outcome: Outcome, config: &Settings) -> Settlement {
     let (fail_count, before) = (event.fail_count, event.last_error.as_deref());
     let text = |why| last_error::keeping_doubt(before, why);
     match outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
-        Outcome::Refused(why) => refused(fail_count, text(why), retry),
+        Outcome::Refused(why) => refused(fail_count, text(why), config),
         // A nack is back-pressure. It is not counted, so it never makes an event DEAD. Its back-off doubles each
         // time, because a queue may stay full for hours.
         Outcome::Busy(why) => {
-            let backoff = event.last_backoff.saturating_mul(2).max(backoff(fail_count, retry));
-            Settlement::Failed { fail_count, backoff: backoff.min(retry.backoff_max), reason: text(why) }
+            let backoff = event.last_backoff.saturating_mul(2).max(backoff(fail_count, config));
+            Settlement::Failed { fail_count, backoff: backoff.min(config.backoff_max), reason: text(why) }
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
         Outcome::Unknown(why) => {
@@ -90,7 +92,7 @@ pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement 
             let least = Duration::from_secs(in_a_row.min(10).into());
             Settlement::Unconfirmed {
                 backoff: (in_a_row >= BACKOFF_AFTER)
-                    .then(|| backoff(in_a_row - BACKOFF_AFTER + 1, retry).max(least)),
+                    .then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
                 reason: last_error::unconfirmed(in_a_row, &why),
             }
         }
@@ -98,19 +100,19 @@ pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement 
     }
 }
 
-fn refused(fail_count: u32, reason: String, retry: &Retry) -> Settlement {
+fn refused(fail_count: u32, reason: String, config: &Settings) -> Settlement {
     let fail_count = fail_count.saturating_add(1);
-    if fail_count >= retry.max_failures {
+    if fail_count >= config.max_failures {
         Settlement::Dead { fail_count, reason }
     } else {
-        Settlement::Failed { fail_count, backoff: backoff(fail_count, retry), reason }
+        Settlement::Failed { fail_count, backoff: backoff(fail_count, config), reason }
     }
 }
 
 /// `backoff_base` after the first failure, doubling with each further one up to `backoff_max`.
-pub(crate) fn backoff(failures: u32, retry: &Retry) -> Duration {
+pub(crate) fn backoff(failures: u32, config: &Settings) -> Duration {
     let doublings = failures.saturating_sub(1).min(31);
-    retry.backoff_base.saturating_mul(1 << doublings).min(retry.backoff_max)
+    config.backoff_base.saturating_mul(1 << doublings).min(config.backoff_max)
 }
 
 #[cfg(test)]

@@ -1,6 +1,4 @@
 //! Texts for people: durations, long texts, and those that must stay hidden. Pure.
-//!
-//! Both the library and the binary compile this file, so that it need not be public.
 
 use std::time::Duration;
 

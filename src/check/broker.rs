@@ -48,7 +48,7 @@ pub(super) fn look(
 ) -> Vec<Finding> {
     let (asked, url) = (Instant::now(), config.url.expose());
     // With all workers, so that a channel limit shows.
-    let survey = match Session::survey(config) {
+    let survey = match Session::survey(&config.over(crate::settings::Settings::defaults())) {
         Ok(survey) => survey,
         Err(error) => return vec![Finding::of("broker", &error)],
     };

@@ -2,8 +2,9 @@
 
 use std::ffi::OsString;
 
+use crate::settings::Input;
 use clap::{ArgMatches, Command};
-use outboxd::config::{Config, InEffect, Problems};
+use outboxd::config::{InEffect, Problems};
 use serde_json::{Map, Value, json};
 
 use super::args::{self, all, examples, switch};
@@ -24,7 +25,8 @@ pub(super) fn show(
     environment: &[(OsString, OsString)],
     as_json: bool,
 ) -> Result<Exit, Problems> {
-    settings::read(matches, environment.iter().cloned(), |given, routes| {
+    settings::read(matches, environment.iter().cloned(), |input| {
+        let Input { given, routes } = input;
         let (settings, keys) = (InEffect::settings(given), routes.iter().map(InEffect::route));
         if as_json {
             print::line(
@@ -37,7 +39,7 @@ pub(super) fn show(
                 table(&keys);
             }
         }
-        Config::from_given(given, routes).map(|_| Exit::Done)
+        input.for_relay().map(|_| Exit::Done)
     })
 }
 

@@ -4,8 +4,9 @@ mod payload;
 
 use std::time::Duration;
 
+use crate::settings::{Input, part};
 use clap::{Arg, ArgMatches, Command, value_parser};
-use outboxd::config::{Database, Given, GivenRoute, Parts, Problems, Routing, parse_duration};
+use outboxd::config::{Database, Problems, Routing, parse_duration};
 use outboxd::event::NewEvent;
 use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use outboxd::{outbox, route};
@@ -24,8 +25,10 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    pub(super) fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
-        Ok(Self { database: Database::from_given(given)?, routing: Parts::from_given(given, routes).routing })
+    pub(super) fn from_given(input: &Input) -> Result<Self, Problems> {
+        let reading = input.read();
+        let routing = reading.is_valid(part::ROUTING).then(|| reading.settings.routing.clone());
+        Ok(Self { database: reading.only(part::DATABASE)?.database, routing })
     }
 }
 

@@ -1,6 +1,6 @@
 //! From arguments and environment to a command, and from its end to an exit code. Knows no SQL and no AMQP.
 
-pub(crate) mod args;
+mod args;
 mod check;
 mod config;
 mod enqueue;
@@ -25,14 +25,24 @@ mod trouble;
 use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use outboxd::config::{Config, Database, LogFormat, Problems, TableName};
+use crate::settings::Input;
+use outboxd::config::{Database, LogFormat, Problems, TableName};
 
 use args::{Action, Args};
 use exit::Exit;
 use systemd::Manager;
 
-/// Runs the command that `arguments` name.
-pub(crate) fn main(
+/// The command line, for the man pages and shell completions.
+pub fn command() -> clap::Command {
+    args::command()
+}
+
+/// Runs the command that the process's arguments name.
+pub fn main() -> std::process::ExitCode {
+    run(std::env::args_os(), std::env::vars_os()).into()
+}
+
+fn run(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Exit {
@@ -68,9 +78,9 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
         settings::warn_of_passwords(&args.matches);
     }
     let (matches, variables) = (&args.matches, || environment.iter().cloned());
-    let config = || settings::read(matches, variables(), Config::from_given);
-    let database = || settings::read(matches, variables(), |given, _| Database::from_given(given));
-    let table = || settings::read(matches, variables(), |given, _| TableName::from_given(given));
+    let config = || settings::read(matches, variables(), Input::for_relay);
+    let database = || settings::read(matches, variables(), |input| Database::from_given(&input.given));
+    let table = || settings::read(matches, variables(), |input| TableName::from_given(&input.given));
     let done = match &args.action {
         Action::Init { print: true, inbox: true, .. } => Ok(init::print_inbox()),
         Action::Init { inbox: true, .. } => database().map(|it| init::apply_inbox(&it)),

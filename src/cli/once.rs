@@ -5,10 +5,11 @@ mod run;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::settings::Settings;
 use chrono::{DateTime, SecondsFormat, Utc};
 use clap::{ArgMatches, Command, value_parser};
 use humantime::format_duration;
-use outboxd::config::{Config, parse_duration};
+use outboxd::config::parse_duration;
 use outboxd::event::Tally;
 use outboxd::outbox::{Backlog, Outbox};
 use outboxd::relay::Trouble;
@@ -66,9 +67,9 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// Drains what is due and ends.
-pub(crate) fn once(config: Config, asked: &Once) -> Exit {
-    let (began, file) = (Instant::now(), config.metrics.file.clone());
-    let (min_age, grace) = (config.claim.min_age, config.grace);
+pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
+    let (began, file) = (Instant::now(), config.metrics_file.clone());
+    let (min_age, grace) = (config.min_age, config.grace);
     let run = relay(config, asked);
     let (error, exit) = run.as_ref().map_or((None, Exit::Internal), |it| it.result(grace));
     // The file comes first, because printing may wait for a slow reader.
@@ -93,7 +94,7 @@ pub(crate) fn once(config: Config, asked: &Once) -> Exit {
 }
 
 /// Returns none if the run could not start or panicked. The reason has been printed then.
-fn relay(config: Config, asked: &Once) -> Option<Run> {
+fn relay(config: Settings, asked: &Once) -> Option<Run> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
     let stop = stop_on_signals(&config, &Manager::default(), Some(over))?;
     let progress = start_progress(&config, asked);
@@ -111,13 +112,13 @@ fn overdue(grace: Duration, was_signalled: bool) -> String {
 }
 
 /// Starts the progress line on a terminal. A second session counts the due events meanwhile.
-fn start_progress(config: &Config, asked: &Once) -> Option<Progress> {
+fn start_progress(config: &Settings, asked: &Once) -> Option<Progress> {
     let progress = Progress::start("relayed")?;
     let (count, most) = (progress.count(), asked.max_events.unwrap_or(u64::MAX));
-    let (database, claim) = (config.database.clone(), config.claim.clone());
+    let mut outbox = Outbox::with(config);
     // If this fails, the line shows no total.
     let _ = thread::Builder::new().name("outboxd-count".into()).spawn(move || {
-        if let Ok(backlog) = Outbox::new(database, claim).backlog() {
+        if let Ok(backlog) = outbox.backlog() {
             count.is_of(Total::About(count.done().saturating_add(backlog.due).min(most)));
         }
     });

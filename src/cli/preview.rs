@@ -1,8 +1,8 @@
 //! `outboxd once --dry-run`: what a run would do.
 
+use crate::settings::Settings;
 use clap::{Arg, ArgMatches};
-use outboxd::config::Config;
-use outboxd::relay::{Plan, Previewed, preview as look};
+use outboxd::relay::{Plan, Previewed, preview_with};
 
 use super::args::switch;
 use super::exit::Exit;
@@ -24,8 +24,8 @@ pub(super) fn is_asked_for(matches: &ArgMatches) -> bool {
 }
 
 /// Prints what would be done with the first events that are due.
-pub(crate) fn preview(config: &Config) -> Exit {
-    let seen = match look(config, SHOWN_MAX) {
+pub(crate) fn preview(config: &Settings) -> Exit {
+    let seen = match preview_with(config, SHOWN_MAX) {
         Ok(seen) => seen,
         Err(error) => {
             print::error(&error);

@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use super::exit::Exit;
 use super::logging;
 
-pub(crate) use logging::{is_hidden, one_line};
+pub(crate) use logging::one_line;
 
 /// The first error that lost output.
 static LOST: OnceLock<io::Error> = OnceLock::new();

@@ -2,8 +2,8 @@
 
 use std::thread;
 
+use crate::settings::Settings;
 use crossbeam_channel::Sender;
-use outboxd::config::Config;
 use outboxd::outbox::{self, Outbox};
 use outboxd::publisher;
 use outboxd::relay::{Happening, Relay, Stop};
@@ -13,7 +13,7 @@ use super::systemd::Manager;
 use super::{logging, monitoring, once, print, signals};
 
 /// Relays until it is told to end.
-pub(crate) fn run(config: Config, manager: Manager) -> Exit {
+pub(crate) fn run(config: Settings, manager: Manager) -> Exit {
     let Some(stop) = stop_on_signals(&config, &manager, None) else {
         return Exit::Internal;
     };
@@ -21,12 +21,12 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
         version = env!("CARGO_PKG_VERSION"),
         table:% = config.database.table,
         database:% = outbox::describe(&config.database),
-        broker:% = publisher::describe_url(config.broker.url.expose()),
+        broker:% = publisher::describe_url(config.amqp_url.expose()),
         interval:% = humantime::format_duration(config.interval);
         "started"
     );
     warn_of_short_claims(&config);
-    let mut relay = match monitoring::start(&config, Relay::new(config.clone())) {
+    let mut relay = match monitoring::start(&config, Relay::with(config.clone())) {
         Ok(relay) => relay,
         Err(exit) => return exit,
     };
@@ -34,7 +34,7 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
     if let Some(mut notifier) = manager.ready(monitoring::silence_max(config.database.open_timeout)) {
         relay = relay.observed_by(move |happening| notifier.observe(happening));
     }
-    if !config.claim.min_age.is_zero() {
+    if !config.min_age.is_zero() {
         relay = relay.observed_by(say_what_it_waits_for(config));
     }
     let total = relay.run(&stop);
@@ -44,14 +44,14 @@ pub(crate) fn run(config: Config, manager: Manager) -> Exit {
 }
 
 /// A first tick that finds nothing would be followed by a minute of silence. This observer says why, once.
-fn say_what_it_waits_for(config: Config) -> impl FnMut(Happening<'_>) {
+fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
     let mut first = Some(config);
     move |happening| {
         let Happening::Ticked { tally, trouble: None, .. } = happening else { return };
         let Some(config) = first.take().filter(|_| tally.claimed == 0) else { return };
         let say = move || {
-            let min_age = config.claim.min_age;
-            let backlog = Outbox::new(config.database, config.claim).backlog().unwrap_or_default();
+            let min_age = config.min_age;
+            let backlog = Outbox::with(&config).backlog().unwrap_or_default();
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
                 now = once::nothing_due(&backlog, min_age).as_str();
@@ -65,7 +65,7 @@ fn say_what_it_waits_for(config: Config) -> impl FnMut(Happening<'_>) {
 
 /// A [`Stop`] that SIGTERM and SIGINT request; see [`signals::listen`]. Prints the error and returns `None` on failure.
 pub(super) fn stop_on_signals(
-    config: &Config,
+    config: &Settings,
     manager: &Manager,
     grace_over: Option<Sender<()>>,
 ) -> Option<Stop> {
@@ -81,9 +81,9 @@ pub(super) fn stop_on_signals(
 
 /// A frozen relay loses its claim after `claim_max_idle`. The broker must have closed its connection by then, or the
 /// relay sends its buffered messages when it wakes up.
-fn warn_of_short_claims(config: &Config) {
+fn warn_of_short_claims(config: &Settings) {
     let idle = config.database.claim_max_idle;
-    match publisher::cut_off(config.broker.url.expose()) {
+    match publisher::cut_off(config.amqp_url.expose()) {
         Some(cut_off) if idle >= cut_off => {}
         Some(cut_off) => log::warn!(
             "claim_max_idle {idle:?} is below {cut_off:?}, after which the broker closes a silent connection: a relay that \

@@ -5,33 +5,34 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use outboxd::config::{
-    Config, Given, GivenRoute, LogFormat, Origin, Parts, Problem, Problems, SETTINGS, Setting, exposed_flags,
-    is_ignored_variable, is_libpq_variable, origins, parse_toml, read_text,
+    Given, LogFormat, Origin, Parts, Problem, Problems, SETTINGS, Setting, exposed_flags,
+    is_ignored_variable, is_libpq_variable, origins, read_text,
 };
 
 use super::installed::{self, Access};
 use super::logging;
 use super::secrets::{self, Secrets, why};
+use crate::settings::{Input, Settings};
 use crate::text::may_be_secret;
 
-/// Collects the given values, and has one of the library's `from_given` constructors read them.
+/// Collects the given values, and has `build` read them.
 ///
 /// # Errors
 /// All problems of all sources at once.
 pub(crate) fn read<T>(
     matches: &ArgMatches,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
-    build: impl FnOnce(&[Given], &[GivenRoute]) -> Result<T, Problems>,
+    build: impl FnOnce(&Input) -> Result<T, Problems>,
 ) -> Result<T, Problems> {
     let gathered = gather(matches, environment);
-    gathered.finish(build(&gathered.given, &gathered.routes))
+    gathered.finish(build(&gathered.input))
 }
 
 /// The log's format by the environment alone, for a command line that is not understood.
 pub(crate) fn log_format(environment: impl IntoIterator<Item = (OsString, OsString)>) -> LogFormat {
     let mut gathered = Gathered::default();
     gathered.add_environment(environment);
-    LogFormat::from_given(&gathered.given)
+    LogFormat::from_given(&gathered.input.given)
 }
 
 /// What `check` looks at.
@@ -54,11 +55,11 @@ pub(crate) fn checked(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Checked {
     let gathered = gather(matches, environment);
-    let Gathered { given, routes, .. } = &gathered;
+    let Input { given, routes } = &gathered.input;
     let parts = Parts::from_given(given, routes);
     Checked {
         parts: if gathered.is_half_read { parts.half_read(given) } else { parts },
-        problems: gathered.finish(Config::from_given(given, routes)).err().map_or_else(Vec::new, |it| it.0),
+        problems: gathered.finish(gathered.input.for_relay()).err().map_or_else(Vec::new, |it| it.0),
         origins: origins(given),
         exposed: exposed_flags(given),
         routes: routes.len(),
@@ -69,7 +70,7 @@ pub(crate) fn checked(
 pub(crate) fn warn_of_passwords(matches: &ArgMatches) {
     let mut gathered = Gathered::default();
     gathered.add_flags(matches);
-    for setting in exposed_flags(&gathered.given) {
+    for setting in exposed_flags(&gathered.input.given) {
         log::warn!("{}: {}", exposed(setting), hiding(setting));
     }
 }
@@ -86,8 +87,7 @@ pub(crate) fn hiding(setting: &Setting) -> String {
 
 #[derive(Default)]
 struct Gathered {
-    given: Vec<Given>,
-    routes: Vec<GivenRoute>,
+    input: Input,
     problems: Vec<Problem>,
     /// Whether a source could not be read.
     is_half_read: bool,
@@ -113,15 +113,15 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
         gathered.add_file(FILE_VARIABLE, &path);
     } else if gathered.problems.is_empty()
         && !gathered.has_libpq_variable
-        && !gathered.secrets.has_url(&gathered.given)
+        && !gathered.secrets.has_url(&gathered.input.given)
     {
         gathered.add_installed(matches);
     }
-    let Gathered { secrets, given, problems, .. } = &mut gathered;
+    let Gathered { secrets, input: Input { given, .. }, problems, .. } = &mut gathered;
     secrets.add_files(matches, given, problems);
     secrets.add_credentials(matches, given, problems);
     // Only now is the log's format known.
-    logging::use_format(LogFormat::from_given(&gathered.given));
+    logging::use_format(LogFormat::from_given(&gathered.input.given));
     if !gathered.installed.is_empty() {
         log::info!("using the settings in {}", gathered.installed.join(", "));
         installed::warn_of_variables(is_ours);
@@ -155,11 +155,11 @@ impl Gathered {
         if self.is_half_read {
             return;
         }
-        for setting in secrets::lacking(matches, &self.given) {
+        for setting in secrets::lacking(matches, &self.input.given) {
             let path = format!("{}{}", installed::STORE, setting.name);
             if setting.default.is_none() && self.may_read(&path) {
                 match secrets::read(Path::new(&path), setting.name, Origin::Credential) {
-                    Ok(entries) => self.given.extend(entries),
+                    Ok(entries) => self.input.given.extend(entries),
                     Err(error) => self.problems.push(Problem::new(path, why(&error))),
                 }
             }
@@ -181,7 +181,11 @@ impl Gathered {
         for setting in SETTINGS {
             // An error means that this command has no such flag.
             if let Ok(Some(value)) = matches.try_get_one::<String>(setting.name) {
-                self.given.push(Given { name: setting.flag(), value: value.clone(), origin: Origin::Flag });
+                self.input.given.push(Given {
+                    name: setting.flag(),
+                    value: value.clone(),
+                    origin: Origin::Flag,
+                });
             }
         }
     }
@@ -210,7 +214,11 @@ impl Gathered {
             } else if is_ours(&name) {
                 match value.into_string() {
                     Ok(value) => {
-                        self.given.push(Given { name: name.into(), value, origin: Origin::Environment });
+                        self.input.given.push(Given {
+                            name: name.into(),
+                            value,
+                            origin: Origin::Environment,
+                        });
                     }
                     Err(_) => {
                         self.is_half_read = true;
@@ -223,7 +231,7 @@ impl Gathered {
         let default = home.and_then(|home| home.join(".pgpass").into_os_string().into_string().ok());
         if let Some(value) = default.filter(|_| !passfile) {
             let name = PASSWORD_FILE_VARIABLE.into();
-            self.given.push(Given { name, value, origin: Origin::Environment });
+            self.input.given.push(Given { name, value, origin: Origin::Environment });
         }
         file
     }
@@ -235,16 +243,10 @@ impl Gathered {
         let unread = |error| Problem::new(format!("{given_as} {shown:?}"), why(&error));
         let parsed = read_text(path, FILE_MAX)
             .map_err(|error| Problems(vec![unread(error)]))
-            .and_then(|text| parse_toml(&text, &shown));
-        match parsed {
-            Ok((given, routes)) => {
-                self.given.extend(given);
-                self.routes = routes;
-            }
-            Err(Problems(problems)) => {
-                self.is_half_read = true;
-                self.problems.extend(problems);
-            }
+            .and_then(|text| self.input.add_toml(&text, &shown));
+        if let Err(Problems(problems)) = parsed {
+            self.is_half_read = true;
+            self.problems.extend(problems);
         }
     }
 }
@@ -281,14 +283,14 @@ mod tests {
         matches: &ArgMatches,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Database, Problems> {
-        read(matches, variables, |given, _| Database::from_given(given))
+        read(matches, variables, |input| Database::from_given(&input.given))
     }
 
     fn config(
         matches: &ArgMatches,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
-    ) -> Result<Config, Problems> {
-        read(matches, variables, Config::from_given)
+    ) -> Result<Settings, Problems> {
+        read(matches, variables, Input::for_relay)
     }
 
     /// A file in the system's folder for temporary ones, removed at the end of the test.
@@ -321,7 +323,7 @@ mod tests {
         urls.iter().chain(variables).map(|(name, value)| (name.into(), value.into())).collect()
     }
 
-    fn read_config(line: &[&str], variables: &[(&str, &str)]) -> Result<Config, String> {
+    fn read_config(line: &[&str], variables: &[(&str, &str)]) -> Result<Settings, String> {
         config(&matches(line), environment(variables)).map_err(|problems| problems.to_string())
     }
 
@@ -331,7 +333,7 @@ mod tests {
         let variables =
             [("OUTBOXD_BATCH_ROWS", "2"), ("OUTBOXD_WINDOW", "2"), ("PATH", "/bin"), ("OUTBOX", "x")];
         let config = read_config(&["run", "--config", file.path(), "--batch-rows", "3"], &variables).unwrap();
-        assert_eq!((config.claim.batch_rows, config.broker.window, config.broker.workers), (3, 2, 1));
+        assert_eq!((config.batch_rows, config.window, config.workers), (3, 2, 1));
     }
 
     #[test]
@@ -345,7 +347,7 @@ mod tests {
             (&["--config", two.path(), "once"], &[("OUTBOXD_CONFIG", one.path())], 3),
         ];
         for (line, variables, workers) in cases {
-            assert_eq!(read_config(line, variables).unwrap().broker.workers, workers, "{line:?}");
+            assert_eq!(read_config(line, variables).unwrap().workers, workers, "{line:?}");
         }
     }
 
@@ -399,7 +401,7 @@ mod tests {
         assert_eq!(unread.0.len(), 1, "{unread}");
         let missing = database(&matches(&["init"]), none()).unwrap_err();
         assert!(missing.0.iter().all(Problem::is_missing));
-        let table = read(&matches(&["init", "--print"]), none(), |given, _| TableName::from_given(given));
+        let table = read(&matches(&["init", "--print"]), none(), |input| TableName::from_given(&input.given));
         assert_eq!(table.unwrap().name, "event_outbox");
     }
 

@@ -1,6 +1,6 @@
 //! `outboxd status`: what the table holds, and whether both servers are there.
 
-use outboxd::config::{Config, TableName};
+use outboxd::config::TableName;
 use outboxd::error::{Error, Result};
 use outboxd::outbox::{self, Backlog, Outbox, ServerInfo, StatusCount};
 use outboxd::problem::{Condition, Observed, Problem};
@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::exit::Exit;
 use super::print;
 use super::trouble::{self, Warnings};
+use crate::settings::Settings;
 use crate::text;
 
 /// The statuses in the order of an event's life; others that the table holds follow.
@@ -39,8 +40,8 @@ struct DatabaseView {
 }
 
 /// Prints the status; the exit code is that of the first server in trouble.
-pub(crate) fn status(config: Config, as_json: bool) -> Exit {
-    let min_age = humantime::format_duration(config.claim.min_age).to_string();
+pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
+    let min_age = humantime::format_duration(config.min_age).to_string();
     let status = look(config);
     if as_json {
         print::line(status.json());
@@ -53,17 +54,17 @@ pub(crate) fn status(config: Config, as_json: bool) -> Exit {
     broken.into_iter().flatten().next().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn look(config: Config) -> Overview {
+fn look(config: Settings) -> Overview {
     let table = config.database.table.clone();
     let database = outbox::describe(&config.database);
-    let broker = publisher::describe_url(config.broker.url.expose());
+    let broker = publisher::describe_url(config.amqp_url.expose());
     let interval = config.interval;
-    let mut outbox = Outbox::new(config.database, config.claim);
+    let mut outbox = Outbox::with(&config);
     let look = |outbox: &mut Outbox| {
         let (server, counts, backlog) = (outbox.server()?, outbox.counts(), outbox.backlog()?);
         Ok(DatabaseView { server, counts, backlog, trouble: trouble::look(outbox) })
     };
-    let seen = Session::open(&config.broker).map(|mut session| {
+    let seen = Session::with(&config).map(|mut session| {
         let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen

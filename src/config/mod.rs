@@ -1,4 +1,5 @@
-//! The configuration, as plain values. Start with [`Config::new`], then set fields.
+//! The configuration, as plain values. Start with [`Config::new`], then set fields. These structs never gain
+//! a field: newer options are set through [`Config::builder`].
 //!
 //! [`SETTINGS`] lists each field's default and limits. Nothing is read or checked here: that is `src/settings`.
 
@@ -15,7 +16,9 @@ pub(crate) use crate::secret::Login;
 pub use crate::secret::Secret;
 #[doc(hidden)]
 pub use crate::secret::file::read_text;
-pub use crate::settings::{Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, parse_toml};
+pub use crate::settings::{
+    Builder, Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, parse_toml,
+};
 #[doc(hidden)]
 pub use crate::settings::{Group, InEffect, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use libpq::Fallback;

@@ -29,7 +29,10 @@ mod settle;
 mod sql;
 mod table;
 
-use crate::config::{Claim as ClaimConfig, Database, Fallback, TableName};
+use std::sync::Arc;
+
+use crate::config::{self, Database, Fallback, TableName};
+use crate::settings::Settings;
 
 pub use append::{Writer, append, append_all};
 pub use operate::backlog::{Backlog, StatusCount, Unfinished};
@@ -74,7 +77,7 @@ use pool::{Pool, Ready};
 /// The outbox, with the sessions that are open on it and at rest.
 pub struct Outbox {
     database: Database,
-    claim: ClaimConfig,
+    config: Arc<Settings>,
     pool: Pool,
     /// How many rows are likely to fit into `batch_bytes`, by the last claims.
     rows_fitting: usize,
@@ -88,8 +91,13 @@ impl std::fmt::Debug for Outbox {
 
 impl Outbox {
     /// An outbox without a session; each is opened when it is needed.
-    pub fn new(database: Database, claim: ClaimConfig) -> Self {
-        Self { database, claim, pool: Pool::default(), rows_fitting: usize::MAX }
+    pub fn new(database: Database, claim: config::Claim) -> Self {
+        Self::with(&Settings { database, ..claim.over(Settings::defaults()) })
+    }
+
+    pub(crate) fn with(config: &Settings) -> Self {
+        let (database, config) = (config.database.clone(), Arc::new(config.clone()));
+        Self { database, config, pool: Pool::default(), rows_fitting: usize::MAX }
     }
 
     /// The table's name.

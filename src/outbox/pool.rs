@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, unbounded};
 
-use crate::config::{Claim as ClaimConfig, Database};
+use crate::config::Database;
 use crate::error::Result;
+use crate::settings::Settings;
 
 use super::connect::session::{DatabaseSession, Opening};
 use super::inspect::Peer;
@@ -65,7 +66,7 @@ impl Outbox {
                 Err(_) => self.pool.resting.clear(),
             }
         }
-        let mut ready = Ready::open(&self.database, Some(&self.claim), &mut self.pool.opening)?;
+        let mut ready = Ready::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
         ready._member = Arc::downgrade(&self.pool.members);
         self.meet_peers(&mut ready)?;
         work(&mut ready).map(|done| (ready, done))
@@ -85,7 +86,7 @@ impl Outbox {
         }
         let (opened, spares) = unbounded();
         for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
-            let (database, claim, opened) = (self.database.clone(), self.claim.clone(), opened.clone());
+            let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
             let member = Arc::downgrade(&pool.members);
             let open = move || {
                 Ready::open(&database, Some(&claim), &mut Opening::default())
@@ -131,11 +132,7 @@ impl Pool {
 
 impl Ready {
     /// Without a claim's configuration it is not for claiming.
-    pub(super) fn open(
-        database: &Database,
-        claim: Option<&ClaimConfig>,
-        opening: &mut Opening,
-    ) -> Result<Self> {
+    pub(super) fn open(database: &Database, claim: Option<&Settings>, opening: &mut Opening) -> Result<Self> {
         let mut session = opening.open(database)?;
         let table = database.table.clone();
         let begin = session.begin();

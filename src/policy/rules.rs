@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use crate::config::{OnDead, Retry};
+use crate::config::OnDead;
 use crate::event::Event;
 use crate::last_error;
 use crate::reason::Reason;
+use crate::settings::Settings;
 
 use super::Settlement;
 
 /// The settlement of an event that must not be sent: it has expired, or `max_failures` was lowered to its count.
-pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
+pub(crate) fn end_unsent(event: &Event, config: &Settings) -> Option<Settlement> {
     let expired = |limit| {
         let why = format!("{limit} passed before it was sent");
         Some(Settlement::Expired { reason: last_error::keeping_doubt(event.last_error.as_deref(), why) })
@@ -21,8 +22,8 @@ pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
     if event.over_max_age {
         return expired("max_age");
     }
-    if event.failed && event.fail_count >= retry.max_failures {
-        let reason = format!("refused {} times, max_failures is {}", event.fail_count, retry.max_failures);
+    if event.failed && event.fail_count >= config.max_failures {
+        let reason = format!("refused {} times, max_failures is {}", event.fail_count, config.max_failures);
         // The reason of its last refusal says more than ours.
         let reason = event.last_error.clone().unwrap_or(reason);
         return Some(Settlement::Dead { fail_count: event.fail_count, reason });

@@ -1,7 +1,7 @@
 //! Outcomes into settlements.
 
 use super::*;
-use crate::config::OnDead;
+use crate::config::{OnDead, Retry};
 use crate::confirm::{Ledger, Verdict};
 use crate::last_error::in_doubt;
 
@@ -131,7 +131,7 @@ fn followers_go_only_behind_what_is_over() {
 
 #[test]
 fn backoff_never_overflows() {
-    let retry = Retry { max_failures: 1000, ..RETRY };
+    let retry = Retry { max_failures: 1000, ..RETRY }.over(Settings::defaults());
     assert_eq!(backoff(u32::MAX, &retry), retry.backoff_max);
     assert_eq!(backoff(0, &retry), retry.backoff_base);
 }

@@ -9,6 +9,7 @@ use rayon::ThreadPoolBuilder;
 
 use crate::config::Broker;
 use crate::error::{Error, Result, Server};
+use crate::settings::Settings;
 
 use super::desk::Desk;
 use super::handshake::Handshake;
@@ -52,15 +53,19 @@ impl Session {
     /// # Errors
     /// Names the broker and each node's reason; never the URL.
     pub fn open(config: &Broker) -> Result<Self> {
+        Self::with(&config.over(Settings::defaults()))
+    }
+
+    pub(crate) fn with(config: &Settings) -> Result<Self> {
         Self::open_in(config, Order::Random)
     }
 
-    pub(crate) fn open_in(config: &Broker, order: Order) -> Result<Self> {
+    pub(crate) fn open_in(config: &Settings, order: Order) -> Result<Self> {
         Self::open_then(config, order, |session, _, _| session)
     }
 
     /// Like [`Session::open`], and tries the other nodes too.
-    pub(crate) fn survey(config: &Broker) -> Result<Survey> {
+    pub(crate) fn survey(config: &Settings) -> Result<Survey> {
         Self::open_then(config, Order::Random, |session, mut nodes, handshake| {
             let look = |node: &Node, socket, share: Share| {
                 let other = Self::open_on(config, handshake, node, socket, share)?;
@@ -76,12 +81,12 @@ impl Session {
 
     /// Opens a session, and hands it to `then` with the nodes that are left.
     fn open_then<T>(
-        config: &Broker,
+        config: &Settings,
         order: Order,
         then: impl FnOnce(Self, Nodes, &Handshake) -> T,
     ) -> Result<T> {
         let began = Instant::now();
-        let login = config.url.login(Server::Broker, config.open_timeout)?;
+        let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
         let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
         address.password = login.password.clone().unwrap_or(address.password);
         let mut nodes = Nodes::new(&address.hosts, order, began, config.open_timeout);
@@ -96,7 +101,7 @@ impl Session {
     }
 
     fn open_on(
-        config: &Broker,
+        config: &Settings,
         handshake: &Handshake,
         node: &Node,
         socket: TcpStream,

@@ -17,13 +17,14 @@ use super::lane::{LaneShared, Update, attempt};
 use super::nacks::Nacks;
 use super::screen::Exchanges;
 use super::{Heard, Job, News, Site, State, Term};
+use crate::settings::Settings;
 
 /// How many confirm times are kept until [`Session::answers`] takes them.
 const ANSWERS_MAX: usize = 20_000;
 
 /// A connection to the broker with its lanes: workers that have a channel each.
 pub struct Session {
-    pub(super) config: crate::config::Broker,
+    pub(super) config: Settings,
     pub(crate) site: Site,
     /// None if its password does not expire.
     pub(crate) term: Option<Term>,

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config::Config;
 use crate::event::Tally;
+use crate::settings::Settings;
 
 /// Most rows in flight before the table has taken an outcome. If its disk is full, each new process sends these again.
 pub(super) const FIRST_ROWS: usize = 64;
@@ -49,9 +49,9 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn new(config: &Config) -> Self {
-        let size_max = config.claim.batch_rows.max(1);
-        let size_min = config.broker.window.saturating_mul(config.broker.workers).max(ROWS_MIN).min(size_max);
+    pub(super) fn new(config: &Settings) -> Self {
+        let size_max = config.batch_rows.max(1);
+        let size_min = config.window.saturating_mul(config.workers).max(ROWS_MIN).min(size_max);
         Self { size: size_min, size_min, size_max, ..Self::default() }
     }
 
@@ -118,8 +118,8 @@ mod tests {
     use super::*;
 
     fn budget(batch_rows: usize) -> Budget {
-        let mut config = Config::new("postgres://h/d", "amqp://h").unwrap();
-        config.claim.batch_rows = batch_rows;
+        let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+        config.batch_rows = batch_rows;
         Budget::new(&config)
     }
 

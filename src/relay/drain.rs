@@ -7,10 +7,10 @@
 use std::time::Instant;
 
 use crate::clock;
-use crate::config::Config;
 use crate::error::Result;
 use crate::outbox::Wanted;
 use crate::publisher::Heard;
+use crate::settings::Settings;
 
 use super::Stop;
 use super::cursor::Cursor;
@@ -41,7 +41,7 @@ pub(super) fn drain<T: Table, B: Broker>(
 }
 
 pub(super) struct Drain<'a, T: Table, C> {
-    pub(super) config: &'a Config,
+    pub(super) config: &'a Settings,
     pub(super) leases: &'a mut Leases<T>,
     pub(super) broker: &'a mut C,
     /// Says where to claim next: along the table, or what stage 1 was asked for.

@@ -5,11 +5,11 @@ mod link;
 use std::time::Duration;
 
 use crate::clock;
-use crate::config::Config;
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::problem::split;
 use crate::publisher::{CLOSE_MAX, Heard, State};
+use crate::settings::Settings;
 
 use super::cursor::Cursor;
 use super::drain::{Drain, drain};
@@ -31,7 +31,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
-    pub(super) config: Config,
+    pub(super) config: Settings,
     pub(super) leases: Leases<T>,
     pub(super) report: Report,
     link: Link<B>,
@@ -40,17 +40,16 @@ pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
 }
 
 impl Engine {
-    pub(super) fn new(config: Config) -> Self {
-        let config = config.reconciled();
+    pub(super) fn new(config: Settings) -> Self {
         for (what, remedy) in crate::route::false_wildcards(&config.routing.routes) {
             log::warn!("{what}: {remedy}");
         }
-        Self::on(Outbox::new(config.database.clone(), config.claim.clone()), Rabbit, config)
+        Self::on(Outbox::with(&config), Rabbit, config)
     }
 
     /// See [`Relay::probe_broker`](super::Relay::probe_broker).
     pub(super) fn probe_broker(&mut self) -> Option<Trouble> {
-        let probed = self.link.usable(&self.config.broker).and_then(|it| it.probe());
+        let probed = self.link.usable(&self.config).and_then(|it| it.probe());
         self.report.tried(probed.err());
         self.report.health.trouble().cloned()
     }
@@ -65,7 +64,7 @@ impl Engine {
 }
 
 impl<T: Table, B: Broker> Engine<T, B> {
-    pub(super) fn on(table: T, broker: B, mut config: Config) -> Self {
+    pub(super) fn on(table: T, broker: B, mut config: Settings) -> Self {
         config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let leases = Leases::new(table, &config);
         Self {
@@ -112,7 +111,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         let Self { config, leases, report, link, id } = self;
         // A lost connection may still hold confirms.
         link.connection.iter_mut().for_each(|it| hear_late(it, leases, Duration::ZERO));
-        let broker = link.usable(&config.broker)?;
+        let broker = link.usable(config)?;
         report.session_is_at(broker.site());
         leases.table.show_to_peers(broker.site().map(|site| split::facts(site, id)).unwrap_or_default());
         report.broker_is(broker.state());
@@ -141,7 +140,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         let Some(connection) = &mut self.link.connection else { return false };
         if connection.needs_renewal() {
             hear_late(connection, &mut self.leases, Duration::ZERO);
-            self.link.renew(&self.config.broker);
+            self.link.renew(&self.config);
         }
         let Some(connection) = &self.link.connection else { return true };
         self.report.session_is_at(connection.site());

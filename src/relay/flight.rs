@@ -4,13 +4,13 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
 
 use crate::clock;
-use crate::config::Config;
 use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::Batch;
 use crate::policy::{self, Settlement};
 use crate::publisher::Job;
 use crate::reason::{Attempt, Reason};
+use crate::settings::Settings;
 
 use super::followers::Followers;
 
@@ -48,11 +48,11 @@ impl Flight {
     }
 
     /// The messages of the ready events. An event that has expired, or cannot be sent, is decided here.
-    pub(super) fn jobs(&mut self, may_send: bool, config: &Config) -> Vec<Job> {
+    pub(super) fn jobs(&mut self, may_send: bool, config: &Settings) -> Vec<Job> {
         let mut jobs = Vec::with_capacity(self.ready.len());
         while let Some((mut event, payload)) = self.ready.pop_front() {
             event.expires_in = event.expires_in.map(|left| left.saturating_sub(clock::since(self.departed)));
-            if let Some(settlement) = policy::end(&event, &config.retry) {
+            if let Some(settlement) = policy::end_unsent(&event, config) {
                 let reason = Reason::of(&settlement);
                 self.record(event, settlement, reason, config);
                 continue;
@@ -75,19 +75,19 @@ impl Flight {
     }
 
     /// Takes in what the broker said of an event.
-    pub(super) fn hear(&mut self, row: i64, attempt: Attempt, config: &Config) {
+    pub(super) fn hear(&mut self, row: i64, attempt: Attempt, config: &Settings) {
         if let Some(event) = self.sent.remove(&row) {
             self.decide(*event, attempt, config);
         }
     }
 
-    fn decide(&mut self, event: Event, attempt: Attempt, config: &Config) {
-        let settlement = policy::settlement(&event, attempt.outcome, &config.retry);
+    fn decide(&mut self, event: Event, attempt: Attempt, config: &Settings) {
+        let settlement = policy::decide(&event, attempt.outcome, config);
         self.record(event, settlement, attempt.reason, config);
     }
 
-    fn record(&mut self, event: Event, settlement: Settlement, reason: Option<Reason>, config: &Config) {
-        self.ready.extend(self.followers.after(event.id, &settlement, config.claim.on_dead));
+    fn record(&mut self, event: Event, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
+        self.ready.extend(self.followers.after(event.id, &settlement, config.on_dead));
         self.settlements.push((event.id, settlement.clone()));
         self.decided.push((event, settlement, reason));
     }

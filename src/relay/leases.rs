@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config::Config;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::Tally;
 use crate::outbox::{Batch, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
+use crate::settings::Settings;
 
 use super::budget::Budget;
 use super::owed::{ClaimedRows, Owed};
@@ -40,7 +40,7 @@ enum Lease<T: Table> {
 }
 
 impl<T: Table> Leases<T> {
-    pub(super) fn new(table: T, config: &Config) -> Self {
+    pub(super) fn new(table: T, config: &Settings) -> Self {
         Self {
             table,
             owed: Owed::new(config),

@@ -54,9 +54,11 @@ use crate::clock;
 use crate::config::Config;
 use crate::event::Tally;
 use crate::outbox::Outbox;
+use crate::settings::Settings;
 
 pub use crate::reason::Reason;
 pub use host::background::{RelayHandle, Status, Stopped};
+pub(crate) use host::preview::preview_with;
 pub use host::preview::{Plan, Preview, Previewed, preview};
 pub use host::stage1::{Answer, Stage1};
 pub use host::wake::WakeUp;
@@ -108,6 +110,11 @@ impl std::fmt::Debug for Relay {
 impl Relay {
     /// A relay that has not spoken to any server yet, and has no thread. It opens its sessions when it first ticks.
     pub fn new(config: Config) -> Self {
+        Self::with(config.into())
+    }
+
+    /// The same, with the options of a [`Builder`](crate::config::Builder).
+    pub fn with(config: Settings) -> Self {
         Self { engine: Engine::new(config), walk: Walk::new(), retention: Retention::default() }
     }
 
@@ -223,7 +230,7 @@ impl Relay {
     /// Starts listening for commits, if `listen` is set.
     fn wake_up(&self, stop: &Stop) -> Option<WakeUp> {
         let config = Some(&self.engine.config).filter(|it| it.listen)?;
-        WakeUp::start(config, stop).inspect_err(|error| log::error!("{error}; the relay polls")).ok()
+        WakeUp::start_with(config, stop).inspect_err(|error| log::error!("{error}; the relay polls")).ok()
     }
 
     /// Drains what is due, as often as it takes until nothing is, a server is in trouble, or `stop` is requested. For a

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::config::{Config, Retry};
 use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Event, Tally};
@@ -17,6 +16,7 @@ use crate::outbox::{
 };
 use crate::policy::{self, Settlement};
 use crate::publisher::JobId;
+use crate::settings::Settings;
 use crate::{clock, last_error};
 
 use super::budget::{FIRST_ROWS, Pace};
@@ -33,7 +33,7 @@ const REST: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Owed {
-    retry: Retry,
+    config: Settings,
     /// Claims that are lost together may leave so many confirms, whose rows stay locked until the server notices.
     confirms_max: usize,
     confirms: BTreeMap<i64, OwedConfirm>,
@@ -135,11 +135,11 @@ impl OwedConfirm {
 }
 
 impl Owed {
-    pub(super) fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Settings) -> Self {
         let (confirms, put_off, expected) = Default::default();
-        let confirms_max = config.claim.batch_rows.saturating_mul(FLIGHTS_MAX).max(OWED_MAX);
+        let confirms_max = config.batch_rows.saturating_mul(FLIGHTS_MAX).max(OWED_MAX);
         Self {
-            retry: config.retry.clone(),
+            config: config.clone(),
             confirms_max,
             confirms,
             put_off,
@@ -295,7 +295,7 @@ impl Owed {
         }
         let before = self.put_off.get(&row).filter(|it| it.identity == identity).map_or(0, |it| it.times);
         let times = before.saturating_add(u32::from(alone));
-        let until = clock::after(policy::backoff(times.max(1), &self.retry));
+        let until = clock::after(policy::backoff(times.max(1), &self.config));
         self.put_off.insert(row, PutOff { identity, times, until });
     }
 

@@ -144,7 +144,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         self.report.broker_is(state);
         let error = match state {
             State::Lost(reason) => Some(lost(reason)),
-            State::Blocked { since, reason } if clock::since(*since) > self.config.broker.publish_timeout => {
+            State::Blocked { since, reason } if clock::since(*since) > self.config.publish_timeout => {
                 Some(blocked(reason))
             }
             State::Open | State::Blocked { .. } => None,
@@ -164,7 +164,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 
     /// Takes back what is not sent yet, and waits `limit` at most for the rest. The first error is the drain's.
     fn wind_down(&mut self, limit: Duration, why: Option<Error>) {
-        let deadline = clock::after(limit.min(self.config.broker.publish_timeout));
+        let deadline = clock::after(limit.min(self.config.publish_timeout));
         match &mut self.phase {
             Phase::WindingDown { until, error } => {
                 (*until, *error) = (deadline.min(*until), error.take().or(why))

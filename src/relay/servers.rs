@@ -6,11 +6,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config;
 use crate::error::Result;
 use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, Outbox, Settled, Settling, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
+use crate::settings::Settings;
 
 pub(super) trait Table {
     /// Dropped, it frees its rows.
@@ -41,19 +41,15 @@ pub(super) trait Table {
 pub(super) trait Broker {
     type Connection: Connection;
 
-    fn open(&self, config: &config::Broker) -> Result<Self::Connection>;
+    fn open(&self, config: &Settings) -> Result<Self::Connection>;
 
     /// A model has one node.
-    fn open_in(&self, config: &config::Broker, _order: Order) -> Result<Self::Connection> {
+    fn open_in(&self, config: &Settings, _order: Order) -> Result<Self::Connection> {
         self.open(config)
     }
 
     /// Opens on another thread, if there is one to be had.
-    fn open_aside(
-        &self,
-        _config: &config::Broker,
-        _order: Order,
-    ) -> Option<JoinHandle<Result<Self::Connection>>> {
+    fn open_aside(&self, _config: &Settings, _order: Order) -> Option<JoinHandle<Result<Self::Connection>>> {
         None
     }
 }
@@ -143,15 +139,15 @@ pub(super) struct Rabbit;
 impl Broker for Rabbit {
     type Connection = Session;
 
-    fn open(&self, config: &config::Broker) -> Result<Session> {
-        Session::open(config)
+    fn open(&self, config: &Settings) -> Result<Session> {
+        Session::with(config)
     }
 
-    fn open_in(&self, config: &config::Broker, order: Order) -> Result<Session> {
+    fn open_in(&self, config: &Settings, order: Order) -> Result<Session> {
         Session::open_in(config, order)
     }
 
-    fn open_aside(&self, config: &config::Broker, order: Order) -> Option<JoinHandle<Result<Session>>> {
+    fn open_aside(&self, config: &Settings, order: Order) -> Option<JoinHandle<Result<Session>>> {
         let config = config.clone();
         thread::Builder::new()
             .name("outboxd-broker-open".into())

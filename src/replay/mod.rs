@@ -31,6 +31,7 @@ use std::time::Duration;
 use crate::config::{Config, TableName};
 use crate::error::Result;
 use crate::outbox::{Bookmark, Filter};
+use crate::settings::Settings;
 
 pub use rows::Rows;
 
@@ -130,8 +131,16 @@ impl Replay {
     ///
     /// # Errors
     /// A server cannot be reached or refuses, or the queue does not exist. Only a missing queue loses its bookmarks.
-    pub fn run(&self, config: &Config, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
-        run::run(self, &config.clone().reconciled(), &mut go_on)
+    pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
+        self.run_with(&config.clone().into(), go_on)
+    }
+
+    /// The same, with the options of a [`Builder`](crate::config::Builder).
+    ///
+    /// # Errors
+    /// As [`Replay::run`].
+    pub fn run_with(&self, config: &Settings, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
+        run::run(self, config, &mut go_on)
     }
 }
 

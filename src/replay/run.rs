@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use super::start::Start;
 use super::window::{Fate, Window};
 use super::{Replay, Replayed, Rows, Stopped};
-use crate::config::{Broker, Config, OnDead};
+use crate::config::OnDead;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::message::SHORT_STRING_MAX;
 use crate::outbox::{Bookmark, Filter, Outbox, QueueLock, Reference, ReplayName, Span};
 use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
 use crate::reason::Reason;
+use crate::settings::Settings;
 
 /// How many listed rows one walk takes.
 const ROWS_AT_ONCE: usize = 900;
@@ -33,7 +34,7 @@ const BURST_SECONDS: f64 = 0.1;
 
 struct Run<'a> {
     replay: &'a Replay,
-    config: &'a Config,
+    config: &'a Settings,
     go_on: &'a mut dyn FnMut(&Replayed) -> bool,
     name: ReplayName,
     session: Session,
@@ -57,11 +58,11 @@ struct Run<'a> {
 
 pub(super) fn run(
     replay: &Replay,
-    config: &Config,
+    config: &Settings,
     go_on: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
     let name = name(replay, config)?;
-    let outbox = &mut Outbox::new(config.database.clone(), config.claim.clone());
+    let outbox = &mut Outbox::with(&config);
     let mut session = open(config, Order::Random)?;
     let lock = if replay.dry_run { None } else { outbox.lock_queue(&name)? };
     if lock.is_none() && !replay.dry_run {
@@ -113,12 +114,12 @@ pub(super) fn run(
 }
 
 /// With one channel, a window of the replay is a window of the broker's.
-fn open(config: &Config, order: Order) -> Result<Session> {
-    Session::open_in(&Broker { workers: 1, ..config.broker.clone() }, order)
+fn open(config: &Settings, order: Order) -> Result<Session> {
+    Session::open_in(&Settings { workers: 1, ..config.clone() }, order)
 }
 
 /// Checks what was asked for, and names its bookmark.
-fn name(replay: &Replay, config: &Config) -> Result<ReplayName> {
+fn name(replay: &Replay, config: &Settings) -> Result<ReplayName> {
     let Replay { queue, filter, rows, rate, .. } = replay;
     // The broker strips line ends when it is asked for a queue, but not when it routes.
     if queue.is_empty() || queue.len() > SHORT_STRING_MAX || queue.contains(['\0', '\r', '\n']) {
@@ -133,7 +134,7 @@ fn name(replay: &Replay, config: &Config) -> Result<ReplayName> {
     if replay.no_deadline {
         selection.push_str(" no-deadline");
     }
-    Ok(ReplayName { vhost: publisher::vhost(config.broker.url.expose()), queue: queue.clone(), selection })
+    Ok(ReplayName { vhost: publisher::vhost(config.amqp_url.expose()), queue: queue.clone(), selection })
 }
 
 fn no_queue(queue: &str, why: &str) -> Error {
@@ -211,7 +212,7 @@ impl Run<'_> {
     /// Sends these rows, window by window. Returns whether to go on.
     fn page(&mut self, outbox: &mut Outbox, rows: &[i64]) -> Result<bool> {
         self.keep_lock()?;
-        let Broker { window, window_bytes, .. } = self.config.broker;
+        let Settings { window, window_bytes, .. } = *self.config;
         let rate = self.replay.rate.filter(|_| !self.replay.dry_run).unwrap_or(f64::INFINITY);
         for rows in rows.chunks(window.min((rate * BURST_SECONDS) as usize).max(1)) {
             for rows in outbox.by_size(rows, window_bytes)? {
@@ -289,7 +290,7 @@ impl Run<'_> {
                     (_, None) => nacks += 1,
                 }
             }
-            if last_progress.elapsed() > self.config.broker.publish_timeout {
+            if last_progress.elapsed() > self.config.publish_timeout {
                 self.replayed.stopped = Some(Stopped::QueueFull);
                 return Ok(());
             }
@@ -351,7 +352,7 @@ impl Run<'_> {
     fn check_broker(&mut self) -> Result<()> {
         match self.session.state() {
             State::Lost(why) => Err(publisher::lost(why)),
-            State::Blocked { since, reason } if since.elapsed() > self.config.broker.publish_timeout => {
+            State::Blocked { since, reason } if since.elapsed() > self.config.publish_timeout => {
                 Err(publisher::blocked(reason))
             }
             State::Open | State::Blocked { .. } => Ok(()),
@@ -367,7 +368,7 @@ impl Run<'_> {
                 Fate::Expired => replayed.expired += 1,
                 Fate::HeldBack => replayed.held_back += 1,
                 Fate::Refused(why) => {
-                    let key = event.ordering_key.filter(|_| config.claim.on_dead == OnDead::Block);
+                    let key = event.ordering_key.filter(|_| config.on_dead == OnDead::Block);
                     if key.is_some() && bookmark.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(
                             "events of over {HELD_KEYS_MAX} keys were refused; row {}: {why}",

@@ -7,10 +7,11 @@ use std::mem::{replace, take};
 use std::time::Duration;
 
 use super::Replay;
-use crate::config::{Config, OnDead};
+use crate::config::OnDead;
 use crate::event::{Event, Outcome, Payload};
 use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 use crate::outbox::Refetched;
+use crate::settings::Settings;
 
 /// The headers with the exchange and the routing key of the event's first message.
 const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];
@@ -39,7 +40,7 @@ impl Window {
     pub(super) fn ready(
         &mut self,
         replay: &Replay,
-        config: &Config,
+        config: &Settings,
         held_keys: &BTreeSet<String>,
         age: Duration,
     ) -> Vec<(i64, Message)> {
@@ -49,7 +50,7 @@ impl Window {
             if fate.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let made = match payload {
-                    _ if is_held && config.claim.on_dead == OnDead::Block => Err(Fate::HeldBack),
+                    _ if is_held && config.on_dead == OnDead::Block => Err(Fate::HeldBack),
                     Ok(payload) => message(event, payload, replay, config, age),
                     Err(why) => Err(Fate::Refused(format!("its row cannot be read: {why}"))),
                 };
@@ -86,7 +87,7 @@ fn message(
     event: &Event,
     payload: &Payload,
     replay: &Replay,
-    config: &Config,
+    config: &Settings,
     age: Duration,
 ) -> Result<Message, Fate> {
     let expires_in = event.expires_in.filter(|_| !replay.no_deadline).map(|left| left.saturating_sub(age));
@@ -122,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_event_waits_for_the_confirm_of_the_one_before_it() {
-        let config = Config::new("postgres://h/d", "amqp://h").unwrap();
+        let config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
         let mut window = Window::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
             (

@@ -86,7 +86,7 @@ pub(super) const AMQP_URL: Form<Secret> =
     });
 
 /// Secret, because a command may hold a key. An empty one is none: unit files unset variables that way.
-pub(super) const COMMAND: Form<Option<String>> = Form {
+pub(super) const COMMAND: Form<Option<Secret>> = Form {
     placeholder: "COMMAND",
     expected: "none, or a shell command whose first line of output is the password",
     parse: |text, _| match text.trim() {
@@ -95,7 +95,7 @@ pub(super) const COMMAND: Form<Option<String>> = Form {
         // The shell would take it for a letter, and its complaint would not show it.
         text => match text.chars().find_map(lookalike) {
             Some(stray) => Err(Some(format!("holds {stray}"))),
-            None => Ok(Some(text.into())),
+            None => Ok(Some(Secret::new(text))),
         },
     },
     secret: true,

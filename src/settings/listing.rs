@@ -1,8 +1,8 @@
 //! The settings in effect as text, each with its origin. Secrets are left out.
 
 use super::given::{Given, GivenRoute, effective, is_fallback};
-use super::read::Values;
 use super::table::{ROUTE_KEYS, SETTINGS};
+use super::{Input, part};
 use crate::config::Database;
 use crate::text::may_be_secret;
 use crate::{outbox, publisher};
@@ -24,11 +24,11 @@ pub struct InEffect {
 impl InEffect {
     /// Every setting, then the `PG*` variables that are set.
     pub fn settings(given: &[Given]) -> Vec<Self> {
-        let values = Values::read(given, &[]);
-        let (database, listens) = (values.database.valid(), values.listen.valid() == Some(true));
-        let listener =
-            database.clone().zip(values.listen_url.valid().flatten()).map(|(it, url)| Database { url, ..it });
-        let broker = values.broker.valid().map(|it| publisher::describe_url(it.url.expose()));
+        let reading = Input::new(given, &[]).read();
+        let (read, listens) = (&reading.settings, reading.settings.listen);
+        let database = reading.is_valid(part::DATABASE).then(|| read.database.clone());
+        let listener = database.clone().zip(read.listen_url.clone()).map(|(it, url)| Database { url, ..it });
+        let broker = reading.is_valid(part::BROKER).then(|| publisher::describe_url(read.amqp_url.expose()));
         let settings = SETTINGS.iter().map(|setting| {
             let winner = effective(given, setting.name);
             let mut row = Self::new(setting.name, winner, setting.default, setting.secret, given);

@@ -1,186 +1,125 @@
-//! Reads all settings and routes into [`Values`], checks that they agree, and words the problems. A problem shows the
+//! Reads all settings and routes into [`Settings`], checks that they agree, and words the problems. A problem shows the
 //! value unless it may hold a password.
 
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, mem};
 
+use super::file::parse_toml;
 use super::form::{EXCHANGE, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
 use super::given::{
-    Given, GivenRoute, Problem, SHOWN_MAX, effective, holds_password, is_fallback, is_service_link,
-    setting_of,
+    Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
+    is_service_link, setting_of,
 };
+use super::logins;
 use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
-use super::sources::Password;
-use super::table::{ROUTE_KEYS, SETTINGS, read_rows};
-use crate::config::{
-    Broker, Claim, Database, Fallback, LogFormat, Metrics, OnDead, Retry, Routing, Secret, TableName,
-};
+use super::table::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
+use crate::config::{Fallback, Secret};
 use crate::outbox;
-use crate::route::{CONTENT_TYPE, Destination, Route, Template, Unroutable};
+use crate::route::{Destination, Route};
 use crate::text::{cut, may_be_secret};
 
-/// Everything that was read. A command takes the sections that it uses, and reports only their problems.
-pub(super) struct Values {
-    /// The problems that every command reports: unknown names, and those of the log.
-    pub(super) problems: Vec<Problem>,
-    pub(super) database: Section<Database>,
-    pub(super) table: Section<TableName>,
-    pub(super) claim: Section<Claim>,
-    pub(super) broker: Section<Broker>,
-    pub(super) routing: Section<Routing>,
-    pub(super) retry: Section<Retry>,
-    pub(super) interval: Section<Duration>,
-    pub(super) grace: Section<Duration>,
-    pub(super) retention: Section<Option<Duration>>,
-    pub(super) listen: Section<bool>,
-    pub(super) listen_url: Section<Option<Secret>>,
-    pub(super) metrics: Section<Metrics>,
-    pub(super) log_format: Section<LogFormat>,
-    /// These three end up in their URLs.
-    pub(super) database_password: Section<Password>,
-    pub(super) amqp_password: Section<Password>,
-    pub(super) listen_password: Section<Password>,
-}
-
-/// A value and the problems of its settings. It is usable only if there are none.
+/// What was given by flags, environment, file or code, as text.
 #[derive(Default)]
-pub(super) struct Section<T> {
-    value: T,
-    problems: Vec<Problem>,
+pub(crate) struct Input {
+    pub(crate) given: Vec<Given>,
+    pub(crate) routes: Vec<GivenRoute>,
 }
 
-impl<T> Section<T> {
-    fn new(value: T) -> Self {
-        Self { value, problems: Vec::new() }
-    }
-
-    /// Puts a setting's value into its field, or keeps its problem.
-    pub(super) fn store<V: Clone>(&mut self, read: &Result<V, Problem>, field: fn(&mut T) -> &mut V) {
-        match read {
-            Ok(value) => *field(&mut self.value) = value.clone(),
-            Err(problem) => self.problems.push(problem.clone()),
-        }
-    }
-
-    /// Returns the value and adds its problems to `all`. A setting that is in two sections is reported once.
-    pub(super) fn take(mut self, all: &mut Vec<Problem>) -> T {
-        self.problems.retain(|problem| !all.contains(problem));
-        all.append(&mut self.problems);
-        self.value
-    }
-
-    pub(super) fn valid(self) -> Option<T> {
-        self.problems.is_empty().then_some(self.value)
-    }
+/// The settings, and what is wrong with them. An invalid one has its default.
+pub(crate) struct Reading {
+    pub(crate) settings: Settings,
+    /// Each with the name of its setting.
+    problems: Vec<(&'static str, Problem)>,
 }
 
-impl Values {
-    pub(super) fn read(given: &[Given], routes: &[GivenRoute]) -> Self {
-        let reader = Reader::new(given);
-        let mut values = Self::blank();
-        let Section { value: routing, problems } = &mut values.routing;
-        routing.routes = routes.iter().filter_map(|route| read_route(route, problems)).collect();
-        read_rows(&reader, &mut values);
-        values.relate(&reader);
-        values.attach_sources(&reader);
-        values.problems = given.iter().filter_map(unknown_name).collect();
-        values.problems.extend_from_slice(&values.log_format.problems);
-        values.database.value.fallbacks = reader.fallbacks;
-        values
-    }
+/// Stands for the name of a setting that does not exist.
+const UNKNOWN: &str = "";
 
-    /// Applies the rules that involve more than one setting.
-    fn relate(&mut self, reader: &Reader<'_>) {
-        let (claim, retry) = (&mut self.claim.value, &self.retry.value);
-        // A relay that listens has no stage 1 to wait for.
-        if self.listen.value && !reader.is_given("min_age") {
-            claim.min_age = Duration::ZERO;
-        }
-        if claim.max_age.is_some_and(|max_age| max_age <= claim.min_age) {
-            self.claim.problems.extend(reader.conflict("max_age", "must be more than", "min_age"));
-        }
-        if retry.backoff_base > retry.backoff_max {
-            self.retry.problems.extend(reader.conflict("backoff_base", "must be at most", "backoff_max"));
-        }
-        // As with psql, PGHOST makes the URL optional.
-        if !reader.is_given("database_url") && reader.fallbacks.iter().any(|it| it.keyword() == "host") {
-            self.database.problems.retain(|problem| !problem.is_missing());
-            self.database.value.url = Secret::default().named("the PG* variables");
-            if let Err(why) = outbox::check_url("", &reader.fallbacks) {
-                self.database.problems.push(Problem::new("PGHOST, in place of database_url", why));
-            }
-        }
-    }
-
-    fn attach_sources(&mut self, reader: &Reader<'_>) {
-        let database = mem::take(&mut self.database_password).take(&mut self.database.problems);
-        let amqp = mem::take(&mut self.amqp_password).take(&mut self.broker.problems);
-        let listen = mem::take(&mut self.listen_password).take(&mut self.listen_url.problems);
-        database.attach(&mut self.database.value.url, "database", reader.given);
-        amqp.attach(&mut self.broker.value.url, "amqp", reader.given);
-        if let Some(url) = &mut self.listen_url.value {
-            listen.attach(url, "listen", reader.given);
-        }
-    }
-
-    /// Empty places for the rows to fill; these are not the defaults. One that stays empty breaks no rule of `relate`.
-    fn blank() -> Self {
-        let (zero, table) = (Duration::ZERO, TableName { schema: None, name: String::new() });
-        let fallback = Destination {
-            exchange: String::new(),
-            routing_key: Template::default(),
-            content_type: CONTENT_TYPE.into(),
-            unroutable: Unroutable::default(),
+impl Settings {
+    /// Without URLs.
+    pub(crate) fn defaults() -> Self {
+        let default = |it: &Setting| {
+            Some(Given { name: it.name.into(), value: it.default?.into(), origin: Origin::Code })
         };
-        Self {
-            problems: Vec::new(),
-            database: Section::new(Database {
-                url: Secret::default(),
-                fallbacks: Vec::new(),
-                table: table.clone(),
-                open_timeout: zero,
-                claim_max_idle: zero,
-                time_zone: None,
-            }),
-            table: Section::new(table),
-            claim: Section::new(Claim {
-                batch_rows: 0,
-                batch_bytes: 0,
-                min_age: zero,
-                max_age: None,
-                max_failures: 0,
-                payload_max: 0,
-                on_dead: OnDead::default(),
-            }),
-            broker: Section::new(Broker {
-                url: Secret::default(),
-                open_timeout: zero,
-                publish_timeout: zero,
-                workers: 0,
-                window: 0,
-                window_bytes: 0,
-            }),
-            routing: Section::new(Routing { routes: Vec::new(), fallback, payload_max: 0 }),
-            retry: Section::new(Retry { max_failures: 0, backoff_base: zero, backoff_max: Duration::MAX }),
-            interval: Section::default(),
-            grace: Section::default(),
-            retention: Section::default(),
-            listen: Section::default(),
-            listen_url: Section::default(),
-            metrics: Section::default(),
-            log_format: Section::default(),
-            database_password: Section::default(),
-            amqp_password: Section::default(),
-            listen_password: Section::default(),
-        }
+        let mut settings = Self::blank();
+        read_rows(&mut Reader::new(&Vec::from_iter(SETTINGS.iter().filter_map(default))), &mut settings);
+        settings
     }
 }
 
-/// Reads single settings from the given values.
+impl Input {
+    pub(crate) fn new(given: &[Given], routes: &[GivenRoute]) -> Self {
+        Self { given: given.into(), routes: routes.into() }
+    }
+
+    /// `path` is only what problems call the text.
+    pub(crate) fn add_toml(&mut self, text: &str, path: &str) -> Result<(), Problems> {
+        let (given, routes) = parse_toml(text, path)?;
+        self.given.extend(given);
+        self.routes.extend(routes);
+        Ok(())
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        effective(&self.given, name).is_some()
+    }
+
+    pub(crate) fn for_relay(&self) -> Result<Settings, Problems> {
+        self.read().all()
+    }
+
+    /// For the commands that need no broker. `min_age` depends on `listen`.
+    pub(crate) fn for_operator(&self) -> Result<Settings, Problems> {
+        self.read().only(&[part::DATABASE, part::CLAIM, part::ROUTING, &["listen", "retention"]].concat())
+    }
+
+    pub(crate) fn read(&self) -> Reading {
+        self.read_over(Settings::defaults())
+    }
+
+    /// What is not given stays as it is in `settings`.
+    pub(super) fn read_over(&self, mut settings: Settings) -> Reading {
+        let (mut reader, mut of_routes) = (Reader::new(&self.given), Vec::new());
+        reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (UNKNOWN, it)));
+        settings.database.fallbacks.extend_from_slice(&reader.fallbacks);
+        reader.require_urls(&mut settings);
+        read_rows(&mut reader, &mut settings);
+        reader.relate(&mut settings);
+        logins::attach(&mut settings, &self.given);
+        settings.routing.routes.extend(self.routes.iter().filter_map(|it| read_route(it, &mut of_routes)));
+        reader.problems.extend(of_routes.into_iter().map(|it| ("route", it)));
+        Reading { settings, problems: reader.problems }
+    }
+}
+
+impl Reading {
+    pub(crate) fn of(settings: Settings) -> Self {
+        Self { settings, problems: Vec::new() }
+    }
+
+    pub(crate) fn is_valid(&self, names: &[&str]) -> bool {
+        !self.problems.iter().any(|(name, _)| names.contains(name))
+    }
+
+    /// Fails over any problem.
+    pub(crate) fn all(self) -> Result<Settings, Problems> {
+        let problems = Vec::from_iter(self.problems.into_iter().map(|(_, it)| it));
+        if problems.is_empty() { Ok(self.settings) } else { Err(Problems::first_of(problems)) }
+    }
+
+    /// Fails over these settings, the log's, and unknown names.
+    pub(crate) fn only(mut self, names: &[&str]) -> Result<Settings, Problems> {
+        self.problems.retain(|(name, _)| names.contains(name) || [UNKNOWN, "log_format"].contains(name));
+        self.all()
+    }
+}
+
+/// Reads single settings from the given values, and keeps their problems.
 pub(super) struct Reader<'a> {
     given: &'a [Given],
     fallbacks: Vec<Fallback>,
+    problems: Vec<(&'static str, Problem)>,
 }
 
 impl<'a> Reader<'a> {
@@ -188,30 +127,67 @@ impl<'a> Reader<'a> {
         // An empty variable counts as unset: unit files unset them that way.
         let variables = given.iter().filter(|it| is_fallback(it) && !it.value.is_empty());
         let fallbacks = variables.filter_map(|it| Fallback::new(&it.name, Secret::new(&it.value))).collect();
-        Self { given, fallbacks }
+        Self { given, fallbacks, problems: Vec::new() }
     }
 
-    /// Parses the value that wins, or else the default.
-    pub(super) fn setting<T>(&self, name: &str, parse: Parse<T>) -> Result<T, Problem> {
-        let setting = Setting::named(name).ok_or_else(|| Problem::new(name, "unknown"))?;
-        let Some(text) = effective(self.given, name).map(|it| it.value.as_str()).or(setting.default) else {
-            let also = if name == "database_url" { ", or name the server with PGHOST" } else { "" };
-            let (flag, variable) = (setting.flag(), setting.variable());
-            let why = format!("missing; give it as {flag} or {variable}, or in the configuration file{also}");
-            return Err(Problem::missing(name, why));
-        };
+    /// Parses the value that wins. None if there is none, or it is invalid.
+    pub(super) fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
+        let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
         parse(text, &self.fallbacks)
             .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
-            .map_err(|why| malformed(self.describe(setting), why, setting.form))
+            .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
+            .ok()
     }
 
     fn is_given(&self, name: &str) -> bool {
         effective(self.given, name).is_some()
     }
 
-    fn conflict(&self, name: &str, rule: &str, other: &str) -> Option<Problem> {
-        let (setting, other) = (Setting::named(name)?, Setting::named(other)?);
-        Some(Problem::new(self.describe(setting), format!("{rule} {}", self.describe(other))))
+    fn require_urls(&mut self, settings: &mut Settings) {
+        let Settings { database, amqp_url, .. } = settings;
+        if !self.is_given("database_url") && database.url.expose().is_empty() {
+            database.url = database.url.clone().named("the PG* variables");
+            // As with psql, PGHOST makes the URL optional.
+            if !database.fallbacks.iter().any(|it| it.keyword() == "host") {
+                self.missing("database_url", ", or name the server with PGHOST");
+            } else if let Err(why) = outbox::check_url("", &database.fallbacks) {
+                self.problems.push(("database_url", Problem::new("PGHOST, in place of database_url", why)));
+            }
+        }
+        if !self.is_given("amqp_url") && amqp_url.expose().is_empty() {
+            self.missing("amqp_url", "");
+        }
+    }
+
+    fn missing(&mut self, name: &'static str, also: &str) {
+        let Some((flag, variable)) = Setting::named(name).map(|it| (it.flag(), it.variable())) else {
+            return;
+        };
+        let why = format!("missing; give it as {flag} or {variable}, or in the configuration file{also}");
+        self.problems.push((name, Problem::missing(name, why)));
+    }
+
+    /// Applies the rules that involve more than one setting.
+    fn relate(&mut self, settings: &mut Settings) {
+        // A relay that listens has no stage 1 to wait for.
+        if settings.listen && self.is_given("listen") && !self.is_given("min_age") {
+            settings.min_age = Duration::ZERO;
+        }
+        if settings.max_age.is_some_and(|max_age| max_age <= settings.min_age) {
+            self.problems.extend(self.conflict("max_age", "must be more than", "min_age"));
+        }
+        if settings.backoff_base > settings.backoff_max {
+            self.problems.extend(self.conflict("backoff_base", "must be at most", "backoff_max"));
+        }
+    }
+
+    /// None if one of the two is invalid by itself.
+    fn conflict(&self, name: &'static str, rule: &str, other: &str) -> Option<(&'static str, Problem)> {
+        let valid = |name| Setting::named(name).filter(|_| self.problems.iter().all(|it| it.0 != name));
+        Some((
+            name,
+            Problem::new(self.describe(valid(name)?), format!("{rule} {}", self.describe(valid(other)?))),
+        ))
     }
 
     /// The setting's value and where it comes from.

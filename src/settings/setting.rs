@@ -105,13 +105,21 @@ pub struct RouteKey {
     pub form: &'static str,
 }
 
-/// Turns the rows of `table.rs` into [`SETTINGS`](super::SETTINGS), its documentation, and the code that reads them.
+/// Turns the rows of `table.rs` into `Settings`, `SETTINGS` with its documentation, and the code that reads them.
 macro_rules! settings {
     (@default) => { None };
     (@default $default:literal) => { Some($default) };
-    ($($group:ident {
-        $($name:ident $(= $default:literal)?, $meaning:literal, $form:expr => $($part:ident $(.$field:ident)*),+;)+
+    ([$($other:ident: $other_type:ty = $blank:expr,)*] $($group:ident {
+        $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal, $form:expr $(=> $($place:ident).+)?;)+
     })+) => {
+        /// Everything that a relay is configured with. It has no public fields, so it can grow. A host makes it with
+        /// [`Config::builder`](crate::config::Config::builder).
+        #[derive(Debug, Clone)]
+        pub struct Settings {
+            $(pub(crate) $other: $other_type,)*
+            $($($(pub(crate) $name: $type,)?)+)+
+        }
+
         /// Every setting, in the order of `--help` and the manual.
         ///
         /// | name | default | meaning | form |
@@ -130,12 +138,18 @@ macro_rules! settings {
             group: Group::$group,
         },)+)+];
 
-        /// Reads every setting into its places.
-        pub(super) fn read_rows(reader: &Reader<'_>, values: &mut Values) {
-            $($(
-                let read = reader.setting(stringify!($name), $form.parse);
-                $(values.$part.store(&read, |part| &mut (*part)$(.$field)*);)+
-            )+)+
+        impl Settings {
+            pub(super) fn blank() -> Self {
+                Self { $($other: $blank,)* $($($($name: <$type>::default(),)?)+)+ }
+            }
+        }
+
+        /// Puts each value that the reader has into its places.
+        pub(super) fn read_rows(reader: &mut Reader<'_>, settings: &mut Settings) {
+            $($(if let Some(value) = reader.setting(stringify!($name), $form.parse) {
+                $(settings.$name = <$type>::clone(&value);)?
+                $(settings.$($place).+ = value;)?
+            })+)+
         }
     };
 }

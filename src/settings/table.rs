@@ -1,107 +1,159 @@
 //! The table of settings. Each is one row, from which its flag, variable, key in the file, help and checks follow:
 //!
 //! ```text
-//! name = "default", "help",
-//!     form and limits => where the value goes in `Values`;
+//! name: Type = "default", "help",
+//!     form and limits;
 //! ```
+//! `=> place` at the end also stores the value there. A row without a type has no field of its own.
 //!
 //! # Adding a setting
 //! 1. Add its row here. The forms are in `form.rs`.
-//! 2. Give it a field in `Values` (`read.rs`) and hand that out in `mod.rs`; `log_format` is the example. Hosts write
-//!    `Config` and its parts out in full, so those never gain a field. If the relay needs the value, give `Relay` a method
-//!    that sets it, as `observed_by` does, and call that in `cli/`.
+//! 2. Use the new field of [`Settings`]. The relay, the outbox and the publisher have them as `config`.
 //! 3. Add it to the table in `docs/configuration.md`, which `tests/tidy.rs` compares with this one.
 //!
 //! `run`, `once` and `check` get its flag by themselves. The other commands list their flags by name.
 
+use core::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
 use super::form::*;
-use super::read::{Reader, Values};
+use super::read::Reader;
 use super::setting::{Group, RouteKey, Setting, settings};
-use crate::route::CONTENT_TYPE;
+use crate::config::{Database, LogFormat, OnDead, Routing, Secret, TableName};
+use crate::route::{CONTENT_TYPE, Destination, Template, Unroutable};
 
 settings! {
+    // Fields that no single row fills, and how they begin.
+    [
+        database: Database = Database {
+            url: Secret::default(),
+            fallbacks: Vec::new(),
+            table: TableName { schema: None, name: String::new() },
+            open_timeout: Duration::ZERO,
+            claim_max_idle: Duration::ZERO,
+            time_zone: None,
+        },
+        routing: Routing = Routing {
+            routes: Vec::new(),
+            fallback: Destination {
+                exchange: String::new(),
+                routing_key: Template::default(),
+                content_type: CONTENT_TYPE.into(),
+                unroutable: Unroutable::default(),
+            },
+            payload_max: 0,
+        },
+    ]
     Servers {
         database_url, "PostgreSQL, where the outbox is",
             DATABASE_URL => database.url;
-        amqp_url, "RabbitMQ, where the messages go",
-            AMQP_URL => broker.url;
+        amqp_url: Secret, "RabbitMQ, where the messages go",
+            AMQP_URL;
         table = "event_outbox", "the outbox, as [schema.]table",
-            TABLE => database.table, table;
+            TABLE => database.table;
         time_zone = "none", "zone of timestamps without time zone",
             TIME_ZONE => database.time_zone;
-        open_timeout = "10s", "timeout for connecting and logging in",
-            duration!("1s" to "5m", like "10s") => database.open_timeout, broker.open_timeout;
-        database_password_command = "none", "prints the password for each database session",
-            COMMAND => database_password.command;
-        database_password_lifetime = "none", "its validity; reused for half of that",
-            duration!(none or "1s" to "30d", like "15m") => database_password.lifetime;
-        amqp_password_command = "none", "prints the password for each broker connection",
-            COMMAND => amqp_password.command;
-        amqp_password_lifetime = "none", "its validity; the relay reconnects in time",
-            duration!(none or "1s" to "30d", like "1h") => amqp_password.lifetime;
+        open_timeout: Duration = "10s", "timeout for connecting and logging in",
+            duration!("1s" to "5m", like "10s") => database.open_timeout;
+        database_password_command: Option<Secret> = "none", "prints the password for each database session",
+            COMMAND;
+        database_password_lifetime: Option<Duration> = "none", "its validity; reused for half of that",
+            duration!(none or "1s" to "30d", like "15m");
+        amqp_password_command: Option<Secret> = "none", "prints the password for each broker connection",
+            COMMAND;
+        amqp_password_lifetime: Option<Duration> = "none", "its validity; the relay reconnects in time",
+            duration!(none or "1s" to "30d", like "1h");
     }
     Pace {
-        interval = "30s", "poll interval",
-            duration!("10ms" to "24h", like "30s, 500ms or 3m") => interval;
-        min_age = "30s", "age at which a WAITING event is due",
-            duration!("0s" to "30d", like "30s") => claim.min_age;
-        max_age = "none", "age at which a WAITING event expires",
-            duration!(none or "1s" to "3650d", like "3m or 1d") => claim.max_age;
-        grace = "10s", "shutdown timeout after SIGTERM",
-            duration!("1s" to "10m", like "10s") => grace;
-        listen = "off", "a commit wakes the relay; min_age is 0s then",
-            SWITCH => listen;
-        listen_url = "none", "URL for LISTEN, if not database_url",
-            LISTEN_URL => listen_url;
-        listen_password_command = "none", "prints the password for listen_url",
-            COMMAND => listen_password.command;
+        interval: Duration = "30s", "poll interval",
+            duration!("10ms" to "24h", like "30s, 500ms or 3m");
+        min_age: Duration = "30s", "age at which a WAITING event is due",
+            duration!("0s" to "30d", like "30s");
+        max_age: Option<Duration> = "none", "age at which a WAITING event expires",
+            duration!(none or "1s" to "3650d", like "3m or 1d");
+        grace: Duration = "10s", "shutdown timeout after SIGTERM",
+            duration!("1s" to "10m", like "10s");
+        listen: bool = "off", "a commit wakes the relay; min_age is 0s then",
+            SWITCH;
+        listen_url: Option<Secret> = "none", "URL for LISTEN, if not database_url",
+            LISTEN_URL;
+        listen_password_command: Option<Secret> = "none", "prints the password for listen_url",
+            COMMAND;
     }
     Claim {
-        batch_rows = "2000", "max. events per claim (one locked batch)",
-            count!(usize, "1" to "10000") => claim.batch_rows;
-        batch_bytes = "8MiB", "max. payload bytes per claim",
-            size!("1KiB" to "256MiB", like "8MiB") => claim.batch_bytes;
+        batch_rows: usize = "2000", "max. events per claim (one locked batch)",
+            count!(usize, "1" to "10000");
+        batch_bytes: usize = "8MiB", "max. payload bytes per claim",
+            size!("1KiB" to "256MiB", like "8MiB");
         claim_max_idle = "60s", "idle-in-transaction timeout of a claim",
             duration!("5s" to "1h", like "60s") => database.claim_max_idle;
     }
     Publish {
-        workers = "2", "publishing threads, a channel each",
-            count!(usize, "1" to "32") => broker.workers;
-        window = "256", "max. unconfirmed messages per channel",
-            count!(usize, "1" to "10000") => broker.window;
-        window_bytes = "4MiB", "max. unconfirmed bytes per channel",
-            size!("1KiB" to "64MiB", like "4MiB") => broker.window_bytes;
-        publish_timeout = "15s", "timeout for a publisher confirm",
-            duration!("1s" to "10m", like "15s") => broker.publish_timeout;
-        payload_max = "16MiB", "largest payload that is sent",
-            size!("1KiB" to "512MiB", like "16MiB") => routing.payload_max, claim.payload_max;
+        workers: usize = "2", "publishing threads, a channel each",
+            count!(usize, "1" to "32");
+        window: usize = "256", "max. unconfirmed messages per channel",
+            count!(usize, "1" to "10000");
+        window_bytes: usize = "4MiB", "max. unconfirmed bytes per channel",
+            size!("1KiB" to "64MiB", like "4MiB");
+        publish_timeout: Duration = "15s", "timeout for a publisher confirm",
+            duration!("1s" to "10m", like "15s");
+        payload_max: usize = "16MiB", "largest payload that is sent",
+            size!("1KiB" to "512MiB", like "16MiB") => routing.payload_max;
         exchange = "", "exchange for events that match no route",
             EXCHANGE => routing.fallback.exchange;
         routing_key = "{event_type}", "their routing key",
             ROUTING_KEY => routing.fallback.routing_key;
     }
     Failures {
-        max_failures = "3", "failed attempts until an event is DEAD",
-            count!(u32, "1" to "1000") => retry.max_failures, claim.max_failures;
-        on_dead = "block", "what a DEAD event does to its ordering key",
-            ON_DEAD => claim.on_dead;
-        backoff_base = "30s", "first retry delay, at most; doubles",
-            duration!("1ms" to "24h", like "30s") => retry.backoff_base;
-        backoff_max = "10m", "maximum retry delay",
-            duration!("1ms" to "24h", like "10m") => retry.backoff_max;
-        retention = "none", "age at which finished events are purged",
-            duration!(none or "1s" to "3650d", like "30d") => retention;
+        max_failures: u32 = "3", "failed attempts until an event is DEAD",
+            count!(u32, "1" to "1000");
+        on_dead: OnDead = "block", "what a DEAD event does to its ordering key",
+            ON_DEAD;
+        backoff_base: Duration = "30s", "first retry delay, at most; doubles",
+            duration!("1ms" to "24h", like "30s");
+        backoff_max: Duration = "10m", "maximum retry delay",
+            duration!("1ms" to "24h", like "10m");
+        retention: Option<Duration> = "none", "age at which finished events are purged",
+            duration!(none or "1s" to "3650d", like "30d");
     }
     Log {
-        log_format = "text", "log format",
-            LOG_FORMAT => log_format;
+        log_format: LogFormat = "text", "log format",
+            LOG_FORMAT;
     }
     Watching {
-        metrics_addr = "none", "metrics, health and a status page",
-            SOCKET => metrics.addr;
-        metrics_file = "none", "metrics for the textfile collector",
-            FILE => metrics.file;
+        metrics_addr: Option<SocketAddr> = "none", "metrics, health and a status page",
+            SOCKET;
+        metrics_file: Option<PathBuf> = "none", "metrics for the textfile collector",
+            FILE;
     }
+}
+
+/// Which settings belong together. A command reports the problems of only those parts that it uses; a relay uses all.
+pub(crate) mod part {
+    pub(crate) const DATABASE: &[&str] = &[
+        "database_url",
+        "database_password_command",
+        "database_password_lifetime",
+        "table",
+        "time_zone",
+        "open_timeout",
+        "claim_max_idle",
+    ];
+    pub(crate) const CLAIM: &[&str] =
+        &["min_age", "max_age", "batch_rows", "batch_bytes", "payload_max", "max_failures", "on_dead"];
+    pub(crate) const BROKER: &[&str] = &[
+        "amqp_url",
+        "amqp_password_command",
+        "amqp_password_lifetime",
+        "open_timeout",
+        "workers",
+        "window",
+        "window_bytes",
+        "publish_timeout",
+    ];
+    pub(crate) const ROUTING: &[&str] = &["route", "payload_max", "exchange", "routing_key"];
+    pub(crate) const LISTEN: &[&str] = &["listen_url", "listen_password_command"];
 }
 
 /// Every key of a `[[route]]`, in the order of the manual.

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::*;
-use crate::config::Metrics;
+use crate::config::*;
 use crate::route::{Destination, Pattern, Route, Template, Unroutable};
 
 const DB: &str = "postgres://u:hunter2@db/app";

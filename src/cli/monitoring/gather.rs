@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use outboxd::config::Config;
+use crate::settings::Settings;
 use outboxd::error::Result;
 use outboxd::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
 
@@ -60,10 +60,10 @@ impl Figures {
 ///
 /// # Errors
 /// The operating system gives no thread.
-pub(super) fn start(shared: &SharedNumbers, config: &Config) -> std::io::Result<()> {
+pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Result<()> {
     let shared = shared.clone();
-    let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
-    let path = config.metrics.file.clone();
+    let mut outbox = Outbox::with(&config);
+    let path = config.metrics_file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
         let mut rhythm = Rhythm::new(Instant::now());
         let mut is_failing = false;

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use outboxd::config::Config;
+use crate::settings::Settings;
 use outboxd::relay::Relay;
 
 use super::exit::Exit;
@@ -54,8 +54,8 @@ impl SharedNumbers {
 ///
 /// # Errors
 /// The address cannot be bound. The reason is printed; the exit code is 69 if it may be temporary.
-pub(crate) fn start(config: &Config, relay: Relay) -> Result<Relay, Exit> {
-    if config.metrics.addr.is_none() && config.metrics.file.is_none() {
+pub(crate) fn start(config: &Settings, relay: Relay) -> Result<Relay, Exit> {
+    if config.metrics_addr.is_none() && config.metrics_file.is_none() {
         return Ok(relay);
     }
     let shared = SharedNumbers(Arc::new(Mutex::new(Numbers { interval: config.interval, ..Numbers::new() })));
@@ -63,7 +63,7 @@ pub(crate) fn start(config: &Config, relay: Relay) -> Result<Relay, Exit> {
         print::error(format_args!("starting a thread failed: {error}"));
         Exit::Internal
     };
-    if let Some(addr) = config.metrics.addr {
+    if let Some(addr) = config.metrics_addr {
         let listener = listen(addr)?;
         let (shared, deployment) = (shared.clone(), Deployment::of(config));
         serve::start(listener, move |path| reply(path, &deployment, &shared.copy())).map_err(no_thread)?;

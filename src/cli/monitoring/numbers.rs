@@ -278,7 +278,6 @@ impl ServerRecord {
             Contact::Connected | Contact::Unblocked => Condition::Usable,
             Contact::Blocked(reason) => Condition::Blocked(reason.into()),
             Contact::Lost(reason) => Condition::Unusable(reason.into()),
-            _ => return,
         };
         self.reconnects += u64::from(self.is_down() && condition == Condition::Usable);
         // A new reason for the same condition does not restart its time.

@@ -9,7 +9,6 @@ mod words;
 use std::time::{Duration, Instant, SystemTime};
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use outboxd::config::Config;
 use outboxd::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
 use outboxd::problem::Condition;
 use outboxd::publisher;
@@ -18,6 +17,7 @@ use outboxd::shell;
 use super::health;
 use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
+use crate::settings::Settings;
 use crate::text;
 use plot::Plot;
 use verdict::{Banner, Severity};
@@ -44,12 +44,12 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    pub(super) fn of(config: &Config) -> Self {
+    pub(super) fn of(config: &Settings) -> Self {
         Self {
             table: config.database.table.to_string(),
             at_table: shell::at(&config.database.table),
             database: outbox::describe(&config.database),
-            broker: publisher::describe_url(config.broker.url.expose()),
+            broker: publisher::describe_url(config.amqp_url.expose()),
             silence_max: health::silence_max(config.database.open_timeout),
         }
     }

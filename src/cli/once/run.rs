@@ -5,7 +5,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, at, bounded, never, select};
-use outboxd::config::Config;
 use outboxd::error::{Kind, Result, Server};
 use outboxd::event::Tally;
 use outboxd::outbox::{Backlog, Outbox};
@@ -14,6 +13,7 @@ use outboxd::relay::{Happening, Relay, Stop, Trouble};
 use super::Once;
 use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
+use crate::settings::Settings;
 
 /// What is known of a run so far.
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) struct Run {
 /// # Errors
 /// The operating system gives no thread.
 pub(super) fn run(
-    config: Config,
+    config: Settings,
     asked: &Once,
     stop: Stop,
     mut grace_is_over: Receiver<()>,
@@ -78,11 +78,11 @@ fn lock(run: &Mutex<Run>) -> MutexGuard<'_, Run> {
     run.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn relay(config: Config, asked: &Once, stop: &Stop, count: Option<Count>, run: &Arc<Mutex<Run>>) {
-    let (wants_figures, observed) = (config.metrics.file.is_some(), Arc::clone(run));
+fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run: &Arc<Mutex<Run>>) {
+    let (wants_figures, observed) = (config.metrics_file.is_some(), Arc::clone(run));
     let (early, advice) = bounded(1);
-    let mut adviser = Some((Outbox::new(config.database.clone(), config.claim.clone()), early));
-    let mut relay = Relay::new(config).observed_by(move |happening| {
+    let mut adviser = Some((Outbox::with(&config), early));
+    let mut relay = Relay::with(config).observed_by(move |happening| {
         // Advice takes a dozen round trips. A long run asks for it meanwhile.
         let is_long = matches!(happening, Happening::Claimed { events: 1000.., .. });
         if let Some((mut outbox, early)) = adviser.take_if(|_| is_long) {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use clap::{ArgMatches, Command, value_parser};
-use outboxd::config::{Operator, Problems};
+use outboxd::config::Problems;
 use outboxd::error::Result;
 use outboxd::outbox::{Audit, Audited, Missing, Outbox};
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ use crate::cli::args::{examples, settings};
 use crate::cli::exit::Exit;
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
+use crate::settings::Input;
 
 /// These two flags are not the settings of the same names: those belong to the relay, even in a shared file.
 const GRACE: &str = "audit_grace";
@@ -60,10 +61,10 @@ pub(super) fn audit(
     }
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
     (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
-    let operator = crate::cli::settings::read(asked, environment.iter().cloned(), Operator::from_given);
-    let result = operator.and_then(|Operator { database, claim, .. }| {
-        audit.inbox = inbox_url::read(asked, environment, &database)?;
-        Ok(list_missing(&mut Outbox::new(database, claim), &audit, asked.get_flag("json")))
+    let operator = crate::cli::settings::read(asked, environment.iter().cloned(), Input::for_operator);
+    let result = operator.and_then(|config| {
+        audit.inbox = inbox_url::read(asked, environment, &config.database)?;
+        Ok(list_missing(&mut Outbox::with(&config), &audit, asked.get_flag("json")))
     });
     let audited = result.as_ref().ok().and_then(|it| it.as_ref().ok());
     let written = filter::one::<PathBuf>(asked, METRICS_FILE)

@@ -13,8 +13,9 @@ mod skip;
 
 use std::ffi::OsString;
 
+use crate::settings::Input;
 use clap::{ArgMatches, Command};
-use outboxd::config::{Operator, Problems};
+use outboxd::config::Problems;
 use outboxd::error::{Error, Kind};
 use outboxd::outbox::Outbox;
 
@@ -60,14 +61,13 @@ pub(super) fn perform(
         "replay" => return replay::replay(asked, environment),
         _ => {}
     }
-    let operator = settings::read(asked, environment.iter().cloned(), Operator::from_given)?;
-    let Operator { database, claim, routing, retention } = operator;
-    let outbox = &mut Outbox::new(database, claim);
+    let config = settings::read(asked, environment.iter().cloned(), Input::for_operator)?;
+    let outbox = &mut Outbox::with(&config);
     let result = match name.as_str() {
-        "show" => show::show(outbox, &routing, asked),
+        "show" => show::show(outbox, &config.routing, asked),
         "retry" => retry::retry(outbox, asked),
         "skip" => skip::skip(outbox, asked),
-        "purge" => purge::purge(outbox, retention, asked),
+        "purge" => purge::purge(outbox, config.retention, asked),
         _ => list::list(outbox, asked),
     };
     Ok(ended(result))

@@ -9,7 +9,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Command, value_parser};
-use outboxd::config::{Config, Problems, TableName};
+use outboxd::config::{Problems, TableName};
 use outboxd::error::{Error, Kind};
 use outboxd::outbox::Outbox;
 use outboxd::replay::{self, Replay, Replayed, Stopped};
@@ -21,6 +21,7 @@ use crate::cli::args::{self, examples, switch};
 use crate::cli::exit::Exit;
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
+use crate::settings::{Input, Settings};
 use input::Failure;
 
 pub(super) fn command() -> Command {
@@ -51,11 +52,11 @@ pub(super) fn command() -> Command {
 pub(super) fn replay(asked: &ArgMatches, environment: &[(OsString, OsString)]) -> Result<Exit, Problems> {
     let variables = environment.iter().cloned();
     let Some(queue) = filter::one::<String>(asked, "to") else {
-        let table = settings::read(asked, variables, |given, _| TableName::from_given(given))?;
+        let table = settings::read(asked, variables, |input| TableName::from_given(&input.given))?;
         print::line(replay::schema_sql(&table).trim_end());
         return Ok(Exit::Done);
     };
-    let config = settings::read(asked, variables, Config::from_given)?;
+    let config = settings::read(asked, variables, Input::for_relay)?;
     let mut replay = Replay::to(queue);
     replay.filter = filter::read(asked);
     replay.rate = filter::one(asked, "rate");
@@ -66,7 +67,7 @@ pub(super) fn replay(asked: &ArgMatches, environment: &[(OsString, OsString)]) -
     Ok(super::ended(perform(&config, replay, asked)))
 }
 
-fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
+fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
     if let Some(why) = filter::refuse_times(&replay.filter) {
         return Ok(report::usage(why));
     }
@@ -77,7 +78,7 @@ fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Ex
     if !replay.dry_run {
         guards::explain_signals();
     }
-    let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
+    let mut outbox = Outbox::with(&config);
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
     let mut not_found = 0;
@@ -108,9 +109,9 @@ fn perform(config: &Config, mut replay: Replay, asked: &ArgMatches) -> Result<Ex
     })
 }
 
-fn send(config: &Config, replay: &Replay) -> Result<Replayed, Error> {
+fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
     let (progress, mut sent) = (Progress::start(if replay.dry_run { "counted" } else { "sent" }), None);
-    let result = replay.run(config, |so_far| {
+    let result = replay.run_with(config, |so_far| {
         if let (Some(progress), Some(rows), None) = (&progress, &replay.rows, sent) {
             let left = rows.iter().filter(|row| Some(*row) > so_far.resumed_after).count();
             progress.count().is_of(Total::About(left as u64));

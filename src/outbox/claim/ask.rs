@@ -5,12 +5,13 @@ use std::collections::HashSet;
 use postgres::fallible_iterator::FallibleIterator;
 use postgres::{Client, Row, SimpleQueryMessage};
 
+use crate::clock;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::RENUMBER;
-use crate::{clock, config};
+use crate::settings::Settings;
 
 use super::batch::{Area, Left, Wanted};
 use super::fetch::{self, Fetched};
@@ -23,7 +24,7 @@ const WHAT: &str = "claiming events";
 pub(super) struct Asker<'a> {
     client: &'a mut Client,
     statements: &'a Statements,
-    config: &'a config::Claim,
+    config: &'a Settings,
     wanted: &'a Wanted,
     /// Rows that were fetched together with their locks.
     fetched: Vec<Fetched>,
@@ -145,7 +146,7 @@ impl<'a> Asker<'a> {
     pub(super) fn new(
         client: &'a mut Client,
         statements: &'a Statements,
-        config: &'a config::Claim,
+        config: &'a Settings,
         wanted: &'a Wanted,
     ) -> Self {
         Self { client, statements, config, wanted, fetched: Vec::new(), failed: None, met_twins: false }

@@ -23,7 +23,7 @@ impl Outbox {
     ///
     /// If the process dies before the claim is settled, the server rolls back and the rows are due as before.
     pub(crate) fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Claim>, Batch)> {
-        let (config, search) = (self.claim.clone(), Search::new(wanted, &self.claim, self.rows_fitting));
+        let (config, search) = (self.config.clone(), Search::new(wanted, &self.config, self.rows_fitting));
         let (ready, batch) = self.take_session(|ready| {
             let statements = Arc::clone(&ready.statements);
             let (config, wanted, search) = (config.clone(), wanted.clone(), search.clone());

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::config;
 use crate::error::{Error, Kind, Result};
+use crate::settings::Settings;
 
 use super::batch::{Area, Batch, Left, Wanted};
 use super::fetch::Fetched;
@@ -52,7 +52,7 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    pub(crate) fn new(wanted: &Wanted, config: &config::Claim, rows_fitting: usize) -> Self {
+    pub(crate) fn new(wanted: &Wanted, config: &Settings, rows_fitting: usize) -> Self {
         Self {
             area: wanted.area.clone(),
             rows_max: wanted.rows_max,

@@ -11,6 +11,7 @@ use postgres::Client;
 
 use crate::config::{Claim, Database};
 use crate::error::Result;
+use crate::settings::Settings;
 
 use super::connect::session::{DatabaseSession, Opening, within_limits};
 use super::sql::Fit;
@@ -23,7 +24,7 @@ pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 /// Inspects a server and its outbox. After a failed question, the next one gets a new session.
 pub struct Inspector {
     database: Database,
-    claim: Claim,
+    config: Settings,
     opening: Opening,
     session: Option<DatabaseSession>,
     /// Set by `payload_type`.
@@ -37,7 +38,7 @@ impl Inspector {
     pub fn new(database: &Database, claim: &Claim) -> Self {
         Self {
             database: database.clone(),
-            claim: claim.clone(),
+            config: claim.over(Settings::defaults()),
             opening: Opening::default(),
             session: None,
             fit: Fit::default(),

@@ -119,7 +119,7 @@ impl Inspector {
     }
 
     pub(crate) fn flaws(&mut self) -> Result<Vec<Finding>> {
-        let (database, max_failures) = (self.database.clone(), self.claim.max_failures);
+        let (database, max_failures) = (self.database.clone(), self.config.max_failures);
         self.on_session("looking at the table", move |client, begin| {
             advice::flaws(client, begin, &database, max_failures, Depth::Full)
         })
@@ -158,7 +158,7 @@ impl Inspector {
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn plan(&mut self) -> Result<Plan> {
-        let (statements, claim) = (self.statements(), self.claim.clone());
+        let (statements, claim) = (self.statements(), self.config.clone());
         let index = suffixed(&self.database.table, "unfinished");
         let what = "asking how a claim would be done";
         self.on_session(what, move |client, _| {
@@ -179,7 +179,7 @@ impl Inspector {
 
     pub(super) fn statements(&self) -> Statements {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Statements::new(&database, self.claim.on_dead, self.fit)
+        Statements::new(&database, self.config.on_dead, self.fit)
     }
 }
 

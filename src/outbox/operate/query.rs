@@ -70,7 +70,7 @@ impl Query {
 
     /// The inner error leaves the session usable, so the caller can look for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
-        let parameters = self.parameters.or(&claim_values(&outbox.claim));
+        let parameters = self.parameters.or(&claim_values(&outbox.config));
         outbox.with_session(|ready| {
             let (what, text) = (self.what, ready.statements.with(&self.text, self.values));
             let (setup, parameters) = (self.setup.clone(), parameters.clone());

@@ -150,7 +150,7 @@ impl Outbox {
             }
         };
         let Some(row) = found.first() else { return Ok(None) };
-        let mut shown = read(row, &unreadable, self.claim.on_dead)?;
+        let mut shown = read(row, &unreadable, self.config.on_dead)?;
         if shown.standing.awaits_claim() && row.get("may_lock")? {
             let id = values![id];
             if Query::new("asking for a row's lock", sql::show::ROW_LOCK, id).writing().rows(self)?.is_empty()

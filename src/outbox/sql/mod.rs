@@ -15,8 +15,9 @@ mod named;
 
 use std::time::Duration;
 
-use crate::config::{Claim, Database, OnDead, TableName};
+use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
+use crate::settings::Settings;
 
 pub(crate) use named::{Run, Values, columns, values};
 
@@ -144,13 +145,13 @@ fn time_zone(database: &Database) -> String {
 }
 
 /// The parameters of the parts `state`, `size` and `fetched`, outside a drain.
-pub(super) fn claim_values(claim: &Claim) -> Values<'static> {
+pub(super) fn claim_values(config: &Settings) -> Values<'static> {
     values![
-        min_age = seconds(claim.min_age),
-        max_age = claim.max_age.map(seconds),
-        max_failures = integer(claim.max_failures),
+        min_age = seconds(config.min_age),
+        max_age = config.max_age.map(seconds),
+        max_failures = integer(config.max_failures),
         drain_age = 0.0,
-        payload_max = integer(claim.payload_max),
+        payload_max = integer(config.payload_max),
         headers_max = integer(HEADERS_TEXT_MAX),
     ]
 }
@@ -203,7 +204,8 @@ mod tests {
     }
 
     fn database(time_zone: Option<&str>) -> Database {
-        let config = crate::config::Config::new("postgres://h/d", "amqp://h").unwrap();
+        let config =
+            crate::config::Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
         Database { table: table("t"), time_zone: time_zone.map(Into::into), ..config.database }
     }
 

@@ -23,7 +23,7 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
-        let (database, max_failures) = (self.database.clone(), self.claim.max_failures);
+        let (database, max_failures) = (self.database.clone(), self.config.max_failures);
         self.with_session(|ready| sentences(ready, &database, max_failures, Depth::Quick))
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::clock;
-use crate::config::{Claim as ClaimConfig, OnDead};
+use crate::config::OnDead;
 use crate::error::{Error, Kind};
 use crate::event::{Event, Headers};
 use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
+use crate::settings::Settings;
 use crate::testing::simulated::Chance;
 
 use crate::outbox::{Confirmed, Late, Unsettled};
@@ -59,7 +60,7 @@ impl Row {
     }
 
     /// Whether it is over `max_age` or past its time.
-    fn is_over(&self, config: &ClaimConfig, now: u64) -> bool {
+    fn is_over(&self, config: &Settings, now: u64) -> bool {
         let too_old = |it: u64| self.created_at + it < now;
         self.expired_at.is_some_and(|at| at <= now)
             || (self.status == Status::Waiting && config.max_age.map(micros).is_some_and(too_old))
@@ -67,7 +68,7 @@ impl Row {
     }
 
     /// The condition of `{due}`.
-    pub(super) fn is_due(&self, config: &ClaimConfig, now: u64, drain_age: u64) -> bool {
+    pub(super) fn is_due(&self, config: &Settings, now: u64, drain_age: u64) -> bool {
         let is_old = self.status == Status::Failed || self.created_at + micros(config.min_age) <= now;
         let is_tried = self.last_retried_at.is_some_and(|at| at + drain_age >= now);
         self.is_unfinished()
@@ -76,7 +77,7 @@ impl Row {
     }
 
     /// The last condition of `{held}`: a head that is not to be had for a while.
-    pub(super) fn is_held(&self, config: &ClaimConfig, now: u64) -> bool {
+    pub(super) fn is_held(&self, config: &Settings, now: u64) -> bool {
         let waits = self.available_at.is_some_and(|at| at > now) && !self.is_over(config, now);
         self.status == Status::Dead || waits
     }
@@ -86,7 +87,7 @@ impl Row {
         std::time::Duration::from_micros(times.map_or(0, |(due, tried)| due.saturating_sub(tried)))
     }
 
-    pub(super) fn event(&self, config: &ClaimConfig, now: u64) -> Event {
+    pub(super) fn event(&self, config: &Settings, now: u64) -> Event {
         let max_age = config.max_age.map(micros);
         let left = |at: u64| std::time::Duration::from_millis(at.saturating_sub(now) / 1000);
         Event {

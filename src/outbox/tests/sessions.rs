@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::config::Claim as ClaimConfig;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::policy::Settlement;
+use crate::settings::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};
@@ -22,7 +22,7 @@ use crate::outbox::{Batch, Confirmed, Late, Settled, Wanted};
 pub(crate) struct Wire<'y> {
     pub(crate) rows: Rc<RefCell<Rows>>,
     pub(crate) pause: &'y Pause<'y>,
-    pub(crate) config: ClaimConfig,
+    pub(crate) config: Settings,
     pub(crate) relay: usize,
 }
 

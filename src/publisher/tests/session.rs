@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::error::{Error, Kind, Result, Server};
 use crate::message::Message;
+use crate::settings::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::Broker;
@@ -55,7 +56,7 @@ pub(crate) struct Session<'y> {
 }
 
 impl<'y> Door<'y> {
-    pub(crate) fn open(&self, config: &crate::config::Broker) -> Result<Session<'y>> {
+    pub(crate) fn open(&self, config: &Settings) -> Result<Session<'y>> {
         (self.pause)(Wish::Time(Duration::from_millis(5)));
         let mut hub = self.hub.borrow_mut();
         if !hub.broker.is_up {

@@ -3,10 +3,10 @@
 use std::thread::JoinHandle;
 
 use crate::clock;
-use crate::config;
 use crate::error::Result;
 use crate::publisher::{CLOSE_MAX, Order, State, Term, blocked};
 use crate::relay::servers::{Broker, Connection};
+use crate::settings::Settings;
 
 pub(super) struct Link<B: Broker> {
     broker: B,
@@ -22,7 +22,7 @@ impl<B: Broker> Link<B> {
     }
 
     /// Replaces a connection whose token ends soon. It serves until its successor is open, or until that end.
-    pub(super) fn renew(&mut self, config: &config::Broker) {
+    pub(super) fn renew(&mut self, config: &Settings) {
         // A blocked one holds messages whose confirms are still to come.
         let is_due =
             |it: &mut B::Connection| it.needs_renewal() && !matches!(it.state(), State::Blocked { .. });
@@ -58,7 +58,7 @@ impl<B: Broker> Link<B> {
     }
 
     /// The live connection, or a new one. A blocked one is kept, to hear when the alarm ends.
-    pub(super) fn usable(&mut self, config: &config::Broker) -> Result<&mut B::Connection> {
+    pub(super) fn usable(&mut self, config: &Settings) -> Result<&mut B::Connection> {
         match self.connection.as_mut().map(Connection::state) {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
             Some(State::Lost(reason)) => {

@@ -7,7 +7,8 @@ use crate::error::Result;
 use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::{Area, Claim, Outbox, Wanted};
-use crate::policy::{Settlement, end, settlement};
+use crate::policy::{Settlement, decide, end_unsent};
+use crate::settings::Settings;
 
 use crate::relay::walk::START;
 
@@ -74,8 +75,11 @@ impl Preview {
 /// # Errors
 /// The database cannot be reached, refuses, or does not hold the table.
 pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
-    let config = &config.clone().reconciled();
-    let mut outbox = Outbox::new(config.database.clone(), config.claim.clone());
+    preview_with(&config.clone().into(), limit)
+}
+
+pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<Preview> {
+    let mut outbox = Outbox::with(&config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let (mut after, mut barred) = (START, Vec::new());
     for look in 0..LOOKS_MAX {
@@ -104,10 +108,10 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
     Ok(seen)
 }
 
-fn plan(event: &Event, payload: Payload, config: &Config) -> Plan {
-    let unsent = match (end(event, &config.retry), Message::of(event, payload, &config.routing)) {
+fn plan(event: &Event, payload: Payload, config: &Settings) -> Plan {
+    let unsent = match (end_unsent(event, config), Message::of(event, payload, &config.routing)) {
         (Some(ended), _) => ended,
-        (None, Err(attempt)) => settlement(event, attempt.outcome, &config.retry),
+        (None, Err(attempt)) => decide(event, attempt.outcome, config),
         (None, Ok(Message { exchange, routing_key, .. })) => return Plan::Publish { exchange, routing_key },
     };
     match unsent {

@@ -13,6 +13,7 @@ use crossbeam_channel::{RecvTimeoutError, Sender, TrySendError, bounded};
 use crate::clock;
 use crate::config::Config;
 use crate::error::Result;
+use crate::settings::Settings;
 
 use super::requests::{Request, Requests};
 use super::thread::Thread;
@@ -100,8 +101,16 @@ impl Stage1 {
     ///
     /// # Errors
     /// The operating system gives no thread.
-    pub fn start(mut config: Config) -> Result<Self> {
-        config.claim.min_age = Duration::ZERO;
+    pub fn start(config: Config) -> Result<Self> {
+        Self::start_with(config.into())
+    }
+
+    /// The same, with the options of a [`Builder`](crate::config::Builder).
+    ///
+    /// # Errors
+    /// The operating system gives no thread.
+    pub fn start_with(mut config: Settings) -> Result<Self> {
+        config.min_age = Duration::ZERO;
         let (requests, inbox) = bounded(REQUESTS_MAX);
         let stop = Stop::new();
         let stopped = stop.clone();
@@ -176,7 +185,7 @@ impl Drop for Shared {
     }
 }
 
-fn serve(config: Config, mut requests: Requests, stop: &Stop) {
+fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     let mut engine = Engine::new(config);
     engine.report.logs = Logs::Trouble;
     engine.leases.budget.on_request = true;

@@ -11,6 +11,7 @@ use ulid::Ulid;
 use crate::config::Config;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Listener;
+use crate::settings::Settings;
 use crate::shell;
 
 use super::thread::Thread;
@@ -53,6 +54,10 @@ impl WakeUp {
     /// # Errors
     /// The operating system gives no thread.
     pub fn start(config: &Config, stop: &Stop) -> Result<Self> {
+        Self::start_with(&config.clone().into(), stop)
+    }
+
+    pub(crate) fn start_with(config: &Settings, stop: &Stop) -> Result<Self> {
         let ended = Stop::new();
         let mut listening = ListenLoop {
             listener: Listener::new(&config.database, config.listen_url.as_ref()),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Payload;
+use crate::settings::Settings;
 use crate::testing::simulated::set_clock;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -38,9 +39,8 @@ fn error() -> Error {
 /// The confirms of so many lost claims, from row 0 on. The clock stands still.
 fn owing(count: i64) -> Owed {
     set_clock(Some(Instant::now()));
-    let mut config = Config::new("postgres://h/d", "amqp://h").unwrap();
-    (config.retry, config.claim.batch_rows) =
-        (Retry { max_failures: 3, backoff_base: 2 * SECOND, backoff_max: 5 * SECOND }, 250);
+    let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+    (config.backoff_base, config.backoff_max, config.batch_rows) = (2 * SECOND, 5 * SECOND, 250);
     let mut owed = Owed::new(&config);
     for row in 0..count {
         lose(&mut owed, &batch(row, row, None));

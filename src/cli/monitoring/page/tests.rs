@@ -1,6 +1,7 @@
 //! The page as a whole: what it says, and that nothing of a row is more than text in it.
 
-use outboxd::config::{Config, TableName};
+use crate::settings::Settings;
+use outboxd::config::TableName;
 use outboxd::event::Event;
 use outboxd::outbox::{Backlog, BlockedKeys, Unfinished};
 use outboxd::policy::Settlement;
@@ -12,7 +13,9 @@ use super::*;
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 
 fn deployment() -> Deployment {
-    let config = Config::new("postgres://u:hunter2@db/app", "amqp://u:hunter2@mq/shop").unwrap();
+    let config = Settings::from(
+        crate::config::Config::new("postgres://u:hunter2@db/app", "amqp://u:hunter2@mq/shop").unwrap(),
+    );
     Deployment::of(&config)
 }
 
@@ -177,7 +180,8 @@ fn a_queue_that_is_full_is_not_called_well() {
 
 #[test]
 fn each_command_names_the_table_unless_it_is_the_usual_one() {
-    let mut config = Config::new("postgres://u@db/app", "amqp://u@mq/shop").unwrap();
+    let mut config =
+        Settings::from(crate::config::Config::new("postgres://u@db/app", "amqp://u@mq/shop").unwrap());
     config.database.table = TableName::parse("other.it's").unwrap();
     let mut numbers = numbers();
     numbers.figures = Some(figures());

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use corosensei::{Coroutine, Yielder};
 
-use crate::config::{self, Config};
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
 use crate::outbox::tests::sessions::{Claim, Settling, Table as ModelledTable, Wire};
@@ -20,6 +19,7 @@ use crate::relay::Stop;
 use crate::relay::engine::Engine;
 use crate::relay::servers::{Broker, Connection, Table};
 use crate::relay::walk::Walk;
+use crate::settings::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 /// The servers that all relays share.
@@ -32,7 +32,7 @@ pub(super) struct Servers {
 pub(super) type Life = Coroutine<(), Wish, ()>;
 
 /// Begins a relay's life.
-pub(super) fn life(relay: usize, servers: &Servers, config: &Config, stop: &Stop) -> Life {
+pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop) -> Life {
     let (servers, config, stop) = (servers.clone(), config.clone(), stop.clone());
     Coroutine::new(move |yielder: &Yielder<(), Wish>, ()| {
         let pause = |wish| yielder.suspend(wish);
@@ -41,9 +41,9 @@ pub(super) fn life(relay: usize, servers: &Servers, config: &Config, stop: &Stop
 }
 
 /// What `Relay::run` does, without logging, purging and waiting for nudges.
-fn run(relay: usize, servers: Servers, config: Config, stop: &Stop, pause: &Pause<'_>) {
+fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pause<'_>) {
     let interval = config.interval;
-    let wire = Wire { rows: servers.rows, pause, config: config.claim.clone(), relay };
+    let wire = Wire { rows: servers.rows, pause, config: config.clone(), relay };
     let table = ModelledTable::new(wire);
     let door = Door { hub: servers.hub, pause, relay };
     let mut engine = Engine::on(table, door, config);
@@ -113,7 +113,7 @@ impl<'y> Table for ModelledTable<'y> {
 impl<'y> Broker for Door<'y> {
     type Connection = Session<'y>;
 
-    fn open(&self, config: &config::Broker) -> Result<Session<'y>> {
+    fn open(&self, config: &Settings) -> Result<Session<'y>> {
         Self::open(self, config)
     }
 }

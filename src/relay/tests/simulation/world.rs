@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use corosensei::CoroutineResult;
 
-use crate::config::{Config, OnDead};
+use crate::config::OnDead;
 use crate::outbox::tests::rows::Rows;
 use crate::publisher::tests::session::Hub;
 use crate::relay::Stop;
+use crate::settings::Settings;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;
@@ -28,7 +29,7 @@ const HEALED_BY: u64 = 900 * SECOND;
 pub(super) struct Relay {
     pub(super) life: Option<Life>,
     pub(super) stop: Stop,
-    config: Config,
+    config: Settings,
     wakes_at: u64,
     /// News of its connection wake it before that.
     hears: bool,
@@ -101,24 +102,24 @@ impl World {
         world
     }
 
-    fn config(&mut self) -> Config {
-        let mut config = Config::new("postgres://u@h/d", "amqp://u@h").unwrap();
+    fn config(&mut self) -> Settings {
+        let mut config =
+            Settings::from(crate::config::Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
         let chance = &mut self.chance;
         let mut count = |least, most| usize::try_from(chance.between(least, most)).unwrap();
-        config.claim.batch_rows = count(1, 12);
-        config.claim.batch_bytes = count(40, 600);
-        config.broker.workers = count(1, 2);
-        config.broker.window = count(1, 5);
-        config.claim.on_dead = self.on_dead;
-        config.claim.min_age = Duration::from_millis(chance.between(0, 1) * 500);
-        config.claim.max_age = chance.one_in(10).then(|| Duration::from_secs(20));
+        config.batch_rows = count(1, 12);
+        config.batch_bytes = count(40, 600);
+        config.workers = count(1, 2);
+        config.window = count(1, 5);
+        config.on_dead = self.on_dead;
+        config.min_age = Duration::from_millis(chance.between(0, 1) * 500);
+        config.max_age = chance.one_in(10).then(|| Duration::from_secs(20));
         config.interval = Duration::from_millis(chance.between(2, 40) * 100);
-        config.broker.publish_timeout = Duration::from_millis(chance.between(10, 40) * 100);
+        config.publish_timeout = Duration::from_millis(chance.between(10, 40) * 100);
         config.grace = Duration::from_secs(2);
-        config.retry.backoff_base = Duration::from_secs(1);
-        config.retry.backoff_max = Duration::from_secs(8);
-        config.retry.max_failures = 3;
-        config.claim.max_failures = 3;
+        config.backoff_base = Duration::from_secs(1);
+        config.backoff_max = Duration::from_secs(8);
+        config.max_failures = 3;
         config
     }
 

@@ -2,36 +2,37 @@
 
 use std::time::Duration;
 
+use super::Settings;
 use super::given::{Given, Origin, effective};
 use crate::config::Secret;
 
-/// The settings for one URL's password.
-#[derive(Default)]
-pub(super) struct Password {
-    pub(super) command: Option<String>,
-    pub(super) lifetime: Option<Duration>,
+pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
+    let database = (settings.database_password_command.take(), settings.database_password_lifetime);
+    let amqp = (settings.amqp_password_command.take(), settings.amqp_password_lifetime);
+    complete(&mut settings.database.url, "database", database, given);
+    complete(&mut settings.amqp_url, "amqp", amqp, given);
+    if let Some(url) = &mut settings.listen_url {
+        complete(url, "listen", (settings.listen_password_command.take(), None), given);
+    }
 }
 
-impl Password {
-    /// Completes the URL whose settings begin with `prefix`, such as `amqp`.
-    pub(super) fn attach(self, url: &mut Secret, prefix: &str, given: &[Given]) {
-        let mut secret = url.clone();
-        if let Some(value) = effective(given, &format!("{prefix}_url")) {
-            secret = secret.named(&value.source(given));
-            if let Some(path) = value.path(given) {
-                secret = secret.kept_in(path.into());
-            }
+/// Completes the URL whose settings begin with `prefix`, such as `amqp`.
+fn complete(url: &mut Secret, prefix: &str, password: (Option<Secret>, Option<Duration>), given: &[Given]) {
+    let (command, lifetime) = password;
+    let mut secret = url.clone();
+    if let Some(value) = effective(given, &format!("{prefix}_url")) {
+        secret = secret.named(&value.source(given));
+        if let Some(path) = value.path(given) {
+            secret = secret.kept_in(path.into());
         }
-        if let Some((command, value)) =
-            self.command.zip(effective(given, &format!("{prefix}_password_command")))
-        {
-            secret = secret.with_named_command(command, value.source(given));
-        }
-        if let Some(lifetime) = self.lifetime {
-            secret = secret.with_password_lifetime(lifetime);
-        }
-        *url = secret;
     }
+    if let Some((command, value)) = command.zip(effective(given, &format!("{prefix}_password_command"))) {
+        secret = secret.with_named_command(command.expose().into(), value.source(given));
+    }
+    if let Some(lifetime) = lifetime {
+        secret = secret.with_password_lifetime(lifetime);
+    }
+    *url = secret;
 }
 
 /// Begins the name of an entry that holds the path of another entry's file. [`Origin`] is released and cannot hold it.

@@ -1,0 +1,188 @@
+//! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
+
+use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
+use crate::event::{Event, Outcome};
+use crate::policy::{self, Settlement};
+use crate::settings::{Builder, Given, GivenRoute, Input, Origin, Problems, Reading, Settings, part};
+
+/// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
+macro_rules! released {
+    ($type:ident { $($field:ident: $setting:ident),* }) => {
+        impl $type {
+            fn of(settings: &Settings) -> Self {
+                Self { $($field: settings.$setting.clone()),* }
+            }
+
+            pub(crate) fn over(&self, settings: Settings) -> Settings {
+                Settings { $($setting: self.$field.clone()),*, ..settings }
+            }
+        }
+    };
+}
+
+released!(Claim {
+    batch_rows: batch_rows,
+    batch_bytes: batch_bytes,
+    min_age: min_age,
+    max_age: max_age,
+    max_failures: max_failures,
+    payload_max: payload_max,
+    on_dead: on_dead
+});
+released!(Broker {
+    url: amqp_url,
+    open_timeout: open_timeout,
+    publish_timeout: publish_timeout,
+    workers: workers,
+    window: window,
+    window_bytes: window_bytes
+});
+released!(Retry { max_failures: max_failures, backoff_base: backoff_base, backoff_max: backoff_max });
+released!(Metrics { addr: metrics_addr, file: metrics_file });
+
+fn read(given: &[Given], routes: &[GivenRoute]) -> Reading {
+    Input::new(given, routes).read()
+}
+
+impl Config {
+    /// The defaults, for an application that runs the relay inside itself.
+    ///
+    /// # Errors
+    /// What is wrong with the URLs, without repeating them.
+    pub fn new(database_url: &str, amqp_url: &str) -> Result<Self, Problems> {
+        let given =
+            |name: &str, value: &str| Given { name: name.into(), value: value.into(), origin: Origin::Code };
+        Self::from_given(&[given("database_url", database_url), given("amqp_url", amqp_url)], &[])
+    }
+
+    /// Reads every setting: code wins over flag, environment, file and default, in that order. Only the value that wins
+    /// is checked, but an unknown name is always reported.
+    ///
+    /// # Errors
+    /// All problems at once.
+    pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
+        read(given, routes).all().map(Self::of)
+    }
+
+    /// Goes on from this configuration to the options that it has no field for.
+    pub fn builder(self) -> Builder {
+        Builder::new(self.into())
+    }
+
+    fn of(settings: Settings) -> Self {
+        let (claim, broker) = (Claim::of(&settings), Broker::of(&settings));
+        let (retry, metrics) = (Retry::of(&settings), Metrics::of(&settings));
+        let Settings { database, routing, interval, grace, listen, listen_url, retention, .. } = settings;
+        Self {
+            database,
+            claim,
+            broker,
+            routing,
+            retry,
+            interval,
+            grace,
+            listen,
+            listen_url,
+            retention,
+            metrics,
+        }
+    }
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        let Config { database, mut routing, interval, grace, listen, listen_url, retention, .. } = config;
+        let (mut claim, defaults) = (config.claim, Self::defaults());
+        // Two settings have a copy in the claim. It counts only while the other is at its default.
+        if config.retry.max_failures != defaults.max_failures {
+            claim.max_failures = config.retry.max_failures;
+        }
+        if routing.payload_max != defaults.payload_max {
+            claim.payload_max = routing.payload_max;
+        }
+        routing.payload_max = claim.payload_max;
+        let settings = Self { database, routing, interval, grace, listen, listen_url, retention, ..defaults };
+        claim.over(config.retry.over(config.broker.over(config.metrics.over(settings))))
+    }
+}
+
+impl Database {
+    /// Like [`Config::from_given`], and checks only the database's settings.
+    ///
+    /// # Errors
+    /// All problems at once.
+    pub fn from_given(given: &[Given]) -> Result<Self, Problems> {
+        Ok(read(given, &[]).only(part::DATABASE)?.database)
+    }
+}
+
+impl TableName {
+    /// Like [`Config::from_given`], for a command that only prints SQL.
+    #[doc(hidden)]
+    pub fn from_given(given: &[Given]) -> Result<Self, Problems> {
+        Ok(read(given, &[]).only(&["table"])?.database.table)
+    }
+}
+
+impl Operator {
+    /// Like [`Config::from_given`], without the settings that only a relay needs.
+    pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
+        let Config { database, claim, routing, retention, .. } =
+            Config::of(Input::new(given, routes).for_operator()?);
+        Ok(Self { database, claim, routing, retention })
+    }
+}
+
+impl LogFormat {
+    /// The given format, or the default if that is invalid. The other constructors report the problem.
+    pub fn from_given(given: &[Given]) -> Self {
+        read(given, &[]).settings.log_format
+    }
+}
+
+impl Parts {
+    /// Like [`Config::from_given`], but leaves out the invalid parts.
+    pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Self {
+        Self::of(&read(given, routes))
+    }
+
+    /// For when a source could not be read. It may hold routes and the table's name, so their defaults are not trusted.
+    #[must_use]
+    pub fn half_read(self, given: &[Given]) -> Self {
+        Self { routing: None, is_table_known: Input::new(given, &[]).has("table"), ..self }
+    }
+
+    fn of(reading: &Reading) -> Self {
+        let config = Config::of(reading.settings.clone());
+        Self {
+            database: reading.is_valid(part::DATABASE).then_some(config.database),
+            claim: Some(if reading.is_valid(part::CLAIM) {
+                config.claim
+            } else {
+                Claim::of(&Settings::defaults())
+            }),
+            broker: reading.is_valid(part::BROKER).then_some(config.broker),
+            routing: reading.is_valid(part::ROUTING).then_some(config.routing),
+            interval: reading.is_valid(&["interval"]).then_some(config.interval),
+            retention: config.retention,
+            listen: (config.listen && reading.is_valid(part::LISTEN)).then_some(config.listen_url),
+            is_table_known: true,
+        }
+    }
+}
+
+impl From<Config> for Parts {
+    fn from(config: Config) -> Self {
+        Self::of(&Reading::of(config.into()))
+    }
+}
+
+/// What an outcome makes of its event.
+pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
+    policy::decide(event, outcome, &retry.over(Settings::defaults()))
+}
+
+/// The settlement of an event that must not be sent.
+pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
+    policy::end_unsent(event, &retry.over(Settings::defaults()))
+}

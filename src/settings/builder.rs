@@ -1,0 +1,56 @@
+//! How a Rust host sets what `Config` has no field for.
+
+use super::{Given, Input, Origin, Problems, Settings};
+
+/// Makes [`Settings`] from a [`Config`](crate::config::Config) and further options.
+///
+/// ```
+/// use outboxd::config::Config;
+/// use outboxd::relay::Relay;
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
+/// let settings = config.builder().set("interval", "1s").set("min_age", "0s").build()?;
+/// let relay = Relay::with(settings);
+/// # Ok(())
+/// # }
+/// ```
+#[must_use]
+pub struct Builder {
+    base: Settings,
+    input: Input,
+}
+
+impl std::fmt::Debug for Builder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Builder").field("base", &self.base).finish_non_exhaustive()
+    }
+}
+
+impl Builder {
+    pub(crate) fn new(base: Settings) -> Self {
+        Self { base, input: Input::default() }
+    }
+
+    /// Sets any of the [`SETTINGS`](super::SETTINGS), written as in the configuration file. It wins over [`Builder::toml`].
+    pub fn set(mut self, name: &str, value: impl ToString) -> Self {
+        self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
+        self
+    }
+
+    /// Adds the text of a configuration file. Its routes come after those that are there.
+    ///
+    /// # Errors
+    /// The text is not TOML. Its values are checked by [`Builder::build`].
+    pub fn toml(mut self, text: &str) -> Result<Self, Problems> {
+        self.input.add_toml(text, "the TOML text").map(|()| self)
+    }
+
+    /// Checks what was set here.
+    ///
+    /// # Errors
+    /// All problems at once.
+    pub fn build(self) -> Result<Settings, Problems> {
+        self.input.read_over(self.base).all()
+    }
+}
