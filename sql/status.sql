@@ -151,24 +151,38 @@ order by head.status = 'WAITING', head.since, head.id
 
 -- name: old_snapshots
 -- What keeps vacuum from removing the dead rows of this database: sessions, prepared transactions and replication
--- slots with an old snapshot. No query texts, they may hold data.
+-- slots with an old snapshot or transaction id. No query texts, they may hold data.
 -- Reads the server's own views. Without the rights of pg_read_all_stats other users' sessions show no times.
 -- $seconds float8: the least age
 -- $transactions int8: the least age of those whose time is not visible
-with held as (
+-- A snapshot is as old as the oldest transaction that was open when it was taken. So while that one is open, it is named,
+-- even in another database, and not the queries that merely run beside it.
+with here as (
+    select pid, backend_xmin
+    from pg_stat_activity
+    where pid <> pg_backend_pid() and (datname = current_database() or datid is null)
+), writing as (
+    select backend_xid as xid from pg_stat_activity where backend_xid is not null
+    union all
+    select transaction from pg_prepared_xacts
+), held as (
     select
         'session' as kind,
         pid::text as name,
         application_name as application,
         extract(epoch from clock_timestamp() - xact_start)::float8 as seconds,
-        age(backend_xmin)::bigint as transactions,
+        greatest(age(backend_xid), age(backend_xmin))::bigint as transactions,
+        case
+            when backend_xmin in (select xid from writing) then coalesce(age(backend_xid), 0)
+            else greatest(age(backend_xid), age(backend_xmin))
+        end as own_transactions,
         state
     from pg_stat_activity
-    where backend_xmin is not null
-        and pid <> pg_backend_pid()
-        and (datid = (select oid from pg_database where datname = current_database()) or datid is null)
+    where coalesce(backend_xid, backend_xmin) is not null
+        and (pid in (select pid from here) or backend_xid in (select backend_xmin from here))
         -- Vacuum's own snapshot does not hold vacuum back.
         and backend_type is distinct from 'autovacuum worker'
+        and pid not in (select pid from pg_stat_progress_vacuum)
     union all
     select
         'prepared transaction',
@@ -176,18 +190,20 @@ with held as (
         null,
         extract(epoch from clock_timestamp() - prepared)::float8,
         age(transaction)::bigint,
+        age(transaction),
         null
     from pg_prepared_xacts
-    where database = current_database()
+    where database = current_database() or transaction in (select backend_xmin from here)
     union all
-    select 'replication slot', slot_name::text, null, null, age(xmin)::bigint, null
+    select 'replication slot', slot_name::text, null, null, age(xmin)::bigint,
+        case when xmin in (select xid from writing) then 0 else age(xmin) end, null
     from pg_replication_slots
     where xmin is not null
 )
 select kind, name, nullif(application, '') as application, seconds, transactions, state
 from held
-where seconds >= $seconds or (seconds is null and transactions >= $transactions)
-order by seconds desc nulls last, transactions desc
+where seconds >= $seconds or (seconds is null and own_transactions >= $transactions)
+order by own_transactions desc, seconds desc nulls last
 limit 20
 
 -- name: server

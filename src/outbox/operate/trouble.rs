@@ -137,7 +137,7 @@ const SESSION: &str = "session";
 impl OldSnapshot {
     /// What ends it.
     pub fn remedy(&self) -> String {
-        let name = &self.name;
+        let name = self.name.replace('\'', "''");
         match self.kind.as_str() {
             SESSION => format!("end it with: select pg_terminate_backend({name})"),
             "replication slot" => format!("if nobody needs it: select pg_drop_replication_slot('{name}')"),
