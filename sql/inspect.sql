@@ -50,6 +50,33 @@ where relation.relname = $name
 order by 2 desc, 1
 limit 20
 
+-- name: exposed
+-- Which of PUBLIC and the roles that web APIs give their visitors (PostgREST, Supabase, Neon) may read or write rows.
+-- Null if none may. Row security without a policy for a role shuts it out.
+-- $table text: the table's quoted name
+-- Reads the catalogue only. Locks: none.
+select string_agg(visitor.name, ', ' order by visitor.name)
+from pg_class as relation, (
+    select 0::oid as oid, 'public'::name as name, false as bypasses
+    union all
+    select oid, rolname, rolbypassrls from pg_roles where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
+) as visitor
+where relation.oid = to_regclass($table)
+    and (visitor.oid = 0 or has_schema_privilege(visitor.name, relnamespace, 'usage'))
+    and (
+        has_any_column_privilege(visitor.name, relation.oid, 'select, insert, update')
+        or has_table_privilege(visitor.name, relation.oid, 'delete, truncate')
+    )
+    and (
+        not relrowsecurity
+        or bypasses
+        or exists (
+            select
+            from pg_policy, unnest(polroles) as role
+            where polrelid = relation.oid and polpermissive and (role = 0 or pg_has_role(visitor.oid, role, 'usage'))
+        )
+    )
+
 -- name: onlookers
 -- The triggers, rules and policies that see a settle, by kind and quoted name. Triggers count if they are enabled, not
 -- internal, and fire on an update of these columns. Policies count if they apply to the role and filter anything. That
@@ -57,6 +84,7 @@ limit 20
 -- Reads the catalogue only. Locks: none.
 -- $table text: its quoted name
 -- $written text[]: the columns that a relay writes
+-- $filters bool: whether the role's policies, taken together, may refuse a row
 with recursive relation as (
     select to_regclass($table)::oid as oid, false as is_child
     union
@@ -92,7 +120,7 @@ union all
 select 'policy', quote_ident(polname)
 from pg_policy
 where polrelid = to_regclass($table)
-    and row_security_active(polrelid)
+    and $filters
     and polcmd in ('r', 'w', '*')
     and exists (select from unnest(polroles) as role where role = 0 or pg_has_role(role, 'usage'))
     and not (

@@ -7,6 +7,7 @@
 select
     seqrelid::regclass::text as name,
     seqincrement < 0 as falls,
+    seqcache as cache,
     attlen as id_bytes,
     has_sequence_privilege(seqrelid, 'select') and has_column_privilege(attrelid, attnum, 'select') as is_readable
 from pg_attribute

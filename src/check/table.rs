@@ -111,23 +111,6 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
         let purge = if purges { " and delete from" } else { "" };
         findings.push(Finding::ok("grants", format!("role {role} may select, update{purge} the table")));
     }
-    let secured = format!("row security is in force for role {role}");
-    match &grants.sees {
-        Sees::All => {}
-        Sees::Some => findings.push(Finding::warning(
-            "grants",
-            format!("{secured}: it may not see all events"),
-            "give the role a policy that lets it see and update all rows, or bypassrls",
-        )),
-        Sees::None(policy) => findings.push(
-            Finding::error(
-                "grants",
-                Kind::Denied(Server::Database),
-                format!("{secured}, and no policy lets it see and update events: it would never send any"),
-            )
-            .with_remedy(policy),
-        ),
-    }
     findings
 }
 

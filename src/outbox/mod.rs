@@ -73,6 +73,7 @@ pub use postgres;
 
 use connect::address::Address;
 use pool::{Pool, Ready};
+use table::row_security;
 
 /// The outbox, with the sessions that are open on it and at rest.
 pub struct Outbox {

@@ -7,6 +7,7 @@ use crate::error::Result;
 use crate::finding::Finding;
 
 use super::Inspector;
+use crate::outbox::row_security;
 use crate::outbox::sql::{
     self, Run, Statements, claim_values, filled, integer, quoted, quoted_table, suffixed, values,
 };
@@ -135,8 +136,9 @@ impl Inspector {
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
-        let table = quoted_table(&self.database.table);
+        let table = self.database.table.clone();
         self.ask("looking at the table's triggers", move |client| {
+            let filters = !row_security::passes(client, &table, &["select", "update", "check"])?;
             let onlooker = |row: &Row| {
                 let (kind, name): (&str, String) = (row.try_get("kind")?, row.try_get("name")?);
                 Ok(match kind {
@@ -146,7 +148,10 @@ impl Inspector {
                 })
             };
             client
-                .rows(sql::inspect::ONLOOKERS, values![table, written = WRITTEN])?
+                .rows(
+                    sql::inspect::ONLOOKERS,
+                    values![table = quoted_table(&table), written = WRITTEN, filters],
+                )?
                 .iter()
                 .map(onlooker)
                 .collect()

@@ -3,12 +3,12 @@
 use postgres::Client;
 
 use super::shape::{Home, Shape, column_names};
-use super::{Queried, function, ids, index, trial};
-use crate::config::Database;
+use super::{Queried, function, ids, index, row_security, trial};
+use crate::config::{Database, TableName};
 use crate::error::Result;
 use crate::finding::Finding;
 use crate::outbox::connect::session::{Opening, within_limits};
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::outbox::{Outbox, Ready};
 
 const WHAT: &str = "looking at the table";
@@ -69,6 +69,7 @@ pub(crate) fn flaws(
     let shape = Shape::read(client, begin, table)?;
     within_limits(client, begin, WHAT, |client| {
         let (mut flaws, mut indexes) = (Vec::new(), index::partial());
+        flaws.extend(row_security::hidden_from(client, table, &["select", "update"])?);
         if database.time_zone.is_none() {
             flaws.extend(zoneless(client, &shape)?);
         }
@@ -83,6 +84,7 @@ pub(crate) fn flaws(
             flaws.extend(function::flaw(client, &shape, &home)?);
             flaws.extend(function::overload(client, &home)?);
             flaws.extend(trial::status_default(client, &shape)?);
+            flaws.extend(exposed(client, table)?);
             flaws.extend(ids::flaw(&shape));
             indexes.extend(index::for_event_id(client, &shape)?);
         }
@@ -104,4 +106,15 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
         "table {table} holds times without a zone ({columns}), which are read as those of the session's zone {zone}"
     );
     Ok(Some(Finding::warning("time_zone", what, "set time_zone to the zone of whoever writes them")))
+}
+
+fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
+    let quoted = quoted_table(table);
+    let roles: Option<String> = client.value(sql::inspect::EXPOSED, values![table = &quoted])?;
+    Ok(roles.map(|roles| {
+        let text = format!(
+            "table {table} is open to {roles}: any role, or a web API's visitors, may read or write events"
+        );
+        Finding::warning("grants", text, format!("revoke all on {quoted} from {roles}"))
+    }))
 }

@@ -6,6 +6,7 @@ pub(super) mod function;
 pub(super) mod ids;
 mod index;
 pub(super) mod notify;
+pub(super) mod row_security;
 pub(super) mod schema;
 pub(super) mod sequence;
 pub(super) mod shape;

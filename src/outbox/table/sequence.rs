@@ -14,6 +14,8 @@ pub(crate) struct Sequence {
     pub(crate) is_readable: bool,
     /// Whether its increment is negative.
     falls: bool,
+    /// How many ids a session takes at once.
+    cache: i64,
     /// Its last value, if hardly any ids are left.
     near_end: Option<i64>,
     /// The table's highest id, if the sequence has not passed it.
@@ -37,9 +39,17 @@ impl Sequence {
                 ),
                 "make the column id and the sequence bigint, or raise the sequence's maxvalue",
             ),
-            _ => return self.catching_up(table),
+            _ => return self.catching_up(table).or_else(|| self.cached()),
         };
         Some(Finding::warning("sequence", what, remedy))
+    }
+
+    fn cached(&self) -> Option<Finding> {
+        let Self { name, cache, .. } = self;
+        let what = format!(
+            "sequence {name} has a cache of {cache} ids for each session, so new events can overtake older ones of their key"
+        );
+        (*cache > 1).then(|| Finding::warning("sequence", what, format!("alter sequence {name} cache 1")))
     }
 
     fn catching_up(&self, table: &TableName) -> Option<Finding> {
@@ -73,5 +83,14 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Seq
     let has_room = answer.as_ref().map_or(Ok(false), |it| it.try_get("has_room"))?;
     let behind = answer.map(|it| it.try_get("highest")).transpose()?;
     let advance = filled(sql::sequence::ADVANCE, &[("behind", &question), ("table", &table)]);
-    Ok(Some(Sequence { name, is_readable, falls, near_end, behind, advance: has_room.then_some(advance) }))
+    let cache = row.try_get("cache")?;
+    Ok(Some(Sequence {
+        name,
+        is_readable,
+        falls,
+        cache,
+        near_end,
+        behind,
+        advance: has_room.then_some(advance),
+    }))
 }

@@ -81,8 +81,10 @@ fn row_security_that_hides_all_events_is_an_error_and_else_a_warning() {
     // Who may change rows and not see them finds none either.
     world.client.batch_execute("create policy own on event_outbox for update using (true)").unwrap();
     assert_eq!(secured("error", 77), fix);
-    world.client.batch_execute(&fix).unwrap();
+    world.client.batch_execute("create policy some_rows on event_outbox for select using (id > 0)").unwrap();
     secured("warning", 0);
+    world.client.batch_execute(&fix).unwrap();
+    assert_eq!(told().ends(0).document["warnings"], 0);
 }
 
 #[test]
@@ -279,7 +281,10 @@ fn policies_that_are_in_force_for_the_role_and_may_refuse_are_warnings() {
     world.client.batch_execute(sql).unwrap();
     told().ends(0).is("settle", "ok", &[UNSEEN]);
     // What may not be read may not be written either, by an update that reads.
-    world.client.batch_execute("create policy read on event_outbox for select using (id > 0)").unwrap();
+    world
+        .client
+        .batch_execute("create policy read on event_outbox as restrictive for select using (id > 0)")
+        .unwrap();
     told().ends(0).is("settle", "warning", &["policy read"]);
     world.client.batch_execute("drop policy read on event_outbox").unwrap();
     world

@@ -39,6 +39,7 @@ const SAMPLES: Texts = &[
     ("over_max_age", "false"),
     ("payload_text", "payload"),
     ("payload_type", "text"),
+    ("policies", "id > 0"),
     ("replays", "event_outbox_replays"),
     ("schema", "app"),
     ("second", "2"),

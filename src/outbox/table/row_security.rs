@@ -1,0 +1,56 @@
+//! Row security filters rows without an error, so a table that it hides looks empty. Reads only.
+
+use postgres::{Client, Row};
+
+use super::Queried;
+use super::trial::attempt;
+use crate::config::TableName;
+use crate::error::{Kind, Server};
+use crate::finding::Finding;
+use crate::outbox::sql::{self, Run, filled, quoted_table, values};
+
+/// Whether the role's policies let all rows through for these commands. Runs in the caller's transaction.
+pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> Queried<bool> {
+    Ok(filtering(client, &quoted_table(table), commands)?.is_none())
+}
+
+/// [`hidden_from`] a reader.
+pub(crate) fn hidden(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
+    hidden_from(client, table, &["select"])
+}
+
+/// An error if these commands find no row, a warning if they may not find all. Runs in the caller's transaction.
+pub(crate) fn hidden_from(
+    client: &mut Client,
+    table: &TableName,
+    commands: &[&str],
+) -> Queried<Option<Finding>> {
+    let quoted = quoted_table(table);
+    let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
+    let (role, fix): (&str, &str) = (policies.try_get("role")?, policies.try_get("fix")?);
+    let hides_all = filled(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
+    let text = |hides| format!("row security {hides} rows of table {table} from role {role}");
+    if !policies.try_get::<_, bool>("has_policy")?
+        || is_true(attempt(client, &hides_all, values![table = &quoted])?)
+    {
+        return Ok(Some(
+            Finding::error("grants", Kind::Denied(Server::Database), text("hides the")).with_remedy(fix),
+        ));
+    }
+    Ok(Some(Finding::warning("grants", text("may hide"), fix)))
+}
+
+/// The policies, unless they are known to let every row through.
+fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> Queried<Option<Row>> {
+    let Some(row) = client.rows(sql::row_security::POLICIES, values![table, commands])?.pop() else {
+        return Ok(None);
+    };
+    let passes =
+        filled(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
+    Ok((!is_true(attempt(client, &passes, values![])?)).then_some(row))
+}
+
+/// A policy can fail, as on a setting that only the application's sessions have.
+fn is_true(answer: Queried<Vec<Row>>) -> bool {
+    answer.unwrap_or_default().first().is_some_and(|row| row.try_get(0).unwrap_or(false))
+}
