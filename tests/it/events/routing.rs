@@ -274,3 +274,19 @@ fn only_an_event_that_may_have_been_delivered_is_marked_as_a_possible_duplicate(
         assert_eq!(message.headers.get("own"), Some(&AmqpValue::LongLongInt(1)), "its own stay");
     }
 }
+
+#[test]
+fn doubles_in_headers_arrive_unchanged() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let doubles = Vec::from_iter((1..200).map(|n| f64::from(n).sin() * 180.0).chain([f64::MAX, 5e-324]));
+    world.insert_with(
+        &queue,
+        "{}",
+        "created_at, headers",
+        &format!(r#"'2020-01-01', '{{"n": {doubles:?}}}'"#),
+    );
+    world.once(&[], 0);
+    let expected = AmqpValue::FieldArray(doubles.into_iter().map(AmqpValue::Double).collect());
+    assert_eq!(world.broker.drain_ready(&queue)[0].headers["n"], expected);
+}
