@@ -27,7 +27,7 @@ const NACKED: &str = "nacked by the broker";
 const IN_DOUBT: &str = "possibly delivered; ";
 
 /// Parts of stored texts, and the reason that each stands for. The first match counts.
-const MARKS: [(&str, Reason); 16] = [
+const MARKS: [(&str, Reason); 17] = [
     ("payload_max is ", Reason::TooLarge),
     ("message size ", Reason::TooLarge),
     ("NO_ROUTE", Reason::Unroutable),
@@ -35,11 +35,12 @@ const MARKS: [(&str, Reason); 16] = [
     ("(404)", Reason::NoExchange),
     ("(403)", Reason::Denied),
     ("its route", Reason::Route),
+    ("no confirm", Reason::NoConfirm),
+    ("its workers are stuck", Reason::NoConfirm),
     ("connection lost", Reason::Connection),
     ("connection was lost", Reason::Connection),
     ("its channel was closed", Reason::Connection),
     ("asking for its exchange", Reason::Connection),
-    ("no confirm", Reason::NoConfirm),
     ("payload is null", Reason::Invalid),
     ("header", Reason::Invalid),
     ("is empty", Reason::Invalid),
@@ -66,7 +67,7 @@ pub(crate) fn nacked() -> String {
 
 /// The text for a refused event of which a queue may have a copy.
 pub(crate) fn in_doubt(why: &str) -> String {
-    format!("{IN_DOUBT}{why}")
+    format!("{IN_DOUBT}{}", why.trim_start_matches(IN_DOUBT))
 }
 
 /// The text that replaces `before`. If a queue may have a copy, the new text says so too.

@@ -175,6 +175,7 @@ mod tests {
         let cases = [
             ("unconfirmed x1: connection lost: reset; it may", Reason::Connection),
             ("unconfirmed x1: the broker's connection was lost: reset; it may", Reason::Connection),
+            ("unconfirmed x1: connection lost: no confirm within publish_timeout 15s", Reason::NoConfirm),
             ("unconfirmed x2: no confirm within 30s, alone; it may", Reason::NoConfirm),
             ("unconfirmed x2: the broker blocks publishers (low on memory); it may", Reason::NoConfirm),
         ];

@@ -77,7 +77,7 @@ impl Desk {
                 self.probing = !self.proven;
                 return Some(job);
             };
-            self.decide(job.id, refused);
+            self.decide(job.id, job.refused(refused));
         }
         None
     }
@@ -134,7 +134,7 @@ impl Desk {
         let named = |job: &Job| error.is_about(&job.message.exchange);
         if let [job] = in_flight.as_slice() {
             let lesson = named(job).then(|| Lesson::Unusable(job.message.exchange.clone(), error.clone()));
-            self.decide(job.id, Attempt::refused(error.reason(), error.to_string()));
+            self.decide(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
             return lesson.into_iter().collect();
         }
         let by_name = in_flight.iter().any(named);
@@ -181,14 +181,12 @@ impl Desk {
     }
 
     /// The connection is gone, and with it whatever the lanes still had.
-    pub(super) fn lose(&mut self, reason: &str) {
+    pub(super) fn lose(&mut self, reason: Reason, why: &str) {
         self.open = false;
         self.late.clear();
         for id in std::mem::take(&mut self.outstanding) {
-            self.heard.push_back(Heard::Attempt(
-                id,
-                Attempt::unknown(Reason::Connection, format!("connection lost: {reason}")),
-            ));
+            self.heard
+                .push_back(Heard::Attempt(id, Attempt::unknown(reason, format!("connection lost: {why}"))));
         }
     }
 

@@ -14,6 +14,7 @@ use crate::confirm::{Ledger, Verdict};
 use crate::last_error;
 use crate::reason::Attempt;
 
+use super::client::ANSWER_LIMIT;
 use super::wire::{self, Closed};
 use super::{Job, returns};
 
@@ -48,6 +49,8 @@ struct Lane {
     /// How long it may wait for the next confirm, and since when it does.
     timeout: Duration,
     waiting_since: Instant,
+    /// How long it has waited for nacks since its feed ended: see `nacks.rs`.
+    nacking: Duration,
 }
 
 impl Lane {
@@ -60,6 +63,9 @@ impl Lane {
             if self.feed_ended && self.held.is_none() && self.ledger.is_empty() {
                 return ExitCause::Finished;
             }
+            if self.nacking > ANSWER_LIMIT {
+                return ExitCause::SlowNacks;
+            }
             let feed = if self.wants_more() { &self.feed } else { &nothing };
             select! {
                 recv(feed) -> job => match job {
@@ -68,7 +74,7 @@ impl Lane {
                 },
                 recv(self.confirms) -> confirm => match confirm {
                     Ok(confirm) => self.confirm(confirm),
-                    Err(_) => return ExitCause::Closed(Closed::Connection("the channel ended".into())),
+                    Err(_) => return ExitCause::Closed(Closed::Connection("the connection ended".into())),
                 },
                 default(PATROL) => {}
             }
@@ -112,6 +118,9 @@ impl Lane {
     /// Turns this confirm, and all that wait behind it, into verdicts for the session.
     fn confirm(&mut self, first: Confirm) {
         let (mut answered, mut times) = (Vec::new(), Vec::new());
+        if self.feed_ended && matches!(first, Confirm::Nack(_)) {
+            self.nacking += self.waiting_since.elapsed();
+        }
         self.waiting_since = Instant::now();
         for confirm in std::iter::once(first).chain(self.confirms.try_iter()) {
             // The broker returns an unroutable message before it acks it, so the return is here by now.
@@ -139,7 +148,7 @@ impl Lane {
 pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
     match verdict {
         Verdict::Confirmed(receipt) => Attempt::confirmed(receipt),
-        Verdict::Returned(reply) => returns::refusal(&job.message, &reply),
+        Verdict::Returned(reply) => job.refused(returns::refusal(&job.message, &reply)),
         Verdict::Nacked => Attempt::busy(last_error::nacked()),
     }
 }

@@ -55,8 +55,8 @@ use std::time::{Duration, Instant};
 use crate::confirm::{Receipt, Verdict};
 use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
-use crate::policy;
 use crate::reason::{Attempt, Reason};
+use crate::{last_error, policy};
 
 /// How long to wait for the broker's goodbye in [`Session::close`].
 pub const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -106,6 +106,17 @@ impl Job {
         self.message.headers.insert(POSSIBLE_DUPLICATE.into(), true.into());
         self.in_doubt = true;
         self
+    }
+
+    /// A refusal as its outcome. The row must remember that an earlier try may have reached a queue.
+    fn refused(&self, mut refusal: Attempt) -> Attempt {
+        // A suspect that closes its channel when it goes alone was refused the first time too.
+        let lost_its_route = matches!(refusal.reason, Some(Reason::Unroutable | Reason::NoExchange));
+        let may_have_arrived = self.was_nacked || (self.in_doubt && lost_its_route);
+        if let (true, Outcome::Refused(why)) = (may_have_arrived, &mut refusal.outcome) {
+            *why = last_error::in_doubt(why);
+        }
+        refusal
     }
 
     /// Its outcome when it is not sent (again).

@@ -3,6 +3,9 @@
 //! RabbitMQ 3.10 nacks everything on a channel whose first message to a quorum queue met the moment without a leader,
 //! while a new channel works. A full queue looks the same. So nacked jobs are held back. If their channel acks nothing
 //! for their destination within a second, all channels are replaced and the jobs go once more. Only that nack counts.
+//!
+//! If the old leader's node is silent, such a channel takes 7 s for each nack, so a window of messages would take many
+//! minutes. A lane that is to be replaced therefore waits only briefly for its last nacks; then the connection is given up.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -136,6 +139,9 @@ impl Session {
         let (feed, fed) = unbounded();
         (self.feed, self.fed) = (Some(feed), fed);
         self.last_update = Instant::now();
+        // A trial goes on with a new channel too.
+        let untried = self.trial.iter().flat_map(|it| it.try_iter()).map(|job| Job { alone: true, ..job });
+        self.desk.take(untried.collect());
         // The broker has answered them, so they do not end connections.
         self.desk.take(jobs.into_iter().map(|job| Job { risky: false, ..job.again() }).collect());
         self.flow();

@@ -67,6 +67,9 @@ impl Session {
             // `nacks.rs` has ended its feed.
             (ExitCause::Finished, Duty::Window) => self.add_lane(duty, self.fed.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
+                if error.is_truncated_denial() && !self.auth_backend_works() {
+                    return; // the connection is lost, and every job has its outcome
+                }
                 for lesson in self.desk.blame(in_flight, &error) {
                     self.exchanges.learn(lesson);
                 }
@@ -84,9 +87,12 @@ impl Session {
                 }
             }
             (ExitCause::Stalled, Duty::Window) => {
-                self.give_up(format!("no confirm within publish_timeout {timeout:?}"))
+                self.give_up(Reason::NoConfirm, format!("no confirm within publish_timeout {timeout:?}"))
             }
-            (ExitCause::Panicked, _) => self.give_up("a worker ended by a panic".into()),
+            (ExitCause::SlowNacks, _) => {
+                self.give_up(Reason::NoConfirm, "no confirm on a channel that nacks slowly".into())
+            }
+            (ExitCause::Panicked, _) => self.give_up(Reason::Connection, "a worker ended by a panic".into()),
             (ExitCause::Closed(Closed::Connection(why)), _) => drop(self.on_connection_end(why)),
         }
     }
@@ -102,7 +108,7 @@ impl Session {
             // A missing exchange shows without a trial.
             match self.find_exchange(&job.message.exchange).map(|presence| presence.refusal()) {
                 Ok(None) => drop(feed.send(job)),
-                Ok(Some(refusal)) => self.desk.decide(job.id, refusal),
+                Ok(Some(refusal)) => self.desk.decide(job.id, job.refused(refusal)),
                 Err(_) => return, // the connection is lost, and every job has its outcome
             }
         }
@@ -123,12 +129,12 @@ impl Session {
     pub(super) fn on_connection_end(&mut self, seen: String) -> String {
         // Asked before the kill, which the client would give as the reason.
         let why = self.client.end_reason().map_or(seen, |error| wire::in_words(&error));
-        self.give_up(why.clone());
+        self.give_up(Reason::Connection, why.clone());
         why
     }
 
     /// Kills the connection, and gives every job its outcome.
-    pub(super) fn give_up(&mut self, why: String) {
+    pub(super) fn give_up(&mut self, reason: Reason, why: String) {
         if matches!(self.state, State::Lost(_)) {
             return;
         }
@@ -142,6 +148,6 @@ impl Session {
             self.apply(update);
         }
         self.recall();
-        self.desk.lose(&why);
+        self.desk.lose(reason, &why);
     }
 }

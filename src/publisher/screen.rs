@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use amiquip::Channel;
 
 use crate::error::Error;
-use crate::message::{FRAME_MAX, check_frame};
+use crate::message::{FRAME_MAX, Message, check_frame};
 use crate::reason::{Attempt, Reason};
 
 use super::client::ANSWER_LIMIT;
@@ -114,6 +114,14 @@ impl Session {
 
     pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Presence, Error> {
         self.ask(|channel| channel.queue_declare_passive(queue).map(drop))
+    }
+
+    /// Whether the broker can check permissions; if not, the connection is given up. The probe's names are short, so
+    /// the broker's answer to it is complete.
+    pub(super) fn auth_backend_works(&mut self) -> bool {
+        // A publish has no answer, so a call that has one follows it.
+        self.ask(|it| wire::publish(it, &Message::probe()).and_then(|()| it.enable_publisher_confirms()))
+            .is_ok()
     }
 
     /// Runs a passive declare on a channel of its own, because the answer "no" closes the channel.

@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, select_biased};
 
+use crate::reason::Reason;
+
 use super::client::Client;
 use super::desk::Desk;
 use super::lane::{LaneShared, Update, attempt};
@@ -105,7 +107,7 @@ impl Session {
                 recv(self.updates) -> update => self.apply(update.ok()?),
                 recv(self.client.alarms) -> alarm => self.on_alarm(alarm.ok()),
                 default(stuck_at.unwrap_or(wake_at).saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
-                    self.give_up("its workers are stuck".into());
+                    self.give_up(Reason::NoConfirm, "its workers are stuck".into());
                 },
             }
         }

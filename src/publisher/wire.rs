@@ -82,8 +82,10 @@ pub(crate) enum Closed {
 impl Closed {
     pub(super) fn of(error: &amiquip::Error) -> Self {
         match error {
-            // Older brokers keep a connection whose token has expired, and refuse its messages. That is no event's fault.
-            amiquip::Error::ServerClosedChannel { code: 403, message, .. } if names_expiry(message) => {
+            // No event's fault. Older brokers say the same when the connection's token has expired.
+            amiquip::Error::ServerClosedChannel { code: 403, message, .. }
+                if names_backend_error(message) =>
+            {
                 Self::Connection(in_words(error))
             }
             amiquip::Error::ServerClosedChannel { code, message, .. } => {
@@ -109,6 +111,11 @@ impl ChannelError {
             _ if self.text.contains("message size ") => Reason::TooLarge,
             _ => Reason::Other,
         }
+    }
+
+    /// Whether it may stand for an auth backend's error: the broker cuts its text at 255 bytes, and names that last.
+    pub(super) fn is_truncated_denial(&self) -> bool {
+        self.code == 403 && self.text.ends_with("...")
     }
 
     /// Whether no message can go to this exchange: it is missing, internal, or not ours to write to. A refused topic
@@ -163,6 +170,11 @@ pub(super) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) ->
         ServerClosedConnection { code: 530, message } if names_limit(message) => {
             failed(unavailable, message).with_remedy(AT_LIMIT)
         }
+        ServerClosedConnection { code: 530 | 403, message }
+            if names_backend_error(message) || message.contains("limit cannot be queried") =>
+        {
+            failed(unavailable, message).with_remedy("see the node's log")
+        }
         ExhaustedChannelIds => failed(unavailable, &in_words(error)).with_remedy(AT_LIMIT),
         ServerClosedConnection { code: 530 | 403, message } => failed(denied, message).with_remedy(format!(
             "check the virtual host in AMQP_URL, read as {vhost:?}, and the user's permissions on it"
@@ -195,9 +207,9 @@ pub(super) fn names_limit(text: &str) -> bool {
     ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
 }
 
-/// The broker cuts its text at 255 bytes, so the plugin's own words may be missing.
-fn names_expiry(text: &str) -> bool {
-    ["token has expired", "oauth2 returned an error"].iter().any(|words| text.contains(words))
+/// Whether an auth backend failed to answer, rather than said no. A routing key before the user may hold any words.
+fn names_backend_error(text: &str) -> bool {
+    text.rsplit_once(" refused for user '").is_some_and(|(_, rest)| rest.contains("', backend "))
 }
 
 #[cfg(test)]

@@ -41,6 +41,8 @@ pub(crate) enum ExitCause {
     Closed(Closed),
     /// No confirm came in time.
     Stalled,
+    /// It is to be replaced, and its last nacks take too long.
+    SlowNacks,
     /// A bug of ours or of the client.
     Panicked,
 }
@@ -114,6 +116,7 @@ impl Session {
                 held: None,
                 timeout,
                 waiting_since: Instant::now(),
+                nacking: Duration::ZERO,
             })
         })?;
         self.pool.spawn(move || lane.run(duty));
@@ -137,7 +140,7 @@ impl Lane {
         // The client tells only once why a channel was closed. If no publish got that error, `close` gets it.
         if let ExitCause::Closed(closed @ Closed::Connection(_)) = &mut cause {
             match catch_unwind(AssertUnwindSafe(|| self.channel.close())) {
-                Ok(Ok(())) => {}
+                Ok(Ok(()) | Err(amiquip::Error::EventLoopDropped)) => {}
                 Ok(Err(error)) => *closed = Closed::of(&error),
                 Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
             }

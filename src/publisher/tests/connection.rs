@@ -123,7 +123,7 @@ impl Connection {
         self.desk.take(jobs);
         if let State::Lost(reason) = &self.state {
             self.desk.withdraw(Vec::new());
-            return self.desk.lose(reason);
+            return self.desk.lose(Reason::Connection, reason);
         }
         if self.desk.is_careful() {
             self.take_back_unsent();
@@ -402,7 +402,7 @@ impl Connection {
         self.state = State::Lost(reason.into());
         self.desk.set_open(false);
         self.recall();
-        self.desk.lose(reason);
+        self.desk.lose(Reason::Connection, reason);
     }
 
     pub(crate) fn news(&mut self) -> Option<Heard> {

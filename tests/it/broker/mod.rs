@@ -7,4 +7,5 @@ mod late_confirms;
 mod outages;
 mod poison;
 mod returns;
+mod sick_node;
 mod tls;

@@ -1,9 +1,9 @@
 //! Events that the broker refuses, among many that it takes: only the guilty ones pay, their neighbours arrive in the
 //! same drain or soon after, what arrives twice is bounded, and connections, memory and time are too.
 
+mod auth_backend;
 mod connection_errors;
 mod limits;
-mod nacking;
 mod storms;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,0 +1,191 @@
+//! What the nodes of a cluster answer while one of them is down. A proxy rewrites a healthy broker's frames to match.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use url::Url;
+
+use crate::harness::{Broker, ExchangeType, free_port, wait_until};
+use crate::world::{DEADLINE, World};
+
+const DUPLICATE: &str = "x-outboxd-possible-duplicate";
+
+/// Class and number of AMQP methods.
+const OPEN_OK: [u8; 4] = [0, 10, 0, 41];
+const CLOSE: [u8; 4] = [0, 10, 0, 50];
+const ACK: [u8; 4] = [0, 60, 0, 80];
+const NACK: [u8; 4] = [0, 60, 0, 120];
+
+/// The URL of a proxy for one connection at a time. `edit` gets each frame of the broker, and the client's socket.
+fn rewriting(url: &str, mut edit: impl FnMut(&mut Vec<u8>, &TcpStream) + Send + 'static) -> String {
+    let (mut url, listener) = (Url::parse(url).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let broker = url.socket_addrs(|| Some(5672)).unwrap()[0];
+    url.set_port(Some(listener.local_addr().unwrap().port())).unwrap();
+    let mut serve = move |mut client: TcpStream| -> io::Result<()> {
+        let mut server = TcpStream::connect(broker)?;
+        let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+        thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
+        loop {
+            let mut frame = vec![0; 7];
+            server.read_exact(&mut frame)?;
+            frame.resize(8 + u32::from_be_bytes(frame[3..].try_into().unwrap()) as usize, 0);
+            server.read_exact(&mut frame[7..])?;
+            edit(&mut frame, &client);
+            client.write_all(&frame)?;
+        }
+    };
+    thread::spawn(move || listener.incoming().for_each(|client| drop(client.and_then(&mut serve))));
+    url.into()
+}
+
+/// The frame's channel, if it holds this method.
+fn channel_of(frame: &[u8], method: [u8; 4]) -> Option<u8> {
+    (frame[0] == 1 && frame[7..11] == method).then_some(frame[2])
+}
+
+fn method_frame(channel: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let body = parts.concat();
+    [&[1, 0, channel][..], &(body.len() as u32).to_be_bytes(), &body, &[0xCE]].concat()
+}
+
+/// Turns the acks of the first channel into nacks, and calls `before` ahead of each.
+fn with_a_nacking_channel(url: &str, before: impl Fn() + Send + 'static) -> String {
+    rewriting(url, move |frame, _| {
+        if channel_of(frame, ACK) == Some(1) {
+            before();
+            frame[7..11].copy_from_slice(&NACK);
+        }
+    })
+}
+
+/// The first channel that is used nacks one message a second. RabbitMQ 3.10 takes seven, after a leader went silent.
+fn with_a_slowly_nacking_channel(url: &str) -> String {
+    let (mut sick, mut last_tag) = (None, 0);
+    let (nacks, queued) = mpsc::channel::<(TcpStream, Vec<u8>)>();
+    thread::spawn(move || {
+        queued.iter().try_for_each(|(mut client, nack)| {
+            thread::sleep(Duration::from_secs(1));
+            client.write_all(&nack)
+        })
+    });
+    rewriting(url, move |frame, client| {
+        let Some(channel) = channel_of(frame, ACK) else { return };
+        let this = (client.peer_addr().ok(), channel);
+        if *sick.get_or_insert(this) == this {
+            while last_tag < u64::from_be_bytes(frame[11..19].try_into().unwrap()) {
+                last_tag += 1;
+                let nack = method_frame(channel, &[&NACK, &last_tag.to_be_bytes(), &[0]]);
+                let _ = nacks.send((client.try_clone().unwrap(), nack));
+            }
+            frame.clear();
+        }
+    })
+}
+
+#[test]
+fn a_channel_that_only_nacks_is_replaced_and_no_event_fails() {
+    for workers in ["1", "2"] {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 200);
+        world.amqp_url = with_a_nacking_channel(&world.amqp_url, || ());
+        world.once(&["--workers", workers, "--window", "16"], 0);
+        assert_eq!(world.count("PUBLISHED"), 200);
+        let messages = world.broker.drain_ready(&queue);
+        let again = messages.iter().filter(|it| it.headers.contains_key(DUPLICATE)).count();
+        assert!(again > 0 && messages.len() == 200 + again, "{again} of {} are marked", messages.len());
+    }
+}
+
+/// Waiting for a nack of each of these events would take longer than the deadline.
+fn gets_past_slow_nacks(last_error: Option<&str>) {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 100);
+    world.client.execute("update event_outbox set last_error = $1", &[&last_error]).unwrap();
+    world.amqp_url = with_a_slowly_nacking_channel(&world.amqp_url);
+    let _relay = world.start(&["--workers", "1", "--interval", "100ms", "--backoff-base", "100ms"]);
+    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 100).then_some(()));
+    assert!(world.client.query("select from event_outbox where fail_count > 0", &[]).unwrap().is_empty());
+}
+
+#[test]
+fn a_window_of_slow_nacks_is_not_waited_for() {
+    gets_past_slow_nacks(None);
+}
+
+#[test]
+fn events_that_go_alone_move_off_a_channel_that_nacks_slowly() {
+    gets_past_slow_nacks(Some("unconfirmed x1: connection lost: no confirm within publish_timeout 15s"));
+}
+
+#[test]
+fn a_refusal_right_after_a_nack_keeps_the_duplicate_header() {
+    let faults: [fn(&Broker, &str); 2] = [|it, name| it.unbind(name, name, ""), Broker::delete_exchange];
+    for fault in faults {
+        let mut world = World::new();
+        let (name, direct) = (world.queue(), world.amqp_url.clone());
+        let bind = |broker: &Broker| {
+            broker.declare_exchange(&name, ExchangeType::Fanout);
+            broker.bind(&name, &name, "");
+        };
+        bind(&world.broker);
+        world.insert(&name, "{}");
+        let (url, exchange) = (direct.clone(), name.clone());
+        world.amqp_url = with_a_nacking_channel(&direct, move || fault(&Broker::open(&url), &exchange));
+        world.once(&["--workers", "1", "--exchange", &name], 75);
+        bind(&world.broker);
+        world.end_backoff();
+        world.amqp_url = direct;
+        world.once(&["--exchange", &name], 0);
+        let messages = world.broker.drain_ready(&name);
+        assert_eq!(
+            Vec::from_iter(messages.iter().map(|it| it.headers.contains_key(DUPLICATE))),
+            [false, true]
+        );
+    }
+}
+
+#[test]
+fn a_confirm_timeout_is_not_counted_as_a_lost_connection() {
+    let mut world = World::new();
+    let (queue, address) = (world.queue(), format!("127.0.0.1:{}", free_port()));
+    let id = world.insert(&queue, "{}");
+    let mut is_first = true;
+    world.amqp_url = rewriting(&world.amqp_url, move |frame, _| {
+        if channel_of(frame, ACK).is_some() && std::mem::take(&mut is_first) {
+            frame.clear();
+        }
+    });
+    let _relay = world.start(&["--interval", "100ms", "--publish-timeout", "1s", "--metrics-addr", &address]);
+    wait_until("it is published", DEADLINE, || world.row(id).published.then_some(()));
+    let mut server = TcpStream::connect(&address).unwrap();
+    server.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    let metrics = io::read_to_string(server).unwrap();
+    let is_zero = |reason| metrics.contains(&format!("possible_duplicates_total{{reason=\"{reason}\"}} 0"));
+    assert!(is_zero("connection") && !is_zero("no_confirm"), "{metrics}");
+}
+
+#[test]
+fn a_node_that_cannot_query_its_limits_is_skipped() {
+    const TEXT: &[u8] = b"NOT_ALLOWED - access to vhost '/' refused for user 'guest': \
+        connection limit cannot be queried, timeout";
+    let mut world = World::new();
+    let (refused, refusals) = mpsc::channel();
+    let sick = rewriting(&world.amqp_url, move |frame, _| {
+        if channel_of(frame, OPEN_OK).is_some() {
+            *frame = method_frame(0, &[&CLOSE, &530_u16.to_be_bytes(), &[TEXT.len() as u8], TEXT, &[0; 4]]);
+            let _ = refused.send(());
+        }
+    });
+    let port = Url::parse(&sick).unwrap().port().unwrap();
+    world.amqp_url = world.amqp_url.replace('@', &format!("@127.0.0.1:{port},"));
+    // Nodes are tried in random order.
+    wait_until("the sick node comes first", DEADLINE, || {
+        world.once(&[], 0);
+        refusals.try_recv().ok()
+    });
+}
