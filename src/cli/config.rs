@@ -26,16 +26,23 @@ pub(super) fn show(
     as_json: bool,
 ) -> Result<Exit, Problems> {
     settings::read(matches, environment.iter().cloned(), |input| {
-        let Input { given, routes } = input;
-        let (settings, keys) = (InEffect::settings(given), routes.iter().map(InEffect::route));
+        let Input { routes, sources, .. } = input;
+        let sources = sources.iter().map(InEffect::source);
+        let (settings, keys) = (InEffect::of(input), routes.iter().map(InEffect::route));
         if as_json {
-            print::line(
-                json!({ "settings": object(settings), "routes": keys.map(object).collect::<Vec<_>>() }),
-            );
+            print::line(json!({
+                "settings": object(settings),
+                "routes": keys.map(object).collect::<Vec<_>>(),
+                "sources": sources.map(object).collect::<Vec<_>>(),
+            }));
         } else {
             table(&settings);
             for (keys, number) in keys.zip(1..) {
                 print::line(format_args!("\nroute {number}"));
+                table(&keys);
+            }
+            for (keys, number) in sources.zip(1..) {
+                print::line(format_args!("\nsource {number}"));
                 table(&keys);
             }
         }

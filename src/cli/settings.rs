@@ -55,7 +55,7 @@ pub(crate) fn checked(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Checked {
     let gathered = gather(matches, environment);
-    let Input { given, routes } = &gathered.input;
+    let Input { given, routes, .. } = &gathered.input;
     let parts = Parts::from_given(given, routes);
     Checked {
         parts: if gathered.is_half_read { parts.half_read(given) } else { parts },

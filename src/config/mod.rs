@@ -17,7 +17,7 @@ pub use crate::secret::Secret;
 #[doc(hidden)]
 pub use crate::secret::file::read_text;
 pub use crate::settings::{
-    Builder, Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, parse_toml,
+    Builder, Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source, parse_toml,
 };
 #[doc(hidden)]
 pub use crate::settings::{Group, InEffect, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};

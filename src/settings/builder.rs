@@ -1,6 +1,6 @@
 //! How a Rust host sets what `Config` has no field for.
 
-use super::{Given, Input, Origin, Problems, Settings};
+use super::{Given, Input, Origin, Problems, Settings, Source};
 
 /// Makes [`Settings`] from a [`Config`](crate::config::Config) and further options.
 ///
@@ -35,6 +35,13 @@ impl Builder {
     /// Sets any of the [`SETTINGS`](super::SETTINGS), written as in the configuration file. It wins over [`Builder::toml`].
     pub fn set(mut self, name: &str, value: impl ToString) -> Self {
         self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
+        self
+    }
+
+    /// Adds a table whose pending rows are moved into the outbox. `min_age` is then 0, unless it was set to another value
+    /// than its default, or here.
+    pub fn source(mut self, source: Source) -> Self {
+        self.input.sources.push(source);
         self
     }
 

@@ -11,6 +11,7 @@ use toml::de::{DeString, DeTable, DeValue};
 use super::given::{Given, GivenRoute, Origin, Problem, Problems};
 use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
+use super::source::Source;
 
 const ABOVE: &str = "put settings above the first [[route]]";
 
@@ -23,6 +24,19 @@ const KEYS_MAX: usize = 200;
 /// The first syntax error, or every list or table that stands where a single value belongs, and every setting
 /// below a `[[route]]`.
 pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>), Problems> {
+    let (mut given, routes, sources) = parse(text, path)?;
+    // `Config` has no place for them, and refuses this name.
+    given.extend(sources.into_iter().map(|it| Given {
+        name: "source".into(),
+        value: String::new(),
+        origin: it.origin,
+    }));
+    Ok((given, routes))
+}
+
+type Parsed = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
+
+pub(super) fn parse(text: &str, path: &str) -> Result<Parsed, Problems> {
     let document = DeTable::parse(text).map_err(|error| Problems(vec![syntax(text, path, &error)]))?;
     if document.get_ref().len() > KEYS_MAX {
         let why = format!("has more than {KEYS_MAX} top-level keys; is it outboxd's configuration?");
@@ -30,16 +44,24 @@ pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>
     }
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut file = File { line_ends, path, problems: Vec::new() };
-    let (mut given, mut routes) = (Vec::new(), Vec::new());
+    let (mut given, mut routes, mut sources) = Parsed::default();
     for (key, value) in file.in_order(document.get_ref()) {
         if key.get_ref() == "route" {
             routes = file.routes(value);
             continue;
         }
+        if key.get_ref() == "source" {
+            sources = file.sources(value);
+            continue;
+        }
         let known = Setting::named(key.get_ref()).is_some();
         given.extend(file.entry(key, value, known, str::to_owned));
     }
-    if file.problems.is_empty() { Ok((given, routes)) } else { Err(Problems::first_of(file.problems)) }
+    if file.problems.is_empty() {
+        Ok((given, routes, sources))
+    } else {
+        Err(Problems::first_of(file.problems))
+    }
 }
 
 fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
@@ -141,6 +163,22 @@ impl<'d> File<'d> {
             self.entry(key, value, known, |name| format!("{name} of route {index}"))
         });
         GivenRoute { entries: entries.collect(), index, origin: self.origin(span) }
+    }
+
+    fn sources(&mut self, value: &Value<'d>) -> Vec<Source> {
+        let source = |table: &Value<'d>| {
+            let entries = self.in_order(table.get_ref().as_table()?).into_iter();
+            let entries =
+                entries.filter_map(|(key, value)| self.entry(key, value, true, str::to_owned)).collect();
+            Some(Source { entries, origin: self.origin(&table.span()) })
+        };
+        value.get_ref().as_array().and_then(|tables| tables.iter().map(source).collect()).unwrap_or_else(
+            || {
+                let subject = self.origin(&value.span()).place("source");
+                self.problems.push(Problem::new(subject, "expected a table, headed [[source]]"));
+                Vec::new()
+            },
+        )
     }
 
     fn no_route(&mut self, span: &Range<usize>) {

@@ -2,7 +2,7 @@
 
 use super::given::{Given, GivenRoute, effective, is_fallback};
 use super::table::{ROUTE_KEYS, SETTINGS};
-use super::{Input, part};
+use super::{Input, Source, part};
 use crate::config::Database;
 use crate::text::may_be_secret;
 use crate::{outbox, publisher};
@@ -24,7 +24,11 @@ pub struct InEffect {
 impl InEffect {
     /// Every setting, then the `PG*` variables that are set.
     pub fn settings(given: &[Given]) -> Vec<Self> {
-        let reading = Input::new(given, &[]).read();
+        Self::of(&Input::new(given, &[]))
+    }
+
+    pub(crate) fn of(input: &Input) -> Vec<Self> {
+        let (given, reading) = (&input.given, input.read());
         let (read, listens) = (&reading.settings, reading.settings.listen);
         let database = reading.is_valid(part::DATABASE).then(|| read.database.clone());
         let listener = database.clone().zip(read.listen_url.clone()).map(|(it, url)| Database { url, ..it });
@@ -40,8 +44,9 @@ impl InEffect {
             }
             // Defaults that follow from something else.
             match (setting.name, winner) {
-                ("min_age", None) if listens => {
-                    (row.value, row.origin) = (Some("0s".into()), Some("listen".into()))
+                ("min_age", None) if read.min_age.is_zero() => {
+                    (row.value, row.origin) =
+                        (Some("0s".into()), Some(if listens { "listen" } else { "source" }.into()))
                 }
                 ("database_url", None) if database.is_some() => row.origin = Some("PGHOST".into()),
                 _ => {}
@@ -61,6 +66,12 @@ impl InEffect {
     pub fn route(route: &GivenRoute) -> Vec<Self> {
         let entry = |name| route.entries.iter().rfind(|it| it.name == name);
         ROUTE_KEYS.iter().map(|key| Self::new(key.name, entry(key.name), key.default, false, &[])).collect()
+    }
+
+    /// The keys that a source has.
+    pub(crate) fn source(source: &Source) -> Vec<Self> {
+        let is_unknown = |it: &Given| Source::keys().all(|key| key != it.name);
+        source.entries.iter().map(|it| Self::new(&it.name, Some(it), None, is_unknown(it), &[])).collect()
     }
 
     fn new(

@@ -11,6 +11,7 @@ mod logins;
 mod pasted;
 mod read;
 mod setting;
+mod source;
 mod table;
 
 pub use builder::Builder;
@@ -21,6 +22,7 @@ pub use given::{Given, GivenRoute, Origin, Problem, Problems, exposed_flags, ori
 pub use listing::InEffect;
 pub(crate) use read::{Input, Reading};
 pub use setting::{Group, RouteKey, Setting};
+pub use source::Source;
 pub(crate) use table::part;
 pub use table::{ROUTE_KEYS, SETTINGS, Settings};
 

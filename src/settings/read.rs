@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::file::parse_toml;
+use super::file;
 use super::form::{EXCHANGE, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
 use super::given::{
     Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
@@ -13,6 +13,7 @@ use super::given::{
 use super::logins;
 use super::pasted::lookalike;
 use super::setting::{RouteKey, Setting};
+use super::source::Source;
 use super::table::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
 use crate::config::{Fallback, Secret};
 use crate::outbox;
@@ -24,6 +25,7 @@ use crate::text::{cut, may_be_secret};
 pub(crate) struct Input {
     pub(crate) given: Vec<Given>,
     pub(crate) routes: Vec<GivenRoute>,
+    pub(crate) sources: Vec<Source>,
 }
 
 /// The settings, and what is wrong with them. An invalid one has its default.
@@ -50,12 +52,13 @@ impl Settings {
 
 impl Input {
     pub(crate) fn new(given: &[Given], routes: &[GivenRoute]) -> Self {
-        Self { given: given.into(), routes: routes.into() }
+        Self { given: given.into(), routes: routes.into(), sources: Vec::new() }
     }
 
     /// `path` is only what problems call the text.
     pub(crate) fn add_toml(&mut self, text: &str, path: &str) -> Result<(), Problems> {
-        let (given, routes) = parse_toml(text, path)?;
+        let (given, routes, sources) = file::parse(text, path)?;
+        self.sources.extend(sources);
         self.given.extend(given);
         self.routes.extend(routes);
         Ok(())
@@ -85,6 +88,11 @@ impl Input {
         settings.database.fallbacks.extend_from_slice(&reader.fallbacks);
         reader.require_urls(&mut settings);
         read_rows(&mut reader, &mut settings);
+        for (source, number) in self.sources.iter().zip(1..) {
+            let problems = source_problems(source, number);
+            settings.sources.extend(problems.is_empty().then(|| source.clone()));
+            reader.problems.extend(problems.into_iter().map(|it| (UNKNOWN, it)));
+        }
         reader.relate(&mut settings);
         logins::attach(&mut settings, &self.given);
         settings.routing.routes.extend(self.routes.iter().filter_map(|it| read_route(it, &mut of_routes)));
@@ -173,6 +181,13 @@ impl<'a> Reader<'a> {
         if settings.listen && self.is_given("listen") && !self.is_given("min_age") {
             settings.min_age = Duration::ZERO;
         }
+        // Nor have the events of a source.
+        if !settings.sources.is_empty()
+            && !self.is_given("min_age")
+            && settings.min_age == Settings::defaults().min_age
+        {
+            settings.min_age = Duration::ZERO;
+        }
         if settings.max_age.is_some_and(|max_age| max_age <= settings.min_age) {
             self.problems.extend(self.conflict("max_age", "must be more than", "min_age"));
         }
@@ -230,6 +245,24 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
     };
     let parsed = parse(text, &[]).and_then(|value| without_login(text, value));
     parsed.map_err(|why| problems.push(malformed(format!("{place} {}", shown(text)), why, key.form))).ok()
+}
+
+/// The SQL itself is for the server to judge.
+fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
+    let place = |key: &str, origin: &Origin| origin.place(&format!("{key} of source {number}"));
+    let of_entry = |Given { name, value, origin }: &Given| {
+        let why = match Source::keys().find(|key| key == name) {
+            None if Setting::named(name).is_some() => "put settings above the first [[source]]",
+            None => return Some(unknown(place(name, origin), nearest(name, Source::keys()))),
+            Some("table") if source.table().is_none() => "expected [schema.]table, with * only in the schema",
+            _ if value.trim().is_empty() || value.contains('\0') => "expected SQL over the table's row",
+            _ => return None,
+        };
+        Some(Problem::new(place(name, origin), why))
+    };
+    let missing = Source::REQUIRED.into_iter().filter(|key| source.get(key).is_none());
+    let missing = missing.map(|key| Problem::new(place(key, &source.origin), "missing"));
+    source.entries.iter().filter_map(of_entry).chain(missing).collect()
 }
 
 /// Refuses a URL with a password in a setting that is no secret, because such values appear in logs.

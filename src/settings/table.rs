@@ -44,6 +44,7 @@ settings! {
             },
             payload_max: 0,
         },
+        sources: Vec<super::Source> = Vec::new(),
     ]
     Servers {
         database_url, "PostgreSQL, where the outbox is",
