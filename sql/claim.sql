@@ -23,8 +23,29 @@ set local enable_hashjoin = off;
 set local enable_mergejoin = off;
 set local enable_seqscan = off;
 set local jit = off;
+-- Takes the table lock that the settle will need. Otherwise CREATE INDEX could get its lock in between: the settle would wait
+-- for it, and an ALTER TABLE in the same migration would deadlock. Unlike LOCK TABLE this works with privileges on
+-- columns, and unlike an UPDATE it fires no trigger.
+explain (costs off) update {table} set status = status where false;
 -- Only PostgreSQL 17 and later have this limit. It would end a claim that is waiting for its confirms.
 select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null
+
+-- name: touch
+-- Keeps an open claim alive. Says whether the role may run `blocks_migration`, whose failure would end the claim.
+select has_table_privilege('pg_catalog.pg_locks', 'select')
+    and has_function_privilege('pg_catalog.pg_lock_status()', 'execute')
+    and has_function_privilege('pg_catalog.pg_blocking_pids(integer)', 'execute')
+
+-- name: blocks_migration
+-- Whether a session waits for this claim to lock a table against writers. These wait behind that session.
+select exists (
+    select
+    from pg_locks
+    where case
+        when locktype = 'relation' and not granted and mode not in ('AccessShareLock', 'RowShareLock', 'RowExclusiveLock')
+            then pg_backend_pid() = any(pg_blocking_pids(pid))
+    end
+)
 
 -- name: walk
 -- Locks the next due rows in id order, and says how large they are and which key they have. They stay locked, and so

@@ -63,9 +63,11 @@ pub use {
     table::advice::advice,
 };
 
-pub(crate) use claim::batch::{Area, Batch, Identity, PassedOver, Wanted};
+pub(crate) use claim::batch::{Area, Batch, Identity, PassedOver, Trial, Wanted};
+pub(crate) use claim::lease::Hold;
 pub(crate) use claim::search::BARRED_MAX;
 pub(crate) use operate::{Bookmark, QueueLock, Refetched, ReplayName, Span};
+pub(crate) use pool::Task;
 pub(crate) use settle::{Settling, apart::confirms};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.

@@ -1,13 +1,14 @@
-//! The outbox's sessions: reused while they are young, and opened ahead for a backlog.
+//! The outbox's sessions: reused while they are young, opened ahead for a backlog, and lent to a thread for work
+//! that its caller cannot wait for.
 
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, TryRecvError, unbounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError, unbounded};
 
 use crate::config::Database;
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
 use crate::settings::Settings;
 
 use super::connect::session::{DatabaseSession, Opening};
@@ -21,6 +22,9 @@ const SESSION_LIFE: Duration = Duration::from_secs(30);
 
 /// Spares are opened up to this number of sessions: one for each open claim.
 const SESSIONS_MAX: usize = 4;
+
+/// How often [`Outbox::interruptible`] asks whether to go on waiting.
+const PATROL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Pool {
@@ -45,7 +49,48 @@ pub(super) struct Ready {
     _member: Weak<()>,
 }
 
+/// Work on a thread that has borrowed the sessions at rest. If this is dropped, they close when the work ends.
+pub(crate) type Task<T> = Receiver<(Outbox, Result<T>)>;
+
 impl Outbox {
+    /// Starts `work`, and does not wait for it.
+    pub(crate) fn start<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
+    ) -> Task<T> {
+        let (pool, (reply, task)) = (std::mem::take(&mut self.pool), unbounded());
+        let mut lent = Self { database: self.database.clone(), config: self.config.clone(), pool, ..*self };
+        // Without a thread `reply` is dropped, which `finished` reports.
+        let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
+            let result = work(&mut lent);
+            let _ = reply.send((lent, result));
+        });
+        task
+    }
+
+    /// The task's result, if it is known by `until`. The sessions come back with it.
+    pub(crate) fn finished<T>(&mut self, task: &Task<T>, until: Instant) -> Option<Result<T>> {
+        match task.recv_deadline(until) {
+            Ok((lent, result)) => {
+                *self = lent;
+                Some(result)
+            }
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(_) => Some(Err(Error::new(Kind::Internal, "a database thread did not start, or panicked"))),
+        }
+    }
+
+    /// Does `work`, and waits for it unless `gives_up`. Work that is given up may still commit.
+    pub(crate) fn interruptible<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
+        mut gives_up: impl FnMut() -> bool,
+    ) -> Option<Result<T>> {
+        let task = self.start(work);
+        let tries = std::iter::repeat_with(|| self.finished(&task, Instant::now() + PATROL));
+        tries.take_while(|result| result.is_some() || !gives_up()).flatten().next()
+    }
+
     /// Does `work` on a session, which then goes back to rest.
     pub(super) fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
         let (ready, done) = self.take_session(work)?;

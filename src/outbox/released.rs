@@ -78,7 +78,7 @@ impl Outbox {
             Scope::Keys(keys) => Area::Keys(keys),
             Scope::Events(event_ids) => Area::Events(event_ids),
         };
-        let (claim, batch) = self.claim_batch(&Wanted::new(area, self.config.batch_rows, began))?;
+        let (claim, batch) = self.claim_batch(Wanted::new(area, self.config.batch_rows, began))?;
         let Batch { events, chains, withheld, barred, unasked, left, more_after, .. } = batch;
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
         Ok(Look { claimed, barred, unasked, left, more_after })

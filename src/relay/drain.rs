@@ -4,11 +4,11 @@
 //! workers publish another. When to stop, and what to do about a lost server, is in `phase.rs`.
 //! `lib.rs` lists the other files of this path.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::Result;
-use crate::outbox::Wanted;
+use crate::outbox::{Hold, Wanted};
 use crate::publisher::Heard;
 use crate::settings::Settings;
 
@@ -19,7 +19,10 @@ use super::flight::Flight;
 use super::leases::Leases;
 use super::phase::{End, Phase};
 use super::report::Report;
-use super::servers::{Broker, Connection, Table};
+use super::servers::{Broker, Connection, Table, Taken};
+
+/// How long a stop waits for a claim that is being taken, in order to hand its rows back.
+const STOP_MAX: Duration = Duration::from_millis(250);
 
 /// If the process dies in here, the server rolls back the open claims. Their events are due again, and those that the
 /// broker had taken arrive twice.
@@ -29,12 +32,12 @@ pub(super) fn drain<T: Table, B: Broker>(
     stop: &Stop,
 ) -> Result<End> {
     // Broker first: nothing is claimed that could not be sent, so an outage costs no attempt.
-    let mut drain = engine.connect(cursor)?;
+    let mut drain = engine.connect(cursor, stop)?;
     while drain.watch(stop).is_continue() {
-        while drain.claim() {
+        while drain.claim(stop) {
             drain.send();
         }
-        drain.hear();
+        drain.hear(drain.next_patrol(!drain.settling.is_empty()));
         drain.settle();
     }
     drain.end(stop)
@@ -56,24 +59,40 @@ pub(super) struct Drain<'a, T: Table, C> {
 
 impl<T: Table, C: Connection> Drain<'_, T, C> {
     /// Takes one more claim, if there is room for it and something is due.
-    fn claim(&mut self) -> bool {
+    fn claim(&mut self, stop: &Stop) -> bool {
         let Some(rows_max) = self.room() else { return false };
         let busy_keys =
             self.flights.iter().chain(&self.settling).flat_map(|it| it.followers.keys()).collect();
         let next = self.cursor.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
-        let Some(scope) = next else { return false };
+        let Some(area) = next else { return false };
         let began = clock::now();
-        match self.leases.claim(Wanted::new(scope.clone(), rows_max, self.began)) {
-            Ok((claim, batch)) => {
-                self.cursor.saw(&scope, &batch, clock::since(began));
+        match self.take(Wanted::new(area.clone(), rows_max, self.began), stop) {
+            Ok(Some(taken)) => {
+                let (claim, batch) = self.leases.hold(taken, &area, began);
+                self.cursor.saw(&area, &batch, clock::since(began));
                 self.report.claimed(batch.events.len(), began);
                 self.flights.extend(claim.map(|claim| Flight::new(claim, batch)));
-                claim.is_some()
+                return claim.is_some();
             }
-            Err(error) => {
-                self.claim_failed(scope, error);
-                false
+            Ok(None) => self.cursor.missed(area),
+            Err(error) => self.claim_failed(area, error),
+        }
+        false
+    }
+
+    /// Waits for a claim, unless a stop is requested. The open claims go on to their commit meanwhile, because this one
+    /// may be waiting for them: behind a migration, or for a pooler's connection. Their results are taken in after it.
+    fn take(&mut self, wanted: Wanted, stop: &Stop) -> Result<Option<Taken<T::Claim>>> {
+        let (mut claiming, stop_at) = (self.leases.begin_claim(wanted)?, clock::after(STOP_MAX));
+        loop {
+            let until = self.next_patrol(true);
+            let taken = self.leases.table.claimed(&mut claiming, until);
+            if taken.is_some() || (stop.requested() && clock::now() >= stop_at) {
+                return taken.transpose();
             }
+            let _ = self.watch(stop);
+            self.hear(clock::now());
+            self.begin_settles();
         }
     }
 
@@ -81,7 +100,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
     fn send(&mut self) {
         self.keep_claims_alive();
         let may_send = matches!(self.phase, Phase::Claiming { .. });
-        for flight in &mut self.flights {
+        for flight in self.flights.iter_mut().filter(|it| !may_send || it.hold == Hold::Firm) {
             let jobs = flight.jobs(may_send, self.config);
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
@@ -94,14 +113,11 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
     }
 
     /// Takes in outcomes until a flight is complete. A confirm frees the next event of its key, which is sent at once.
-    fn hear(&mut self) {
-        let deadline = self.next_patrol();
-        while !self.flights.is_empty()
-            && !self.flights.iter().any(Flight::is_complete)
-            && clock::now() < deadline
-        {
-            let Some(first) = self.broker.hear(deadline) else { return };
-            for heard in [first].into_iter().chain(std::iter::from_fn(|| self.broker.hear(clock::now()))) {
+    fn hear(&mut self, deadline: Instant) {
+        while !self.flights.is_empty() && !self.flights.iter().any(Flight::is_complete) {
+            let first = self.broker.hear(deadline);
+            let is_last = first.is_none() || clock::now() >= deadline;
+            for heard in std::iter::successors(first, |_| self.broker.hear(clock::now())) {
                 match heard {
                     Heard::Attempt(job, attempt) => {
                         if let Some(flight) = self.flights.iter_mut().find(|it| it.claim == job.claim) {
@@ -112,13 +128,14 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
                 }
             }
             self.send();
+            if is_last {
+                return;
+            }
         }
     }
 
-    /// Begins to settle each flight whose events all have an outcome, and takes in the commits that have ended.
-    fn settle(&mut self) {
-        // A commit is waited for only when there is nothing else to do.
-        let mut until = if self.flights.is_empty() { self.next_patrol() } else { clock::now() };
+    /// Begins to settle each flight whose events all have an outcome.
+    fn begin_settles(&mut self) {
         while let Some(place) = self.flights.iter().position(Flight::is_complete) {
             let mut flight = self.flights.remove(place);
             let settlements = std::mem::take(&mut flight.settlements);
@@ -126,6 +143,13 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
             self.leases.begin_settle(flight.claim, settlements);
             self.settling.push(flight);
         }
+    }
+
+    /// Begins to settle what is complete, and takes in the commits that have ended.
+    fn settle(&mut self) {
+        // A commit is waited for only when there is nothing else to do.
+        let mut until = if self.flights.is_empty() { self.next_patrol(true) } else { clock::now() };
+        self.begin_settles();
         for flight in std::mem::take(&mut self.settling) {
             match self.leases.settled(flight.claim, until, self.report) {
                 Some(Ok(tally)) => self.cursor.settled(flight.followers.left(), &tally),

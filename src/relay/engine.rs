@@ -14,6 +14,7 @@ use crate::settings::Settings;
 use super::cursor::Cursor;
 use super::drain::{Drain, drain};
 use super::leases::Leases;
+use super::owed::given_up;
 use super::phase::{End, Phase};
 use super::report::Report;
 use super::servers::{Broker, Connection, Rabbit, Table};
@@ -90,8 +91,10 @@ impl<T: Table, B: Broker> Engine<T, B> {
             end = drain(self, cursor, stop);
         }
         // The process may end after this tick, so owed confirms get one more try.
-        let written = self.write_owed();
-        let end = end.and_then(|end| written.map(|()| end));
+        if end != Err(given_up()) {
+            let unwritten = self.write_owed(stop).err().filter(|it| end.is_ok() || *it == given_up());
+            end = unwritten.map_or(end, Err);
+        }
         self.look_at_broker();
         if let Some(peers) = self.leases.table.peers() {
             self.report.saw_peers(&peers);
@@ -106,6 +109,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
     pub(super) fn connect<'a>(
         &'a mut self,
         cursor: &'a mut dyn Cursor,
+        stop: &Stop,
     ) -> Result<Drain<'a, T, B::Connection>> {
         self.tend_broker();
         let Self { config, leases, report, link, id } = self;
@@ -116,7 +120,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
         leases.table.show_to_peers(broker.site().map(|site| split::facts(site, id)).unwrap_or_default());
         report.broker_is(broker.state());
         hear_late(broker, leases, LATE_MAX);
-        leases.owed.write(&mut leases.table, report)?;
+        leases.owed.write(&mut leases.table, report, stop)?;
         cursor.begin();
         let (flights, phase, began) = (Vec::new(), Phase::FIRST, clock::now());
         Ok(Drain { config, leases, broker, cursor, report, flights, settling: Vec::new(), phase, began })
@@ -128,11 +132,11 @@ impl<T: Table, B: Broker> Engine<T, B> {
     }
 
     /// Writes the confirms that are owed by now.
-    pub(super) fn write_owed(&mut self) -> Result<()> {
+    pub(super) fn write_owed(&mut self, stop: &Stop) -> Result<()> {
         if let Some(connection) = &mut self.link.connection {
             hear_late(connection, &mut self.leases, Duration::ZERO);
         }
-        self.leases.owed.write(&mut self.leases.table, &mut self.report)
+        self.leases.owed.write(&mut self.leases.table, &mut self.report, stop)
     }
 
     /// Between drains: replaces a connection whose token ends soon. Returns whether the connection has just ended.

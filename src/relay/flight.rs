@@ -6,7 +6,7 @@ use std::time::Instant;
 use crate::clock;
 use crate::event::{Event, Payload};
 use crate::message::Message;
-use crate::outbox::Batch;
+use crate::outbox::{Batch, Hold};
 use crate::policy::{self, Settlement};
 use crate::publisher::Job;
 use crate::reason::{Attempt, Reason};
@@ -17,6 +17,7 @@ use super::followers::Followers;
 pub(super) struct Flight {
     /// The number of its claim.
     pub(super) claim: u64,
+    pub(super) hold: Hold,
     pub(super) departed: Instant,
     /// Events that wait for an earlier one of their key.
     pub(super) followers: Followers,
@@ -37,6 +38,7 @@ impl Flight {
         let (ready, followers) = Followers::split(batch.events, batch.chains, batch.withheld.is_some());
         Self {
             claim,
+            hold: Hold::Firm,
             departed: clock::now(),
             followers,
             ready,

@@ -5,13 +5,12 @@
 //! session before anything else is claimed. Its other outcomes are dropped: without the lock a refusal might count twice.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use crate::clock;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::Tally;
-use crate::outbox::{Batch, Wanted};
+use crate::outbox::{Area, Hold, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 use crate::settings::Settings;
@@ -19,10 +18,7 @@ use crate::settings::Settings;
 use super::budget::Budget;
 use super::owed::{ClaimedRows, Owed};
 use super::report::Report;
-use super::servers::Table;
-
-/// Between two signs of life on a claim's session. A lost claim is noticed this soon.
-const TOUCH: Duration = Duration::from_secs(1);
+use super::servers::{Table, Taken};
 
 pub(super) struct Leases<T: Table> {
     pub(super) table: T,
@@ -50,20 +46,27 @@ impl<T: Table> Leases<T> {
         }
     }
 
-    /// Claims due events, but none whose outcome is owed. Returns the claim's number, if it took any.
-    pub(super) fn claim(&mut self, mut wanted: Wanted) -> Result<(Option<u64>, Batch)> {
-        let began = clock::now();
-        wanted.passed_over = self.owed.passed_over(&mut self.table)?;
+    /// Begins to claim due events, but none whose outcome is owed.
+    pub(super) fn begin_claim(&mut self, mut wanted: Wanted) -> Result<T::Claiming> {
+        self.owed.within_bounds()?;
+        (wanted.passed_over, wanted.trial) = (self.owed.passed_over(), self.owed.trial());
         // An open claim may have lost its locks without our knowing yet. Its rows must not be sent twice.
         wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.area)));
-        let (claim, mut batch) = self.table.claim_batch(&wanted)?;
-        let Some(mut claim) = claim else { return Ok((None, batch)) };
-        self.owed.check_writable::<T>(&mut claim)?;
-        self.owed.leave_out_sent(&mut batch, &wanted);
+        Ok(self.table.begin_claim(wanted))
+    }
+
+    /// Holds the claim that was taken, and gives it its number.
+    pub(super) fn hold(&mut self, taken: Taken<T::Claim>, area: &Area, began: Instant) -> Taken<u64> {
+        let (claim, mut batch) = taken;
+        self.owed.forget(&batch.stale);
+        let Some(claim) = claim else { return (None, batch) };
+        if let Area::Events(_) = area {
+            self.owed.leave_out_sent(&mut batch, |row| self.open.values().any(|(_, rows)| rows.has(row)));
+        }
         self.budget.claimed(batch.identities.len());
         self.last_number += 1;
         self.open.insert(self.last_number, (Lease::Held(claim), ClaimedRows::of(&batch, began)));
-        Ok((Some(self.last_number), batch))
+        (Some(self.last_number), batch)
     }
 
     /// Begins to write a claim's settlements, and does not wait for it.
@@ -103,14 +106,11 @@ impl<T: Table> Leases<T> {
         Some(self.owed.settled(&rows, settled).map(|()| tally))
     }
 
-    /// Keeps the server from ending the open claims. Fails when it finds one lost.
-    pub(super) fn keep_alive(&mut self) -> Result<()> {
-        for (lease, _) in self.open.values_mut() {
-            if let Lease::Held(claim) = lease {
-                T::touch(claim, TOUCH).inspect_err(|error| *lease = Lease::Lost(error.clone()))?;
-            }
-        }
-        Ok(())
+    /// Keeps the server from ending a claim. Fails when it finds it lost.
+    pub(super) fn keep_alive(&mut self, number: u64) -> Result<Hold> {
+        let Some((lease, _)) = self.open.get_mut(&number) else { return Ok(Hold::InDoubt) };
+        let Lease::Held(claim) = lease else { return Ok(Hold::InDoubt) };
+        T::keep_alive(claim).inspect_err(|error| *lease = Lease::Lost(error.clone()))
     }
 
     /// Takes a confirm that came after the wait for it was given up.

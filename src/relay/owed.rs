@@ -12,13 +12,14 @@ use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Event, Tally};
 use crate::outbox::{
-    Area, Batch, Confirmed, Identity, Late, Left, PassedOver, Settled, Unsettled, Wanted, confirms,
+    Area, Batch, Confirmed, Identity, Late, Left, PassedOver, Settled, Trial, Unsettled, confirms,
 };
 use crate::policy::{self, Settlement};
 use crate::publisher::JobId;
 use crate::settings::Settings;
 use crate::{clock, last_error};
 
+use super::Stop;
 use super::budget::{FIRST_ROWS, Pace};
 use super::phase::FLIGHTS_MAX;
 use super::report::Report;
@@ -36,6 +37,8 @@ pub(super) struct Owed {
     config: Settings,
     /// Claims that are lost together may leave so many confirms, whose rows stay locked until the server notices.
     confirms_max: usize,
+    /// How long a stop waits for confirms to be written.
+    stop_max: Duration,
     confirms: BTreeMap<i64, OwedConfirm>,
     put_off: BTreeMap<i64, PutOff>,
     /// Events that were settled as unconfirmed, with their retry marks. Their confirm may still come.
@@ -109,6 +112,10 @@ impl ClaimedRows {
         Some((*self.identities.get(&row)?, self.retried.get(&row).cloned()))
     }
 
+    pub(super) fn has(&self, row: i64) -> bool {
+        self.identities.contains_key(&row)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.identities.len()
     }
@@ -141,6 +148,7 @@ impl Owed {
         Self {
             config: config.clone(),
             confirms_max,
+            stop_max: config.grace / 4,
             confirms,
             put_off,
             expected,
@@ -151,54 +159,41 @@ impl Owed {
         }
     }
 
-    /// The rows that the next claim is to leave alone. Asks the table only if there are any.
-    ///
-    /// # Errors
-    /// The database does not answer, or too much is owed to claim more.
-    pub(super) fn passed_over(&mut self, table: &mut impl Table) -> Result<PassedOver> {
-        let mut rows = self.rows().rows;
-        // An identity that could not be read is 0, and asking for it would fail again.
-        rows.retain(|row| self.put_off.get(row).is_none_or(|it| it.identity != 0));
-        if !rows.is_empty() {
-            self.forget_replaced(&table.identities(&rows)?);
-        }
-        self.within_bounds().map(|()| self.rows())
-    }
-
-    /// Until the table has taken a confirm, makes sure that it can. Or each new process would send the whole backlog again.
-    pub(super) fn check_writable<T: Table>(&self, claim: &mut T::Claim) -> Result<()> {
-        if self.has_published {
-            return Ok(());
-        }
+    /// Until the table has taken a confirm, claims make sure that it can. Or each new process would send the whole backlog.
+    pub(super) fn trial(&self) -> Trial {
         match self.refused() {
-            (count, Some(why)) if count >= FIRST_ROWS as u64 / 2 && !T::takes_any_confirm(claim)? => {
-                Err(why.clone().after(&format!("{count} events are confirmed and cannot be marked")))
-            }
-            _ => T::probe(claim),
+            _ if self.has_published => Trial::None,
+            (count, Some(why)) if count >= FIRST_ROWS as u64 / 2 => Trial::Sample(
+                why.clone().after(&format!("{count} events are confirmed and cannot be marked")),
+            ),
+            _ => Trial::Probe,
         }
     }
 
-    fn rows(&self) -> PassedOver {
-        let free: Vec<i64> = self.confirms.keys().copied().collect();
-        PassedOver { rows: free.iter().copied().chain(self.backing_off()).collect(), free }
+    /// The rows that the next claim is to leave alone.
+    pub(super) fn passed_over(&self) -> PassedOver {
+        let all = || self.confirms.iter().map(|(row, it)| (*row, it.identity)).chain(self.backing_off());
+        PassedOver {
+            rows: all().map(|(row, _)| row).collect(),
+            free: self.confirms.keys().copied().collect(),
+            // An identity that could not be read is 0, and asking for it would fail again.
+            identities: all().filter(|(_, identity)| *identity != 0).collect(),
+        }
     }
 
-    fn backing_off(&self) -> impl Iterator<Item = i64> {
+    fn backing_off(&self) -> impl Iterator<Item = (i64, Identity)> {
         let now = clock::now();
-        self.put_off.iter().filter(move |(_, it)| it.until > now).map(|(row, _)| *row)
+        self.put_off.iter().filter(move |(_, it)| it.until > now).map(|(row, it)| (*row, it.identity))
     }
 
-    fn forget_replaced(&mut self, unfinished: &HashMap<i64, Identity>) {
-        let now = clock::now();
-        self.confirms.retain(|row, it| unfinished.get(row) == Some(&it.identity));
-        self.put_off.retain(|row, it| {
-            it.until <= now || it.identity == 0 || unfinished.get(row) == Some(&it.identity)
-        });
+    /// Forgets the events that are finished, or no longer in their rows.
+    pub(super) fn forget(&mut self, stale: &HashMap<i64, Identity>) {
+        self.confirms.retain(|row, it| stale.get(row) != Some(&it.identity));
+        self.put_off.retain(|row, it| stale.get(row) != Some(&it.identity));
     }
 
     /// A claim by event ids passes over nothing in the server. What is confirmed or in flight must not be sent again.
-    pub(super) fn leave_out_sent(&self, batch: &mut Batch, wanted: &Wanted) {
-        let Area::Events(_) = wanted.area else { return };
+    pub(super) fn leave_out_sent(&self, batch: &mut Batch, is_in_flight: impl Fn(i64) -> bool) {
         let mut busy_keys = HashSet::new();
         batch.events.retain(|(event, _)| {
             let key = &event.ordering_key;
@@ -206,10 +201,7 @@ impl Owed {
                 Some(it) if it.is_for(event, batch.identities.get(&event.id)) => {
                     Left::Finished("PUBLISHED".into())
                 }
-                None if key.as_ref().is_some_and(|key| busy_keys.contains(key))
-                    || (wanted.passed_over.rows.contains(&event.id)
-                        && !self.put_off.contains_key(&event.id)) =>
-                {
+                None if key.as_ref().is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
                     busy_keys.extend(key.clone());
                     Left::Locked(key.clone())
                 }
@@ -233,7 +225,7 @@ impl Owed {
     pub(super) fn settled(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
         let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
-        self.put_off.retain(|row, _| refused.contains(row) || !rows.identities.contains_key(row));
+        self.put_off.retain(|row, _| refused.contains(row) || !rows.has(*row));
         for (row, receipt) in settled.confirmed {
             self.keep_of(rows, row, receipt, Debt::RowLocked);
         }
@@ -300,13 +292,16 @@ impl Owed {
     }
 
     /// Writes the owed confirms. Those that were refused before go apart and more rarely: they may be many, and slow.
-    pub(super) fn write(&mut self, table: &mut impl Table, report: &mut Report) -> Result<()> {
+    pub(super) fn write(&mut self, table: &mut impl Table, report: &mut Report, stop: &Stop) -> Result<()> {
+        let until = clock::after(self.stop_max);
+        let gives_up = || stop.requested() && clock::now() >= until;
         for (were_refused, (confirmed, identities)) in [false, true].map(|it| (it, self.due(it))) {
             if confirmed.is_empty() {
                 continue;
             }
             let began = clock::now();
-            let late = table.write_confirms(&confirmed, &identities)?;
+            let late =
+                table.write_late((confirmed.clone(), identities), &gives_up).ok_or_else(given_up)??;
             report.settled(&self.tried(&confirmed, &late), &late.refused, clock::since(began));
             if were_refused {
                 self.refused_turn = Some(clock::after(clock::since(began) * REST));
@@ -366,7 +361,8 @@ impl Owed {
         !self.confirms.is_empty()
     }
 
-    fn within_bounds(&self) -> Result<()> {
+    /// Fails if too much is owed to claim more.
+    pub(super) fn within_bounds(&self) -> Result<()> {
         let what = match (self.confirms.len(), self.backing_off().count()) {
             (confirms, _) if confirms > self.confirms_max || self.refused().0 > OWED_MAX as u64 => {
                 format!("{confirms} events are confirmed and cannot be marked")
@@ -379,6 +375,11 @@ impl Owed {
         let locked = || Error::new(Kind::Unavailable(Server::Database), "others hold their rows");
         Err(self.last_refusal.clone().unwrap_or_else(locked).after(&what))
     }
+}
+
+pub(super) fn given_up() -> Error {
+    let what = "writing late confirms took too long for a stop: their events may be sent again";
+    Error::new(Kind::Unavailable(Server::Database), what)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::outbox::Area;
+use crate::outbox::{Area, Hold};
 use crate::publisher::{State, blocked, lost};
 
 use super::Stop;
@@ -16,8 +16,8 @@ use super::servers::{Connection, Table};
 /// The longest wait, before the drain looks after its claims and the request to stop.
 const PATROL: Duration = Duration::from_millis(100);
 
-/// The same while it waits for both confirms and a commit, of which only the confirms can wake it.
-const PATROL_SETTLING: Duration = Duration::from_millis(4);
+/// The same while it waits for both servers, of which only one can wake it.
+const PATROL_BOTH: Duration = Duration::from_millis(4);
 
 /// The most open claims, and the most that publish at full rate.
 pub(super) const FLIGHTS_MAX: usize = 4;
@@ -81,12 +81,8 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         self.flights.len() + self.settling.len()
     }
 
-    pub(super) fn next_patrol(&self) -> Instant {
-        clock::after(if self.flights.is_empty() || self.settling.is_empty() {
-            PATROL
-        } else {
-            PATROL_SETTLING
-        })
+    pub(super) fn next_patrol(&self, awaits_database: bool) -> Instant {
+        clock::after(if awaits_database && !self.flights.is_empty() { PATROL_BOTH } else { PATROL })
     }
 
     /// How many rows the next claim may take; none if no claim may be taken now.
@@ -133,8 +129,13 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 
     /// A lost claim has freed its rows for other relays, so nothing more of it may be sent.
     pub(super) fn keep_claims_alive(&mut self) {
-        if let Err(error) = self.leases.keep_alive() {
+        let keep = |flight: &mut Flight| self.leases.keep_alive(flight.claim).map(|hold| flight.hold = hold);
+        if let Err(error) = self.flights.iter_mut().try_for_each(keep) {
             self.fail(error);
+        }
+        // The application's writers wait behind it. Confirms that come after the settle are written late.
+        if self.flights.iter().any(|it| it.hold == Hold::BlocksMigration) {
+            self.wind_down(Duration::ZERO, None);
         }
     }
 

@@ -1,35 +1,38 @@
 //! What the relay needs of either server, as traits, so that the simulation can put models in their place. The real ones
 //! are [`Outbox`] and the publisher's [`Session`], where each method is documented.
 
-use std::collections::HashMap;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::Result;
-use crate::outbox::{Batch, Claim, Confirmed, Identity, Late, Outbox, Settled, Settling, Wanted};
+use crate::outbox::{Batch, Claim, Confirmed, Hold, Identity, Late, Outbox, Settled, Settling, Task, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
 use crate::settings::Settings;
 
+/// A claim, if any events were due, and what it brought.
+pub(super) type Taken<C> = (Option<C>, Batch);
+
+pub(super) type Confirms = (Vec<Confirmed>, Vec<Identity>);
+
 pub(super) trait Table {
     /// Dropped, it frees its rows.
     type Claim;
+    type Claiming;
     type Settling;
 
     fn has_session(&mut self) -> bool;
-    fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)>;
-    fn probe(claim: &mut Self::Claim) -> Result<()>;
-    fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool>;
-    fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()>;
+    fn begin_claim(&mut self, wanted: Wanted) -> Self::Claiming;
+    fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<Taken<Self::Claim>>>;
+    fn keep_alive(claim: &mut Self::Claim) -> Result<Hold>;
     fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
     fn settled(
         &mut self,
         settling: &mut Self::Settling,
         until: Instant,
     ) -> Option<Result<(Settled, Duration)>>;
-    fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late>;
-    fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>>;
+    fn write_late(&mut self, due: Confirms, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
     fn show_to_peers(&mut self, _facts: Vec<String>) {}
 
@@ -81,26 +84,23 @@ pub(super) trait Connection: Sized {
 
 impl Table for Outbox {
     type Claim = Claim;
+    type Claiming = Task<Taken<Claim>>;
     type Settling = Settling;
 
     fn has_session(&mut self) -> bool {
         Self::has_session(self)
     }
 
-    fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
-        Self::claim_batch(self, wanted)
+    fn begin_claim(&mut self, wanted: Wanted) -> Self::Claiming {
+        self.start(|outbox| outbox.claim_batch(wanted))
     }
 
-    fn probe(claim: &mut Self::Claim) -> Result<()> {
-        claim.probe()
+    fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<Taken<Claim>>> {
+        self.finished(task, until)
     }
 
-    fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool> {
-        claim.takes_any_confirm()
-    }
-
-    fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()> {
-        claim.touch(after)
+    fn keep_alive(claim: &mut Claim) -> Result<Hold> {
+        claim.keep_alive()
     }
 
     fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
@@ -115,12 +115,8 @@ impl Table for Outbox {
         Self::settled(self, settling, until)
     }
 
-    fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {
-        Self::write_confirms(self, confirmed, identities)
-    }
-
-    fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
-        Self::identities(self, rows)
+    fn write_late(&mut self, due: Confirms, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>> {
+        self.interruptible(move |outbox| outbox.write_confirms(&due.0, &due.1), gives_up)
     }
 
     fn show_to_peers(&mut self, facts: Vec<String>) {

@@ -118,7 +118,7 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
         backlog = Some(relay.outbox().backlog());
         lock(run).backlog.clone_from(&backlog);
     }
-    if trouble.is_none() {
+    if trouble.is_none() && !stop.requested() {
         match advice.try_recv().or_else(|_| relay.outbox().advice()) {
             Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
             Err(error) => log::debug!("{error}"),

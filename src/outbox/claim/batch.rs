@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::error::Error;
 use crate::event::{Event, Payload};
 
 use super::order::Chain;
@@ -16,11 +17,22 @@ pub(crate) struct Wanted {
     /// Events that were tried since then are left for the next drain.
     pub(crate) drain_began: Instant,
     pub(crate) passed_over: PassedOver,
+    pub(crate) trial: Trial,
+}
+
+/// How a claim makes sure that its events can be marked, before they are sent.
+#[derive(Debug, Clone)]
+pub(crate) enum Trial {
+    None,
+    /// An update of no row.
+    Probe,
+    /// Also an update of some rows, which is rolled back. If the table takes none, this is the error.
+    Sample(Error),
 }
 
 impl Wanted {
     pub(crate) fn new(area: Area, rows_max: usize, drain_began: Instant) -> Self {
-        Self { area, rows_max, drain_began, passed_over: PassedOver::default() }
+        Self { area, rows_max, drain_began, passed_over: PassedOver::default(), trial: Trial::None }
     }
 }
 
@@ -50,6 +62,19 @@ pub(crate) struct PassedOver {
     pub(crate) rows: Vec<i64>,
     /// The confirmed ones among them. They do not hold their key back.
     pub(crate) free: Vec<i64>,
+    /// Those among them that are left alone only while they hold this event, unfinished.
+    pub(crate) identities: HashMap<i64, Identity>,
+}
+
+impl PassedOver {
+    /// Drops the rows that are not `unfinished` with the same identity, and returns them.
+    pub(crate) fn drop_stale(&mut self, unfinished: &HashMap<i64, Identity>) -> HashMap<i64, Identity> {
+        let mut stale = std::mem::take(&mut self.identities);
+        stale.retain(|row, identity| unfinished.get(row) != Some(identity));
+        self.rows.retain(|row| !stale.contains_key(row));
+        self.free.retain(|row| !stale.contains_key(row));
+        stale
+    }
 }
 
 /// Which event a row holds: the number that the part `identity` makes of it. Row ids are given out again after a restore or
@@ -65,6 +90,8 @@ pub(crate) struct Batch {
     pub(crate) identities: Arc<HashMap<i64, Identity>>,
     /// The events whose values cannot be read, by row, and why.
     pub(crate) unreadable: HashMap<i64, String>,
+    /// See [`PassedOver::drop_stale`].
+    pub(crate) stale: HashMap<i64, Identity>,
     /// The events that have a key.
     pub(crate) chains: Vec<Chain>,
     /// The first row that is locked but may not be sent. Its key cannot go on until this claim ends.

@@ -7,8 +7,28 @@ use std::time::{Duration, Instant};
 use crate::error::Result;
 use crate::outbox::Ready;
 use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::session::Pending;
+use crate::outbox::sql::{self, Run, values};
 
 use super::batch::{Batch, Identity};
+
+/// Between two signs of life on a claim's session. A lost claim is noticed this soon.
+const TOUCH: Duration = Duration::from_secs(1);
+
+/// How long the answer is waited for, before the other claims go on.
+const ANSWER_MAX: Duration = Duration::from_millis(50);
+
+/// From this age on a claim gives way to a migration. It has handed its followers back, and only waits for the broker.
+const GIVES_WAY: Duration = Duration::from_secs(2);
+
+/// What is known of an open claim.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Hold {
+    Firm,
+    /// The server has not answered yet. The claim may be lost, so none of its events may be sent.
+    InDoubt,
+    BlocksMigration,
+}
 
 /// Events that are this relay's alone while it holds the claim.
 ///
@@ -19,6 +39,8 @@ pub struct Claim {
     pub(in crate::outbox) claimed: Instant,
     pub(in crate::outbox) identities: Arc<HashMap<i64, Identity>>,
     touched: Instant,
+    /// The answer to a sign of life, and when it came.
+    touching: Option<Pending<(Hold, Instant)>>,
 }
 
 impl std::fmt::Debug for Claim {
@@ -30,7 +52,7 @@ impl std::fmt::Debug for Claim {
 impl Claim {
     pub(super) fn new(ready: Ready, batch: &Batch) -> Self {
         let now = Instant::now();
-        Self { ready, claimed: now, identities: Arc::clone(&batch.identities), touched: now }
+        Self { ready, claimed: now, identities: Arc::clone(&batch.identities), touched: now, touching: None }
     }
 
     /// Frees the rows at once, unchanged.
@@ -51,6 +73,25 @@ impl Claim {
         }
         self.touched = Instant::now();
         self.execute("keeping a claim alive", "select")
+    }
+
+    /// Like [`Claim::touch`], but does not wait for a slow answer.
+    pub(crate) fn keep_alive(&mut self) -> Result<Hold> {
+        let mut until = Instant::now();
+        if self.touching.is_none() && until >= self.touched + TOUCH {
+            let (what, is_old) = ("keeping a claim alive", self.claimed.elapsed() >= GIVES_WAY);
+            self.touching = Some(self.ready.session.start(what, move |client| {
+                let mut ask = |sql| client.value(sql, values![]).map_err(|it| failure(what, &it));
+                let blocks = ask(sql::claim::TOUCH)? && is_old && ask(sql::claim::BLOCKS_MIGRATION)?;
+                Ok((if blocks { Hold::BlocksMigration } else { Hold::Firm }, Instant::now()))
+            }));
+            until += ANSWER_MAX;
+        }
+        let Some(touching) = &self.touching else { return Ok(Hold::Firm) };
+        let Some((hold, at)) = touching.wait(until).transpose()? else { return Ok(Hold::InDoubt) };
+        (self.touching, self.touched) = (None, at);
+        // The process may have been frozen since.
+        Ok(if at.elapsed() < TOUCH { hold } else { Hold::InDoubt })
     }
 
     fn execute(&mut self, what: &'static str, sql: &'static str) -> Result<()> {

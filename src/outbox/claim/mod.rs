@@ -14,7 +14,7 @@ use crate::error::Result;
 
 use super::Outbox;
 use ask::Asker;
-use batch::{Batch, Wanted};
+use batch::{Batch, Trial, Wanted};
 use lease::Claim;
 use search::{Ask, Search};
 
@@ -22,9 +22,11 @@ impl Outbox {
     /// Claims due events, in a transaction on a session of their own. Without any events there is no [`Claim`].
     ///
     /// If the process dies before the claim is settled, the server rolls back and the rows are due as before.
-    pub(crate) fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Claim>, Batch)> {
-        let (config, search) = (self.config.clone(), Search::new(wanted, &self.config, self.rows_fitting));
-        let (ready, batch) = self.take_session(|ready| {
+    pub(crate) fn claim_batch(&mut self, mut wanted: Wanted) -> Result<(Option<Claim>, Batch)> {
+        let unfinished = self.identities(wanted.passed_over.identities.keys().copied().collect())?;
+        let stale = wanted.passed_over.drop_stale(&unfinished);
+        let (config, search) = (self.config.clone(), Search::new(&wanted, &self.config, self.rows_fitting));
+        let (ready, mut batch) = self.take_session(|ready| {
             let statements = Arc::clone(&ready.statements);
             let (config, wanted, search) = (config.clone(), wanted.clone(), search.clone());
             ready.session.call("claiming events", move |client| {
@@ -32,7 +34,7 @@ impl Outbox {
                 take(&mut asker, search.clone()).or_else(|error| unreadable::take_again(asker, search, error))
             })
         })?;
-        self.rows_fitting = batch.rows_fitting;
+        (self.rows_fitting, batch.stale) = (batch.rows_fitting, stale);
         if batch.events.is_empty() {
             self.pool.resting.push(ready);
             return Ok((None, batch));
@@ -40,7 +42,13 @@ impl Outbox {
         if batch.more_after.is_some() {
             self.open_spares();
         }
-        Ok((Some(Claim::new(ready, &batch)), batch))
+        let mut claim = Claim::new(ready, &batch);
+        match wanted.trial {
+            Trial::Sample(error) if !claim.takes_any_confirm()? => return Err(error),
+            Trial::Sample(_) | Trial::Probe => claim.probe()?,
+            Trial::None => {}
+        }
+        Ok((Some(claim), batch))
     }
 }
 

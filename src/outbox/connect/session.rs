@@ -148,7 +148,7 @@ fn combined(failures: &[Error], what: &str) -> Error {
 /// Starts a session's thread. The thread closes the client and ends when the sender of its calls is dropped.
 fn spawn(address: &Address, place: &Place, limit: Duration, what: &str) -> Result<Connecting> {
     let (tell, opened) = bounded(1);
-    let (calls, todo) = bounded::<Call>(1);
+    let (calls, todo) = bounded::<Call>(2);
     let (address, theirs, what) = (address.clone(), place.clone(), what.to_owned());
     thread::Builder::new()
         .name("outboxd-db".into())
@@ -214,7 +214,7 @@ impl DatabaseSession {
         })
     }
 
-    /// Starts `work` without waiting for it. Get its result before the next call.
+    /// Starts `work` without waiting for it. One further call may queue behind it.
     pub(crate) fn start<T: Send + 'static>(
         &mut self,
         what: &str,

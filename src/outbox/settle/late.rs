@@ -68,9 +68,12 @@ impl Outbox {
     }
 
     /// Which events these rows hold now. Rows that are finished or gone are left out.
-    pub(crate) fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
+    pub(crate) fn identities(&mut self, rows: Vec<i64>) -> Result<HashMap<i64, Identity>> {
+        if rows.is_empty() {
+            return Ok(HashMap::new());
+        }
         self.with_session(|ready| {
-            let (rows, sql) = (rows.to_vec(), ready.statements.of(sql::settle::LATE_IDENTITIES));
+            let (rows, sql) = (rows.clone(), ready.statements.of(sql::settle::LATE_IDENTITIES));
             ready.session.within_limits("looking at unmarked events", move |client| {
                 let rows = client.rows(&sql, values![ids = rows])?;
                 rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()

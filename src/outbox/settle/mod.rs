@@ -38,7 +38,9 @@ impl Claim {
             // A trigger or a constraint may refuse one row. The others are then written without it.
             let settled = settle
                 .together(&settlements)
-                .or_else(|why| settle.apart(settlements, claimed, &identities, why))?;
+                .or_else(|why| settle.apart(settlements, claimed, &identities, why))
+                // The result may not be looked at for a while, and the locks must not stay until then.
+                .inspect_err(|_| drop(settle.execute("rollback")))?;
             Ok((settled, settle.began.elapsed()))
         });
         Settling { ready: Some(ready), result }

@@ -128,11 +128,26 @@ impl<'y> Table<'y> {
         self.resting.push(session);
     }
 
-    pub(crate) fn claim(&mut self, wanted: &Wanted) -> Result<(Option<Claim<'y>>, Batch)> {
+    /// A claim may take its time both to happen and to be known.
+    pub(crate) fn claimed(&mut self, task: &mut Claiming<'y>) -> Option<Result<(Option<Claim<'y>>, Batch)>> {
+        let rows = Rc::clone(&self.wire.rows);
+        let goes_on = || !rows.borrow_mut().chance.one_in(3);
+        if let Some(wanted) = task.todo.take_if(|_| goes_on()) {
+            task.result = Some(self.claim(wanted));
+        }
+        task.result.take_if(|_| goes_on())
+    }
+
+    fn claim(&mut self, mut wanted: Wanted) -> Result<(Option<Claim<'y>>, Batch)> {
+        let owed: Vec<i64> = wanted.passed_over.identities.keys().copied().collect();
+        let unfinished = if owed.is_empty() { owed } else { self.unfinished(&owed)? };
+        let stale = wanted.passed_over.drop_stale(&unfinished.into_iter().map(|row| (row, row)).collect());
+        let wanted = &wanted;
         let search = Search::new(wanted, &self.wire.config, self.rows_fitting);
         let (session, batch) = self.with_session(|session| {
             take(&mut Asker { wire: &session.wire, session: session.number, wanted }, search.clone())
         })?;
+        let batch = Batch { stale, ..batch };
         self.rows_fitting = batch.rows_fitting;
         if batch.events.is_empty() {
             self.rest(session);
@@ -198,7 +213,7 @@ impl<'y> Table<'y> {
         }
     }
 
-    pub(crate) fn unfinished(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+    fn unfinished(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         let among = |rows: &mut Rows| {
             ids.iter().copied().filter(|id| rows.get(*id).is_some_and(|it| it.is_unfinished())).collect()
         };
@@ -213,6 +228,11 @@ impl<'y> Table<'y> {
         self.rest(session);
         Ok(late)
     }
+}
+
+pub(crate) struct Claiming<'y> {
+    pub(crate) todo: Option<Wanted>,
+    pub(crate) result: Option<Result<(Option<Claim<'y>>, Batch)>>,
 }
 
 pub(crate) struct Settling<'y> {

@@ -84,7 +84,7 @@ pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<Preview> {
     let (mut after, mut barred) = (START, Vec::new());
     for look in 0..LOOKS_MAX {
         let area = Area::Walk { after, fresh: look == 0, barred: barred.clone() };
-        let (claim, mut batch) = outbox.claim_batch(&Wanted::new(area, limit, std::time::Instant::now()))?;
+        let (claim, mut batch) = outbox.claim_batch(Wanted::new(area, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;
         barred.extend(batch.barred);
         for (event, payload) in batch.events {

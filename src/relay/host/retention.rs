@@ -30,7 +30,7 @@ pub(crate) struct Retention {
 
 impl Retention {
     /// Purges what was finished `retention` ago, for at most half of the time until `next`, the next beat. A walk that
-    /// is not finished then goes on at the next beat. Calls `alive` between its batches.
+    /// is not finished then goes on at the next beat. Calls `alive` while it waits.
     pub(crate) fn purge(
         &mut self,
         outbox: &mut Outbox,
@@ -51,13 +51,19 @@ impl Retention {
             after: self.after,
             dry_run: false,
         };
-        let result = outbox.purge(&purge, |so_far| {
+        let theirs = stop.clone();
+        let goes_on = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
-            alive();
             // A nudge means that there is something to send.
-            !stop.requested() && !stop.nudged() && now.elapsed() < budget
-        });
-        self.record(result, now);
+            !theirs.requested() && !theirs.nudged() && now.elapsed() < budget
+        };
+        let gives_up = || {
+            alive();
+            stop.requested()
+        };
+        if let Some(result) = outbox.interruptible(move |outbox| outbox.purge(&purge, goes_on), gives_up) {
+            self.record(result, now);
+        }
     }
 
     fn record(&mut self, result: Result<Changes, Error>, now: Instant) {

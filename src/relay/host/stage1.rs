@@ -198,7 +198,7 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
             // Or the relay would send again what is confirmed.
             if engine.owes_confirms() && Instant::now() >= write_at.max(try_at) {
                 write_at = clock::after(LATE_AGAIN);
-                if let Err(error) = engine.write_owed() {
+                if let Err(error) = engine.write_owed(stop) {
                     engine.report.tried(Some(error));
                     try_at = next_try(&engine);
                 }
@@ -218,7 +218,7 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
             None => Answer::HeldBack,
         });
     }
-    if let Err(error) = engine.write_owed() {
+    if let Err(error) = engine.write_owed(stop) {
         engine.report.tried(Some(error));
     }
     engine.close();

@@ -111,7 +111,7 @@ fn each_event_is_counted_once() {
     // Its settle has counted this one. Another relay has finished 4, and holds 3.
     refuse(&mut owed, confirm(0)).unwrap();
     assert_eq!((try_all(&mut owed, &[2], &[0, 1], &[0, 1, 3]), owed.recovered), ((2, 1, 1), 0));
-    assert_eq!(owed.rows().free, [0, 1, 3]);
+    assert_eq!(owed.passed_over().free, [0, 1, 3]);
     assert_eq!((try_all(&mut owed, &[0, 1, 3], &[], &[]), owed.recovered), ((1, 3, 0), 2));
     assert!(!owed.has_confirms());
 }
@@ -133,7 +133,7 @@ fn a_confirm_is_good_for_one_event_and_one_retry() {
         [(7, first, 0), (8, first, 1), (7, Some("re-sent by hand; was FAILED"), 1)]
     {
         let mut batch = batch(1, identity, last_error);
-        owed.leave_out_sent(&mut batch, &Wanted::new(Area::Events(vec![]), 1, clock::now()));
+        owed.leave_out_sent(&mut batch, |_| false);
         assert_eq!((batch.events.len(), batch.left.len()), (sent, 1 - sent), "{identity} {last_error:?}");
     }
 }
@@ -157,8 +157,8 @@ fn a_late_confirm_is_of_the_event_that_its_own_claim_had() {
 fn nothing_is_held_against_another_event_in_the_same_row() {
     let mut owed = owing(3);
     (3..6).for_each(|row| refuse(&mut owed, dead(row)).unwrap());
-    owed.forget_replaced(&[(0, 0), (1, 99), (3, 3), (4, 99)].into());
-    assert_eq!(owed.rows(), PassedOver { rows: vec![0, 3], free: vec![0] });
+    owed.forget(&owed.passed_over().drop_stale(&[(0, 0), (1, 99), (3, 3), (4, 99)].into()));
+    assert_eq!((owed.passed_over().rows, owed.passed_over().free), (vec![0, 3], vec![0]));
 }
 
 #[test]
@@ -168,9 +168,9 @@ fn a_row_is_put_off_for_longer_each_time_that_it_is_refused_alone_until_it_is_se
         for (alone, seconds) in [(false, 2), (false, 2), (true, 2), (true, 4), (true, 5), (true, 5)] {
             refuse(&mut owed, Unsettled { alone, ..dead(9) }).unwrap();
             wait((seconds - 1) * SECOND);
-            assert_eq!(owed.rows(), PassedOver { rows: vec![9], free: vec![] });
+            assert_eq!((owed.passed_over().rows, owed.passed_over().free), (vec![9], vec![]));
             wait(SECOND);
-            assert_eq!(owed.rows(), PassedOver::default());
+            assert_eq!(owed.passed_over(), PassedOver::default());
         }
         owed.settled(&claim(9), Settled::default()).unwrap();
     }
@@ -194,8 +194,6 @@ fn stage_1_leaves_a_row_and_its_followers_to_the_lost_claim_that_is_still_sendin
         (Event { ordering_key: Some(key.into()), ..Event::new(id, "01", "t") }, Payload::Missing)
     };
     let mut batch = Batch { events: vec![event(1, "a"), event(2, "a"), event(3, "b")], ..Batch::default() };
-    let mut wanted = Wanted::new(Area::Events(vec![]), 3, clock::now());
-    wanted.passed_over.rows.push(1);
-    owing(0).leave_out_sent(&mut batch, &wanted);
+    owing(0).leave_out_sent(&mut batch, |row| row == 1);
     assert_eq!((batch.events, batch.left.len()), (vec![event(3, "b")], 2));
 }

@@ -96,12 +96,17 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
     let mut world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
     let (queue, path) = (world.queue(), file());
     world.insert_many(&queue, 5000);
+    // A stop waits only for a settle, so one has to be under way.
+    let sql = "create function linger() returns trigger language plpgsql as $$
+            begin perform pg_sleep(4); return new; end $$;
+        create trigger linger before update on event_outbox for each row when (old.id = 30) execute function linger()";
+    world.client.batch_execute(sql).unwrap();
     let slowly = ["--grace", "1s", "--batch-rows", "5", "--window", "1"];
     let began = Instant::now();
     let left_in = ["--metrics-file", path.to_str().unwrap()];
     let mut relay = start(&world, &[&slowly[..], &left_in, arguments].concat());
     wait_until(&format!("some are published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") > 0).then_some(())
+        world.client.query_opt("select from pg_stat_activity where wait_event = 'PgSleep'", &[]).unwrap()
     });
     postgres.freeze();
     bound(&mut relay);

@@ -6,6 +6,7 @@ mod environment;
 mod frozen;
 mod full_disk;
 mod hosts;
+mod migrations;
 mod phases;
 mod pooler;
 mod refusing;

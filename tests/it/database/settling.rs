@@ -4,21 +4,6 @@ use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, goes_on, lines};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
-/// `create index` is granted its lock beside a claim; the settle then waits for it, and gives up.
-#[test]
-fn a_create_index_behind_an_open_claim_delays_the_confirms_and_nothing_else() {
-    let mut batch = Batch::unconfirmed(World::new(), &[]);
-    let mut other = batch.world.database.connect();
-    // What `create index` locks, and for as long as that takes on a large table.
-    other.batch_execute("begin; lock table event_outbox in share mode").unwrap();
-    batch.broker.heal();
-    let line = batch.relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
-    assert!(line.contains("55P03"), "{line}");
-    assert_eq!(batch.world.count("PUBLISHED"), 1);
-    other.batch_execute("create index by_type on event_outbox (event_type); commit").unwrap();
-    batch.recovers(0);
-}
-
 #[test]
 fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
     for code in ["40P01", "40001", "55P03", "57014", "25006"] {

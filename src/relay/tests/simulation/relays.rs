@@ -2,7 +2,6 @@
 //! whenever it does the world goes on; dropped there, it has died there.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -10,14 +9,14 @@ use corosensei::{Coroutine, Yielder};
 
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
-use crate::outbox::tests::sessions::{Claim, Settling, Table as ModelledTable, Wire};
-use crate::outbox::{Batch, Confirmed, Identity, Late, Settled, Wanted};
+use crate::outbox::tests::sessions::{Claim, Claiming, Settling, Table as ModelledTable, Wire};
+use crate::outbox::{Hold, Late, Settled, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};
 use crate::publisher::{Heard, Job, State};
 use crate::relay::Stop;
 use crate::relay::engine::Engine;
-use crate::relay::servers::{Broker, Connection, Table};
+use crate::relay::servers::{Broker, Confirms, Connection, Table, Taken};
 use crate::relay::walk::Walk;
 use crate::settings::Settings;
 use crate::testing::simulated::{Pause, Wish};
@@ -65,26 +64,23 @@ fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pa
 
 impl<'y> Table for ModelledTable<'y> {
     type Claim = Claim<'y>;
+    type Claiming = Claiming<'y>;
     type Settling = Settling<'y>;
 
     fn has_session(&mut self) -> bool {
         true
     }
 
-    fn claim_batch(&mut self, wanted: &Wanted) -> Result<(Option<Self::Claim>, Batch)> {
-        Self::claim(self, wanted)
+    fn begin_claim(&mut self, wanted: Wanted) -> Self::Claiming {
+        Claiming { todo: Some(wanted), result: None }
     }
 
-    fn probe(claim: &mut Self::Claim) -> Result<()> {
-        claim.touch(Duration::ZERO)
+    fn claimed(&mut self, task: &mut Self::Claiming, _: Instant) -> Option<Result<Taken<Self::Claim>>> {
+        Self::claimed(self, task)
     }
 
-    fn takes_any_confirm(claim: &mut Self::Claim) -> Result<bool> {
-        claim.touch(Duration::ZERO).map(|()| true)
-    }
-
-    fn touch(claim: &mut Self::Claim, after: Duration) -> Result<()> {
-        claim.touch(after)
+    fn keep_alive(claim: &mut Self::Claim) -> Result<Hold> {
+        claim.touch(Duration::from_secs(1)).map(|()| Hold::Firm)
     }
 
     fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
@@ -99,14 +95,10 @@ impl<'y> Table for ModelledTable<'y> {
         Self::settled(self, settling, until)
     }
 
-    fn write_confirms(&mut self, confirmed: &[Confirmed], identities: &[Identity]) -> Result<Late> {
+    fn write_late(&mut self, due: Confirms, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
         // The model gives no id out twice, so a row's id is its identity.
-        assert!(confirmed.iter().map(|it| &it.row).eq(identities));
-        self.settle_late(confirmed)
-    }
-
-    fn identities(&mut self, rows: &[i64]) -> Result<HashMap<i64, Identity>> {
-        self.unfinished(rows).map(|rows| rows.into_iter().map(|row| (row, row)).collect())
+        assert!(due.0.iter().map(|it| &it.row).eq(&due.1));
+        Some(self.settle_late(&due.0))
     }
 }
 
