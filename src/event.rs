@@ -16,7 +16,7 @@ pub use crate::new_event::{NewEvent, NewPayload};
 pub struct Event {
     /// The row's number; the order of events with one key.
     pub id: i64,
-    /// A ULID by contract; the message id. Published as it is stored.
+    /// The message id, such as a ULID or a UUID. Published as it is stored.
     pub event_id: String,
     /// What happened, such as `order.created`. Chooses the route.
     pub event_type: String,

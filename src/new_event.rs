@@ -207,8 +207,8 @@ impl NewEvent {
         self
     }
 
-    /// Its id, which consumers deduplicate on: a ULID by contract, and unique in the table. At most 255 bytes (26 in
-    /// the table that `init` makes). Default: one that is higher than all that this process has made before.
+    /// Its id, which consumers deduplicate on: a ULID, a UUID or any text of at most 255 bytes that is unique in the
+    /// table. Default: a ULID that is higher than all that this process has made before.
     pub fn event_id(mut self, id: impl Into<String>) -> Self {
         self.event_id = Some(id.into());
         self

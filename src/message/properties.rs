@@ -44,7 +44,7 @@ impl Message {
     }
 }
 
-/// Refuses a reserved header whose value cannot be sent. `sql/schema/0013_append.sql` has the same rules.
+/// Refuses a reserved header whose value cannot be sent. `sql/schema/0015_append.sql` has the same rules.
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     for (name, value) in headers {
         read(name, value).map_err(|why| format!("header {name} {why}"))?;

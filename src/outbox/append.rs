@@ -16,7 +16,7 @@ use super::connect::session::Opening;
 use super::ids;
 use super::sql::{self, Run, filled, values};
 use super::table::function::Function;
-use super::table::init_command;
+use super::table::{init_command, widen_event_id};
 
 /// The most events that go to the server at once.
 const ROWS_MAX: usize = 10_000;
@@ -109,7 +109,10 @@ impl Writer {
             let payloads = all.map_err(|reason| Error::new(Kind::Invalid, reason))?;
             (Function::Append, "text", values![payloads])
         };
-        let failed = |error: postgres::Error| refused(&self.table, function, &error);
+        let failed = |error| match refused(&self.table, function, &error) {
+            ours if is_id_too_long(events, &error) => ours.with_remedy(widen_event_id(&self.table)),
+            ours => ours,
+        };
         let seconds = |time: Duration| time.as_secs_f64();
         let delay = |due: Due| if let Due::In(delay) = due { Some(seconds(delay)) } else { None };
         // Microseconds up to the year 9999 are not exact in a double, milliseconds are.
@@ -178,6 +181,14 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         _ => error_of,
     }
+}
+
+/// The server names no column, only a type such as `character varying(26)`, and the aborted transaction cannot ask.
+fn is_id_too_long(events: &[NewEvent], error: &postgres::Error) -> bool {
+    let error = error.as_db_error().filter(|it| *it.code() == SqlState::STRING_DATA_RIGHT_TRUNCATION);
+    let length = error.and_then(|it| it.message().split(['(', ')']).nth(1)?.parse().ok());
+    let mut ids = events.iter().filter_map(|it| it.event_id.as_ref());
+    length.is_some_and(|length| ids.any(|id| (ulid::ULID_LEN..id.chars().count()).contains(&length)))
 }
 
 /// How many of the events go to the server at once; at least one.

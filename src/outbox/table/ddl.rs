@@ -18,7 +18,7 @@ pub(super) fn create(table: &TableName) -> String {
 
 /// Creates the table, or adds the columns that it lacks.
 pub(super) fn columns(table: &TableName) -> String {
-    named(schema!("0001_event_outbox"), table)
+    named(schema!("0014_event_outbox"), table)
 }
 
 /// Validates the constraint that was added with the columns.

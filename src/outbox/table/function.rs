@@ -13,9 +13,9 @@ use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, valu
 /// The quotes around a function's body.
 const BODY: &str = "$body$";
 
-/// The append function of the first release. It is never replaced: that release's `init` would try to put it back, and
-/// fail in an application that does not own it.
-const FIRST_APPEND: &str = schema!("0004_append");
+/// The append functions of earlier releases. They are never replaced: such a release's `init` would try to put its own
+/// back, and fail in an application that does not own it.
+const EARLIER_APPENDS: [&str; 2] = [schema!("0004_append"), schema!("0013_append")];
 
 /// A function that `init` makes beside the table.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Function {
         match self {
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
-            Self::Append | Self::AppendBytes => schema!("0013_append"),
+            Self::Append | Self::AppendBytes => schema!("0015_append"),
         }
     }
 
@@ -127,7 +127,7 @@ impl Function {
         };
         let target: Option<String> = row.try_get("target")?;
         let is_for = |it: String| found.contains(&format!(" into {it} (")) || target == Some(it);
-        Ok(if is_made_by(self.text()) || is_made_by(FIRST_APPEND) {
+        Ok(if is_made_by(self.text()) || EARLIER_APPENDS.into_iter().any(is_made_by) {
             FunctionState::Current
         } else if row.try_get("is_orphan")? || is_for(quoted_table(table)) || is_for(quoted_table(&bare)) {
             FunctionState::Outdated

@@ -29,3 +29,8 @@ pub(super) fn missing(table: &TableName) -> Error {
     Error::new(Kind::Configuration, format!("table {table} does not exist"))
         .with_remedy(format!("create it with: {}", init_command(table)))
 }
+
+/// The remedy for an event id that is longer than its column.
+pub(super) fn widen_event_id(table: &TableName) -> String {
+    format!("widen event_id with: alter table {} alter event_id type text", super::sql::quoted_table(table))
+}

@@ -4,3 +4,4 @@ mod init;
 mod moved;
 mod original;
 pub mod shapes;
+mod uuid;

@@ -1,0 +1,60 @@
+//! A UUID as an event's id.
+
+use outboxd::config::Config;
+use outboxd::relay::Stage1;
+use outboxd::{NewEvent, append};
+
+use super::shapes::init;
+use crate::harness::Servers;
+use crate::world::{DEADLINE, World};
+
+const UUID: &str = "01234567-89ab-4def-8123-456789abcdef";
+
+#[test]
+fn a_uuid_names_an_event_from_the_append_to_the_inbox() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world
+        .client
+        .execute("select outbox_append_ordered($1, '{}', 'k', event_id => $2)", &[&queue, &UUID])
+        .unwrap();
+    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    drop(stage1.publish_now(&[UUID], DEADLINE));
+    for arguments in [
+        &["show", UUID][..],
+        &["replay", "--to", &queue, "--id", UUID, "--allow-nonempty"],
+        &["init", "--inbox"],
+    ] {
+        let output = world.outboxd(arguments);
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
+    assert_eq!(world.arrivals(&queue), [UUID, UUID]);
+    world.client.batch_execute("update event_outbox set status = 'DEAD', published_at = null").unwrap();
+    assert_eq!(world.outboxd(&["retry", "--id", UUID]).code, Some(0));
+    assert_eq!(world.count("FAILED"), 1);
+    let mut tx = world.client.transaction().unwrap();
+    assert_eq!([(); 2].map(|()| outboxd::inbox::first_time(&mut tx, "c", UUID).unwrap()), [true, false]);
+}
+
+#[test]
+fn on_a_narrow_column_the_error_gives_the_alter() {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    world.database.connect().batch_execute(include_str!("../../released/0.1.0/table-v1.sql")).unwrap();
+    world
+        .client
+        .batch_execute("truncate event_outbox; alter table event_outbox alter event_type type varchar(9)")
+        .unwrap();
+    let mut refusal =
+        |event| append(&mut world.client.transaction().unwrap(), &event).unwrap_err().to_string();
+    assert!(refusal(NewEvent::new("t").event_id(UUID)).ends_with("alter event_id type text"));
+    assert!(!refusal(NewEvent::new("a long type").event_id(UUID)).contains("event_id"));
+
+    world.client.batch_execute("drop function outbox_append").unwrap();
+    init(&world, 0);
+    let call = format!("select outbox_append('t', '{{}}', event_id => '{UUID}')");
+    let error = world.client.batch_execute(&call).unwrap_err();
+    let (_, alter) = error.as_db_error().unwrap().message().split_once("widen it with: ").unwrap();
+    world.client.batch_execute(alter).unwrap();
+    world.client.batch_execute(&call).unwrap();
+    assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
+}
