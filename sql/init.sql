@@ -16,6 +16,27 @@ select set_config('transaction_timeout', '0', false) where current_setting('tran
 -- $table text: its quoted name
 select pg_try_advisory_lock(hashtextextended('outboxd init ' || $table, 0))
 
+-- name: wait_long
+-- For a validation and for concurrent index builds: no reader or writer queues behind their waits. A build waits for every
+-- older snapshot in the database, and a timeout leaves an invalid index.
+select set_config('lock_timeout', '1h', false), pg_backend_pid() as pid
+
+-- name: blockers
+-- The transactions that a session waits for, or those that hold a lock on a table. Every role may read this much.
+-- $pid int4: the session, or null
+-- $table text: its quoted name, or null
+select distinct
+    virtualtransaction,
+    concat(
+        coalesce('session ' || pid, 'a prepared transaction'), ' of ' || usename, ' (' || nullif(application_name, '') || ')'
+    ) as who
+from pg_locks
+left join pg_stat_activity using (pid)
+where granted and (
+    coalesce(pid, 0) in (select unnest(pg_blocking_pids($pid)))
+    or relation = to_regclass($table) and database = (select oid from pg_database where datname = current_database())
+)
+
 -- name: schema_create
 -- Creates the schema that the table is to live in.
 create schema if not exists {schema};

@@ -123,7 +123,7 @@ impl Function {
         let bare = TableName { schema: None, ..table.clone() };
         let is_made_by = |text: &str| {
             let body = |table| self.fill(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
-            found == body(table) || has_path && found == body(&bare)
+            is_same_code(found, &body(table)) || has_path && is_same_code(found, &body(&bare))
         };
         let target: Option<String> = row.try_get("target")?;
         let is_for = |it: String| found.contains(&format!(" into {it} (")) || target == Some(it);
@@ -135,6 +135,13 @@ impl Function {
             FunctionState::Foreign
         })
     }
+}
+
+/// Migration tools indent a function's body, change its line endings, or strip its comments.
+pub(super) fn is_same_code(one: &str, other: &str) -> bool {
+    let is_code = |line: &&str| !line.is_empty() && !line.starts_with("--");
+    let [one, other] = [one, other].map(|it| it.lines().map(str::trim).filter(is_code));
+    one.eq(other)
 }
 
 /// The first function that does not work; else those that an earlier release did not make.

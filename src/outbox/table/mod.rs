@@ -11,6 +11,7 @@ pub(super) mod schema;
 pub(super) mod sequence;
 pub(super) mod shape;
 pub(super) mod trial;
+mod wait;
 
 use crate::config::TableName;
 use crate::error::{Error, Kind};

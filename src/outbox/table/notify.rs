@@ -3,7 +3,7 @@
 use postgres::Client;
 
 use super::Queried;
-use super::function::FunctionState;
+use super::function::{FunctionState, is_same_code};
 use crate::config::TableName;
 use crate::outbox::sql::{self, Run, filled, quoted, quoted_table, schema, suffixed, values};
 
@@ -34,7 +34,7 @@ pub(super) fn state(client: &mut Client, table: &TableName) -> Queried<FunctionS
     let rows = client.rows(sql::table::NOTIFY_STATE, values![signature, table = &name])?;
     let Some(row) = rows.first() else { return Ok(FunctionState::Missing) };
     let (found, has_trigger): (&str, bool) = (row.try_get("body")?, row.try_get("has_trigger")?);
-    Ok(if has_trigger && CREATE.split(BODY).nth(1) == Some(found) {
+    Ok(if has_trigger && is_same_code(found, CREATE.split(BODY).nth(1).unwrap_or_default()) {
         FunctionState::Current
     } else if found.contains("pg_notify('outboxd_'") {
         FunctionState::Outdated

@@ -14,6 +14,7 @@ use super::index::{self, IndexState};
 use super::sequence;
 use super::shape::refuse;
 use super::shape::{Home, PayloadType, Shape};
+use super::wait::{self, PATIENCE, PAUSE};
 use super::{Queried, ddl, notify};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result, Server};
@@ -22,14 +23,8 @@ use crate::outbox::connect::session::Opening;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 use crate::shell;
 
-/// How long `init` waits for another one, and for locks on a table in use.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// The longest that an init may take in all: building indexes on a large table in use takes its time.
 const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Between two tries.
-const PAUSE: Duration = Duration::from_millis(200);
 
 /// What `init` did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,8 +49,8 @@ pub fn schema_sql(table: &TableName) -> String {
 /// Creates the table, or completes it.
 ///
 /// # Errors
-/// The database cannot be reached or refuses; the table is not an outbox; another session holds
-/// the table for longer than a minute.
+/// The database cannot be reached or refuses; the table is not an outbox; another session keeps
+/// it waiting for longer than an hour. The log says which.
 pub fn init(database: &Database) -> Result<Initialised> {
     apply(database, false)
 }
@@ -70,10 +65,15 @@ pub fn init_notify(database: &Database) -> Result<Initialised> {
 }
 
 fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
-    let table = database.table.clone();
-    let mut session = Opening::default().open_marked(database)?;
-    let begin = session.begin();
-    session.call_for(INIT_MAX, "init", move |client| Init { client, table: &table, notifies }.run(&begin))
+    let mut session = match Opening::default().open_marked(database) {
+        // A pooler may refuse the mark. A session without it is known as a pooler's, too.
+        Err(error) if error.kind() == Kind::Configuration => Opening::default().open(database)?,
+        opened => opened?,
+    };
+    let (begin, database) = (session.begin(), database.clone());
+    session.call_for(INIT_MAX, "init", move |client| {
+        Init { client, table: &database.table, notifies }.run(&database, &begin)
+    })
 }
 
 /// Returns false if an optional index cannot hold the table's values.
@@ -111,7 +111,7 @@ struct Init<'a> {
 }
 
 impl Init<'_> {
-    fn run(&mut self, begin: &str) -> Result<Initialised> {
+    fn run(&mut self, database: &Database, begin: &str) -> Result<Initialised> {
         let table = self.table;
         self.prepare_session()?;
         let shape = Shape::read(self.client, begin, table)?;
@@ -133,6 +133,8 @@ impl Init<'_> {
         if !shape.exists() {
             return Ok(Initialised::Created);
         }
+        let pid = self.patiently(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
+        let _logging = wait::log_blockers(database.clone(), pid);
         self.patiently(|client| client.batch_execute(&ddl::validation(table)))?;
         let mut is_changed = is_upgraded || !changes.is_empty();
         for suffix in indexes {
@@ -152,17 +154,21 @@ impl Init<'_> {
 
     /// Sets the session's limits, and waits for other inits.
     fn prepare_session(&mut self) -> Result<()> {
-        // A transaction pooler would hand the lock and the limits on to other clients.
+        // A transaction pooler would hand the lock and the limits on to other clients, and no pooler tells its mode.
         if !self.patiently(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
+            let print = self.command(" --print");
             return Err(Error::new(Kind::Configuration, "init reaches the database through a pooler")
-                .with_remedy("run it with an address that leads to the server directly"));
+                .with_remedy(format!("connect to the server directly, or apply the output of: {print}")));
         }
         self.patiently(|client| client.batch_execute(sql::init::BEGIN))?;
         let (name, started) = (quoted_table(self.table), Instant::now());
         let lock = |client: &mut Client| client.value::<bool>(sql::init::LOCK, values![table = &name]);
+        if !self.patiently(lock)? {
+            log::info!("init waits for another outboxd init on table {}", self.table);
+        }
         while !self.patiently(lock)? {
             if started.elapsed() > PATIENCE {
-                let what = format!("another outboxd init has worked on {} for over {PATIENCE:?}", self.table);
+                let what = format!("another outboxd init has worked on {} for over an hour", self.table);
                 return Err(Error::new(Kind::Unavailable(Server::Database), what));
             }
             thread::sleep(PAUSE);
@@ -249,23 +255,27 @@ impl Init<'_> {
         Ok((changes, upgrades))
     }
 
-    fn name_taken(&self, what: String) -> Error {
-        let again = shell::outboxd(if self.notifies { "init --notify" } else { "init" }, self.table);
-        Error::new(Kind::Configuration, what).with_remedy(format!("rename it, then run: {again}"))
+    fn command(&self, flag: &str) -> String {
+        shell::outboxd(&["init", flag, if self.notifies { " --notify" } else { "" }].concat(), self.table)
     }
 
-    /// Does `work`, again and again while it cannot get its locks.
+    fn name_taken(&self, what: String) -> Error {
+        Error::new(Kind::Configuration, what)
+            .with_remedy(format!("rename it, then run: {}", self.command("")))
+    }
+
+    /// Does `work`, and again if it could not get its locks.
     fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> Queried<T>) -> Result<T> {
         let (what, started) = (format!("init of table {}", self.table), Instant::now());
-        let rights = "run it as the role that owns the table, or may create it in its schema";
+        let remedy = "run it as the role that owns the table, or may create it in its schema";
+        let failed = |error| failure_needing(&what, &error, remedy);
+        let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {
-            match work(self.client).map_err(|error| failure_needing(&what, &error, rights)) {
-                Err(error)
-                    if error.is_transient() && !self.client.is_closed() && started.elapsed() < PATIENCE =>
-                {
-                    thread::sleep(PAUSE);
+            match work(self.client) {
+                Err(error) if blocked.contains(&error.code()) && started.elapsed() < PATIENCE => {
+                    wait::for_holders(self.client, self.table, started).map_err(failed)?;
                 }
-                done => return done,
+                done => return done.map_err(failed),
             }
         }
     }

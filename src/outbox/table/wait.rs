@@ -1,0 +1,65 @@
+//! How `init` waits on a busy database, and says for whom.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use postgres::Client;
+
+use super::Queried;
+use crate::config::{Database, TableName};
+use crate::error::Result;
+use crate::outbox::connect::session::Opening;
+use crate::outbox::sql::{self, Run, quoted_table, values};
+
+/// The longest wait for another session. `sql::init::WAIT_LONG` has it too.
+pub(super) const PATIENCE: Duration = Duration::from_secs(60 * 60);
+
+/// Between two tries.
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
+
+/// Waits until the transactions that use the table now have ended. Asking for the lock again would stall writers each time.
+pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Instant) -> Queried<()> {
+    let first = blockers(client, None, Some(table))?;
+    first
+        .iter()
+        .for_each(|(_, who)| log::warn!("init waits for {who}, whose transaction uses table {table}"));
+    loop {
+        thread::sleep(PAUSE);
+        if started.elapsed() > PATIENCE
+            || !blockers(client, None, Some(table))?.iter().any(|it| first.contains(it))
+        {
+            return Ok(());
+        }
+    }
+}
+
+/// Logs whom the session `pid` waits for, until the result is dropped. Without a second session, `init` waits in silence.
+pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
+    let (guard, dropped) = bounded(0);
+    let watch = move || -> Result<()> {
+        let (mut opened, mut known) = (None, Vec::new());
+        while dropped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+            let mut session = opened.map_or_else(|| Opening::default().open(&database), Ok)?;
+            let found = session.within_limits("looking at locks", move |it| blockers(it, Some(pid), None))?;
+            for (_, who) in found.iter().filter(|it| !known.contains(*it)) {
+                log::warn!(
+                    "init waits for {who} to end its transaction; readers and writers go on meanwhile"
+                );
+            }
+            (opened, known) = (Some(session), found);
+        }
+        Ok(())
+    };
+    let _ = thread::Builder::new().name("outboxd-db".into()).spawn(watch);
+    guard
+}
+
+fn blockers(
+    client: &mut Client,
+    pid: Option<i32>,
+    table: Option<&TableName>,
+) -> Queried<Vec<(String, String)>> {
+    let rows = client.rows(sql::init::BLOCKERS, values![pid, table = table.map(quoted_table)])?;
+    rows.iter().map(|row| Ok((row.try_get("virtualtransaction")?, row.try_get("who")?))).collect()
+}
