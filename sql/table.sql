@@ -137,11 +137,15 @@ where status in ('WAITING', 'FAILED', 'DEAD')
 -- Describes the function that has the name of one of ours.
 -- No rows if there is none. Reads the catalogue only.
 -- $signature text: with quoted names
+-- $table text: its quoted name
 select
     prosrc as body,
     coalesce(proconfig::text like '%search_path=%', false) as has_path,
-    -- It is ours, for a table that has since been renamed or moved.
-    target is not null and to_regclass(target) is null as is_orphan,
+    -- It notifies relays, or was made for a table that has since been renamed or moved.
+    strpos(prosrc, 'pg_notify(''outboxd_''') > 0 or target is not null and to_regclass(target) is null as is_ours,
+    prorettype = 'trigger'::regtype and not exists (
+        select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
+    ) as lacks_trigger,
     target
 from pg_proc
 cross join coalesce(
@@ -162,16 +166,3 @@ where ours.oid = to_regprocedure($signature)
     and other.pronargs >= ours.pronargs - ours.pronargdefaults
     and other.pronargs - other.pronargdefaults <= ours.pronargs
 limit 1
-
--- name: notify_state
--- The text of the trigger's function, and whether the trigger that calls it is there and enabled for ordinary sessions.
--- No rows when there is no such function. Reads the catalogue only.
--- $signature text: the function's, with quoted names
--- $table text: its quoted name
-select prosrc as body, exists (
-    select
-    from pg_trigger
-    where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
-) as has_trigger
-from pg_proc
-where oid = to_regprocedure($signature)

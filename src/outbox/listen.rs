@@ -12,7 +12,8 @@ use super::connect::address::Address;
 use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, Opening};
 use super::sql::{self, Run, filled, quoted, quoted_table, values};
-use super::table::{Queried, missing, notify};
+use super::table::function::Function;
+use super::table::{Queried, missing};
 
 /// How much longer than its own limit a wait may take.
 const SLACK: Duration = Duration::from_secs(5);
@@ -129,7 +130,7 @@ impl Listener {
 
 /// Sends LISTEN. Returns the channel if the table exists, and whether it has the trigger.
 fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, bool)> {
-    let values = values![table = quoted_table(table), function = notify::signature(table)];
+    let values = values![table = quoted_table(table), function = Function::Notify.signature(table)];
     let row = client.row(sql::listen::CHANNEL, values)?;
     let channel: Option<String> = row.try_get("channel")?;
     if let Some(channel) = &channel {

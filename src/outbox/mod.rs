@@ -40,8 +40,7 @@ pub use operate::{
     Audit, Audited, BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Missing,
     Moment, Purge, Reference, Retry, Show, Shown, Skip, Standing, Status, Way, When,
 };
-pub use table::notify::notify_sql;
-pub use table::schema::{Initialised, init, init_notify, schema_sql};
+pub use table::schema::{Initialised, init, init_notify, notify_sql, schema_sql};
 
 // Public for the binary and the benchmark. They are released, and stay.
 #[doc(hidden)]

@@ -181,10 +181,10 @@ impl Ready {
         let mut session = opening.open(database)?;
         let table = database.table.clone();
         let begin = session.begin();
-        let fit =
-            session.call("looking at the table", move |client| table::shape::fit(client, &begin, &table))?;
+        let shape = session
+            .call("looking at the table", move |client| table::trial::complete(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
-        let statements = Arc::new(Statements::new(database, on_dead, fit));
+        let statements = Arc::new(Statements::new(database, on_dead, shape.fit()));
         Ok(Self { session, statements, opened: Instant::now(), has_met_peers: false, _member: Weak::new() })
     }
 }

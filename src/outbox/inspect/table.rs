@@ -14,7 +14,7 @@ use crate::outbox::sql::{
 use crate::outbox::table::Queried;
 use crate::outbox::table::advice::{self, Depth};
 use crate::outbox::table::sequence::{self, Sequence};
-use crate::outbox::table::shape::{self, Shape};
+use crate::outbox::table::{shape, trial};
 
 /// The columns that a relay writes.
 const WRITTEN: &[&str] =
@@ -113,10 +113,10 @@ impl Inspector {
     pub fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
         let shape = self.on_session("looking at the table", move |client, begin| {
-            Shape::complete(client, begin, &table)
+            trial::complete(client, begin, &table)
         })?;
         self.fit = shape.fit();
-        Ok(shape.payload().name())
+        Ok(shape.payload().name)
     }
 
     pub(crate) fn flaws(&mut self) -> Result<Vec<Finding>> {

@@ -1,4 +1,4 @@
-//! The functions that writers call: their names, their texts, and whether the database has the current ones.
+//! The functions that `init` makes: their names, their texts, and whether the database has the current ones.
 
 use postgres::Client;
 
@@ -25,6 +25,8 @@ pub(crate) enum Function {
     AppendOrdered,
     /// Only for a `bytea` payload. An overload of `Append` would make grants that name it ambiguous.
     AppendBytes,
+    /// Only for `init --notify`. It comes with the trigger that calls it.
+    Notify,
 }
 
 /// What bears the name of one of our functions.
@@ -42,7 +44,7 @@ pub(super) enum FunctionState {
 impl Function {
     /// The functions of a table whose payload is of this type.
     pub(super) fn all(payload: PayloadType) -> impl Iterator<Item = Self> {
-        let bytes = (payload == PayloadType::Bytea).then_some(Self::AppendBytes);
+        let bytes = (payload == PayloadType::BYTEA).then_some(Self::AppendBytes);
         [Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
     }
 
@@ -53,9 +55,10 @@ impl Function {
             Self::LockKeys => ("lock_keys", "lock_keys"),
             Self::AppendOrdered => ("append_ordered", "ordered"),
             Self::AppendBytes => ("append_bytes", "bytes"),
+            Self::Notify => ("notify", "notify"),
         };
         let name = match suffixed(table, suffix) {
-            _ if table.name == "event_outbox" => format!("outbox_{suffix}"),
+            _ if table.name == "event_outbox" && self != Self::Notify => format!("outbox_{suffix}"),
             whole if whole.starts_with(&table.name) => whole,
             // The more of a long name is cut, the more tables would share a function's name.
             _ => suffixed(table, short),
@@ -70,21 +73,21 @@ impl Function {
 
     fn text(self) -> &'static str {
         match self {
+            Self::Notify => schema!("0006_notify"),
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
             Self::Append | Self::AppendBytes => schema!("0015_append"),
         }
     }
 
-    fn signature(self, table: &TableName) -> String {
-        let parameters = match self {
-            Self::LockKeys => "text[]",
-            Self::Append | Self::AppendOrdered => {
-                "text, text, text, jsonb, interval, interval, text, text, text"
-            }
-            Self::AppendBytes => "text, bytea, text, jsonb, interval, interval, text, text, text",
-        };
-        format!("{}({parameters})", self.name(table))
+    pub(crate) fn signature(self, table: &TableName) -> String {
+        let (name, options) = (self.name(table), "text, jsonb, interval, interval, text, text, text");
+        match self {
+            Self::Notify => format!("{name}()"),
+            Self::LockKeys => format!("{name}(text[])"),
+            Self::Append | Self::AppendOrdered => format!("{name}(text, text, {options})"),
+            Self::AppendBytes => format!("{name}(text, bytea, {options})"),
+        }
     }
 
     fn fill(self, text: &str, table: &TableName, payload: PayloadType) -> String {
@@ -92,12 +95,14 @@ impl Function {
         let (payload_type, payload_value) = match self {
             // Fails if the column has become text, which would silently take the bytes in hex.
             Self::AppendBytes => ("bytea", format!("coalesce(payload, (null::{quoted}).payload)")),
-            _ => ("text", payload.of_text().into()),
+            _ => ("text", payload.of_text.into()),
         };
         filled(
             &text.replace("$name$", &dollar_quote("name", table)),
             &[
                 ("function", &self.name(table)),
+                ("notify", &self.name(table)),
+                ("trigger", &sql::quoted(&suffixed(table, "notify"))),
                 ("append", &Self::Append.name(table)),
                 ("table", &quoted),
                 ("payload_type", payload_type),
@@ -114,9 +119,11 @@ impl Function {
         payload: PayloadType,
     ) -> Queried<FunctionState> {
         let signature = self.signature(table);
-        let rows = client.rows(sql::table::FUNCTION_STATE, values![signature])?;
+        let rows =
+            client.rows(sql::table::FUNCTION_STATE, values![signature, table = quoted_table(table)])?;
         let Some(row) = rows.first() else {
-            return Ok(if self == Self::Append { FunctionState::Missing } else { FunctionState::Earlier });
+            let is_needed = matches!(self, Self::Append | Self::Notify);
+            return Ok(if is_needed { FunctionState::Missing } else { FunctionState::Earlier });
         };
         let (found, has_path): (&str, bool) = (row.try_get("body")?, row.try_get("has_path")?);
         // The first release printed SQL that names the table without its schema.
@@ -128,8 +135,8 @@ impl Function {
         let target: Option<String> = row.try_get("target")?;
         let is_for = |it: String| found.contains(&format!(" into {it} (")) || target == Some(it);
         Ok(if is_made_by(self.text()) || EARLIER_APPENDS.into_iter().any(is_made_by) {
-            FunctionState::Current
-        } else if row.try_get("is_orphan")? || is_for(quoted_table(table)) || is_for(quoted_table(&bare)) {
+            if row.try_get("lacks_trigger")? { FunctionState::Outdated } else { FunctionState::Current }
+        } else if row.try_get("is_ours")? || is_for(quoted_table(table)) || is_for(quoted_table(&bare)) {
             FunctionState::Outdated
         } else {
             FunctionState::Foreign
@@ -138,7 +145,7 @@ impl Function {
 }
 
 /// Migration tools indent a function's body, change its line endings, or strip its comments.
-pub(super) fn is_same_code(one: &str, other: &str) -> bool {
+fn is_same_code(one: &str, other: &str) -> bool {
     let is_code = |line: &&str| !line.is_empty() && !line.starts_with("--");
     let [one, other] = [one, other].map(|it| it.lines().map(str::trim).filter(is_code));
     one.eq(other)
@@ -208,13 +215,13 @@ mod tests {
     #[test]
     fn long_tables_that_can_share_a_schema_share_no_function() {
         let [a, b] = ["a", "b"].map(|last| table(&("x".repeat(51) + last)));
-        assert!(Function::all(PayloadType::Bytea).all(|it| it.name(&a) != it.name(&b)));
+        assert!(Function::all(PayloadType::BYTEA).all(|it| it.name(&a) != it.name(&b)));
     }
 
     #[test]
     fn every_placeholder_is_filled() {
-        for function in Function::all(PayloadType::Bytea) {
-            let text = function.create(&table("app.t"), PayloadType::Bytea);
+        for function in Function::all(PayloadType::BYTEA) {
+            let text = function.create(&table("app.t"), PayloadType::BYTEA);
             assert!(
                 !["{function", "{append", "{table", "{payload"].iter().any(|it| text.contains(it)),
                 "{text}"

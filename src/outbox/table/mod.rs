@@ -5,7 +5,6 @@ mod ddl;
 pub(super) mod function;
 pub(super) mod ids;
 mod index;
-pub(super) mod notify;
 pub(super) mod row_security;
 pub(super) mod schema;
 pub(super) mod sequence;
@@ -34,4 +33,8 @@ pub(super) fn missing(table: &TableName) -> Error {
 /// The remedy for an event id that is longer than its column.
 pub(super) fn widen_event_id(table: &TableName) -> String {
     format!("widen event_id with: alter table {} alter event_id type text", super::sql::quoted_table(table))
+}
+
+fn no_outbox(table: &TableName, why: &str, remedy: &str) -> Error {
+    Error::new(Kind::Configuration, format!("table {table} is not an outbox: {why}")).with_remedy(remedy)
 }

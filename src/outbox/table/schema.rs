@@ -11,11 +11,9 @@ use postgres::error::SqlState;
 
 use super::function::{Function, FunctionState};
 use super::index::{self, IndexState};
-use super::sequence;
-use super::shape::refuse;
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
-use super::{Queried, ddl, notify};
+use super::{Queried, ddl, sequence, trial};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
@@ -39,11 +37,16 @@ pub enum Initialised {
 
 /// The SQL that `init` would apply to a database without the table.
 pub fn schema_sql(table: &TableName) -> String {
-    let payload = PayloadType::Text;
+    let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {
         Function::all(payload).map(|it| it.create(table, payload)).collect::<Vec<_>>().join("\n")
     });
     [ddl::schema_create(table), ddl::create(table), functions].join("\n")
+}
+
+/// The SQL that creates the trigger of `init --notify`.
+pub fn notify_sql(table: &TableName) -> String {
+    Function::Notify.create(table, PayloadType::TEXT)
 }
 
 /// Creates the table, or completes it.
@@ -116,9 +119,9 @@ impl Init<'_> {
         self.prepare_session()?;
         let shape = Shape::read(self.client, begin, table)?;
         let home = self.patiently(|client| Home::read(client, table))?;
-        refuse(table, home.flaw().as_slice())?;
+        trial::refuse(table, home.flaw())?;
         if shape.exists() {
-            shape.try_writes(self.client, begin)?;
+            trial::try_writes(self.client, begin, &shape)?;
         }
         let indexes = self.indexes_to_build(&shape, &home)?;
         if indexes.contains(&"keys") && shape.column("ordering_key").is_some() {
@@ -187,8 +190,7 @@ impl Init<'_> {
                 IndexState::Foreign if !index::partial().contains(&suffix) => {}
                 IndexState::Foreign => {
                     let index = ddl::quoted_index(self.table, suffix);
-                    return Err(self
-                        .name_taken(format!("{index} exists and is not an index of table {}", self.table)));
+                    return Err(self.name_taken(&format!("{index} exists and is not an index of")));
                 }
             }
         }
@@ -224,31 +226,15 @@ impl Init<'_> {
     fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<(Vec<String>, Vec<String>)> {
         let (table, payload) = (&home.table, shape.payload());
         let (mut changes, mut upgrades) = (Vec::new(), Vec::new());
-        for function in Function::all(payload) {
+        for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
+            let (name, create) = (function.name(table), function.create(table, payload));
             match self.patiently(|client| function.state(client, table, payload))? {
                 FunctionState::Current => {}
-                FunctionState::Earlier => upgrades.push(function.create(table, payload)),
-                FunctionState::Missing | FunctionState::Outdated => {
-                    changes.push(function.create(table, payload))
-                }
+                FunctionState::Earlier => upgrades.push(create),
+                FunctionState::Missing | FunctionState::Outdated => changes.push(create),
                 FunctionState::Foreign => {
-                    let name = function.name(table);
-                    return Err(self.name_taken(format!(
-                        "function {name} exists and does not append to table {}",
-                        self.table
-                    )));
-                }
-            }
-        }
-        if self.notifies {
-            match self.patiently(|client| notify::state(client, table))? {
-                FunctionState::Current | FunctionState::Earlier => {}
-                FunctionState::Missing | FunctionState::Outdated => changes.push(notify::notify_sql(table)),
-                FunctionState::Foreign => {
-                    let name = notify::signature(table);
-                    return Err(
-                        self.name_taken(format!("function {name} exists and does not tell of events"))
-                    );
+                    let job = if function == Function::Notify { "notify relays of" } else { "append to" };
+                    return Err(self.name_taken(&format!("function {name} exists and does not {job}")));
                 }
             }
         }
@@ -259,8 +245,8 @@ impl Init<'_> {
         shell::outboxd(&["init", flag, if self.notifies { " --notify" } else { "" }].concat(), self.table)
     }
 
-    fn name_taken(&self, what: String) -> Error {
-        Error::new(Kind::Configuration, what)
+    fn name_taken(&self, what: &str) -> Error {
+        Error::new(Kind::Configuration, format!("{what} table {}", self.table))
             .with_remedy(format!("rename it, then run: {}", self.command("")))
     }
 

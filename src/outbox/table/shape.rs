@@ -4,9 +4,9 @@
 
 use postgres::{Client, Row};
 
-use super::{Queried, init_command, missing, trial};
+use super::{Queried, no_outbox};
 use crate::config::TableName;
-use crate::error::{Error, Kind, Result};
+use crate::error::Result;
 use crate::finding::Finding;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Fit, Run, quoted_table, values};
@@ -29,7 +29,7 @@ const ORIGINAL: &[(&str, &[&str])] = &[
 ];
 
 /// The columns that `init` adds.
-const OURS: &[(&str, &[&str])] = &[
+pub(super) const OURS: &[(&str, &[&str])] = &[
     ("ordering_key", TEXTS),
     ("headers", &["jsonb", "json"]),
     ("exchange", TEXTS),
@@ -44,43 +44,22 @@ pub(crate) fn column_names() -> Vec<&'static str> {
     ORIGINAL.iter().chain(OURS).map(|(name, _)| *name).collect()
 }
 
-/// What the payload column holds; decides how its text and its length are written in SQL.
+/// What the payload column holds, and how SQL converts it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PayloadType {
-    Text,
-    Json,
-    Jsonb,
-    Bytea,
+pub(crate) struct PayloadType {
+    pub(crate) name: &'static str,
+    /// The column as something whose `octet_length` is that of the bytes published.
+    as_text: &'static str,
+    /// The text that an application appends, as a value of the column.
+    pub(crate) of_text: &'static str,
 }
 
 impl PayloadType {
-    /// The column as something whose `octet_length` is that of the bytes published.
-    pub(crate) fn as_text(self) -> &'static str {
-        match self {
-            Self::Text | Self::Bytea => "payload",
-            Self::Json | Self::Jsonb => "payload::text",
-        }
-    }
-
-    /// What it is called in SQL.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Text => "text",
-            Self::Json => "json",
-            Self::Jsonb => "jsonb",
-            Self::Bytea => "bytea",
-        }
-    }
-
-    /// The text that an application appends, as a value of the column.
-    pub(crate) fn of_text(self) -> &'static str {
-        match self {
-            Self::Text => "payload",
-            Self::Json => "payload::json",
-            Self::Jsonb => "payload::jsonb",
-            Self::Bytea => "convert_to(payload, 'UTF8')",
-        }
-    }
+    pub(crate) const TEXT: Self = Self { name: "text", as_text: "payload", of_text: "payload" };
+    pub(crate) const BYTEA: Self =
+        Self { name: "bytea", of_text: "convert_to(payload, 'UTF8')", ..Self::TEXT };
+    const JSON: Self = Self { name: "json", as_text: "payload::text", of_text: "payload::json" };
+    const JSONB: Self = Self { name: "jsonb", as_text: "payload::text", of_text: "payload::jsonb" };
 }
 
 /// A row of `sql::table::SHAPE`.
@@ -136,14 +115,6 @@ pub(crate) struct Shape {
     pub(super) columns: Vec<Column>,
 }
 
-/// What the statements need to know of the table.
-///
-/// # Errors
-/// As [`Shape::complete`].
-pub(crate) fn fit(client: &mut Client, begin: &str, table: &TableName) -> Result<Fit> {
-    Ok(Shape::complete(client, begin, table)?.fit())
-}
-
 impl Shape {
     /// Reads the columns, and refuses a table whose names or types are not an outbox's.
     pub(super) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
@@ -156,41 +127,7 @@ impl Shape {
         if !shape.exists() || reasons.is_empty() {
             return Ok(shape);
         }
-        Err(Error::new(
-            Kind::Configuration,
-            format!("table {table} is not an outbox: {}", reasons.join("; ")),
-        )
-        .with_remedy("name another one with --table, or fix it by hand"))
-    }
-
-    /// Reads a table that a relay can work on.
-    ///
-    /// # Errors
-    /// [`Kind::Configuration`], with what the table lacks and what to do.
-    pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
-        let shape = Self::read(client, begin, table)?;
-        if !shape.exists() {
-            return Err(missing(table));
-        }
-        // The trial takes many round trips, so a session runs it only on suspicion.
-        if !shape.is_complete() || shape.unlisted().iter().any(|it| it != "SKIPPED") {
-            shape.try_writes(client, begin)?;
-        }
-        if shape.is_complete() {
-            return Ok(shape);
-        }
-        Err(Error::new(
-            Kind::Configuration,
-            format!("table {table} lacks {}", shape.lacking(OURS).join(", ")),
-        )
-        .with_remedy(format!("add what is missing with: {}", init_command(table))))
-    }
-
-    /// Refuses a table that does not take the relay's ordinary writes, whatever `max_failures` is.
-    pub(super) fn try_writes(&self, client: &mut Client, begin: &str) -> Result<()> {
-        let flaws =
-            within_limits(client, begin, "asking what the table takes", |it| trial::flaws(it, self, 1))?;
-        refuse(&self.table, &flaws)
+        Err(no_outbox(table, &reasons.join("; "), "name another one with --table, or fix it by hand"))
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -215,17 +152,13 @@ impl Shape {
     }
 
     pub(crate) fn payload(&self) -> PayloadType {
-        match self.column("payload").map(|it| it.kind.as_str()) {
-            Some("json") => PayloadType::Json,
-            Some("jsonb") => PayloadType::Jsonb,
-            Some("bytea") => PayloadType::Bytea,
-            _ => PayloadType::Text,
-        }
+        let mut types = [PayloadType::JSON, PayloadType::JSONB, PayloadType::BYTEA].into_iter();
+        self.column("payload").and_then(|it| types.find(|of| of.name == it.kind)).unwrap_or(PayloadType::TEXT)
     }
 
     pub(crate) fn fit(&self) -> Fit {
         Fit {
-            payload_text: self.payload().as_text(),
+            payload_text: self.payload().as_text,
             last_error_max: self.last_error_max(),
             loose_ids: self
                 .column("id")
@@ -233,7 +166,7 @@ impl Shape {
         }
     }
 
-    fn lacking(&self, wanted: &[(&'static str, &[&str])]) -> Vec<&'static str> {
+    pub(super) fn lacking(&self, wanted: &[(&'static str, &[&str])]) -> Vec<&'static str> {
         wanted.iter().map(|(name, _)| *name).filter(|name| self.column(name).is_none()).collect()
     }
 
@@ -284,16 +217,4 @@ impl Home {
         let what = format!("it is {}, which outboxd does not support", self.unsupported.as_ref()?);
         Some(Finding::warning("table", what, "name a plain table with --table").fatal_if(true))
     }
-}
-
-/// One error for all findings that are errors, if there are any.
-pub(super) fn refuse(table: &TableName, findings: &[Finding]) -> Result<()> {
-    let errors = findings.iter().filter(|it| it.is_error());
-    let (reasons, remedies): (Vec<_>, Vec<_>) =
-        errors.map(|it| (it.text.as_str(), it.remedy.as_deref().unwrap_or_default())).unzip();
-    if reasons.is_empty() {
-        return Ok(());
-    }
-    Err(Error::new(Kind::Configuration, format!("table {table} is not an outbox: {}", reasons.join("; ")))
-        .with_remedy(remedies.join("; ")))
 }

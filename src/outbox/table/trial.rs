@@ -5,10 +5,13 @@
 use postgres::error::SqlState;
 use postgres::{Client, Row};
 
-use super::Queried;
-use super::shape::{Column, Home, Shape, column_names};
+use super::shape::{Column, Home, OURS, Shape, column_names};
+use super::{Queried, init_command, missing, no_outbox};
+use crate::config::TableName;
+use crate::error::{Error, Kind, Result};
 use crate::finding::Finding;
 use crate::outbox::connect::failure::{failure, lacks_replica_identity};
+use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
 
 /// The shortest `last_error` that holds the relay's marks, in characters.
@@ -17,6 +20,38 @@ const LAST_ERROR_MIN: usize = 64;
 /// Columns that may hold anything when the relay gets to a row.
 const VARYING: &str = "id event_id event_type payload created_at expired_at fail_count ordering_key headers \
     exchange routing_key";
+
+/// Reads a table that a relay can work on.
+///
+/// # Errors
+/// [`Kind::Configuration`], with what the table lacks and what to do.
+pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<Shape> {
+    let shape =
+        Some(Shape::read(client, begin, table)?).filter(Shape::exists).ok_or_else(|| missing(table))?;
+    // The trial takes many round trips, so a session runs it only on suspicion.
+    if !shape.is_complete() || shape.unlisted().iter().any(|it| it != "SKIPPED") {
+        try_writes(client, begin, &shape)?;
+    }
+    if shape.is_complete() {
+        return Ok(shape);
+    }
+    Err(Error::new(Kind::Configuration, format!("table {table} lacks {}", shape.lacking(OURS).join(", ")))
+        .with_remedy(format!("add what is missing with: {}", init_command(table))))
+}
+
+/// Refuses a table that does not take the relay's ordinary writes, whatever `max_failures` is.
+pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Result<()> {
+    let found = within_limits(client, begin, "asking what the table takes", |it| flaws(it, shape, 1))?;
+    refuse(&shape.table, found)
+}
+
+/// One error for all findings that are errors, if there are any.
+pub(super) fn refuse(table: &TableName, findings: impl IntoIterator<Item = Finding>) -> Result<()> {
+    let errors = findings.into_iter().filter(Finding::is_error);
+    let (texts, remedies): (Vec<_>, Vec<_>) =
+        errors.map(|it| (it.text, it.remedy.unwrap_or_default())).unzip();
+    if texts.is_empty() { Ok(()) } else { Err(no_outbox(table, &texts.join("; "), &remedies.join("; "))) }
+}
 
 /// Who needs a write. The most important comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,7 +182,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     if shape.last_error_max() < LAST_ERROR_MIN {
         flaws.push(Finding::warning(
             "columns",
-            format!("column last_error takes fewer than {LAST_ERROR_MIN} characters, so a second copy of an event may not be marked as one"),
+            format!("column last_error takes fewer than {LAST_ERROR_MIN} characters, so a duplicate may not be marked as one"),
             format!("fix it with: alter table {table} alter last_error type text"),
         ));
     }
