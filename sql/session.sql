@@ -39,6 +39,12 @@ select
     current_setting('transaction_read_only')::boolean as is_read_only,
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
+-- name: has_search_path
+-- One row if the session has the search path that its URL asks for, or one that comes to the same.
+-- $path text: one schema, or a list
+-- Locks: none.
+select 1 as found where $path in (current_setting('search_path'), array_to_string(current_schemas(false), ','))
+
 -- name: fenced
 -- Whether the read-only default is set for the whole server. Operators fence off a former primary that way.
 -- Locks: none.

@@ -94,6 +94,7 @@ mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod confirm;
+mod connection_string;
 pub mod error;
 pub mod event;
 mod finding;
@@ -119,6 +120,8 @@ pub mod shell;
 #[doc(hidden)]
 pub mod testing;
 mod text;
+#[cfg(feature = "tls")]
+mod tls;
 
 pub use event::NewEvent;
 pub use outbox::{Writer, append, append_all, inbox, postgres};

@@ -1,4 +1,4 @@
-//! Texts for people: durations, long texts, and those that must stay hidden. Pure.
+//! Durations and long texts, shortened for people. Pure.
 
 use std::time::Duration;
 
@@ -23,20 +23,6 @@ pub(crate) fn cut(text: &str, chars_max: usize) -> String {
         Some(beginning) => format!("{beginning}..."),
         None => text.into(),
     }
-}
-
-/// Whether a text may be a connection string, in any driver's form. One that was given in the wrong place is not shown.
-pub(crate) fn may_be_secret(text: &str) -> bool {
-    let has_login = text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
-    text.contains("://") || has_login || names_password(text)
-}
-
-/// Whether a text holds `password=`, `Pwd =`, `"password":` or the like.
-pub(crate) fn names_password(text: &str) -> bool {
-    text.to_ascii_lowercase().rsplit(['=', ':']).skip(1).any(|before| {
-        let key = before.trim_end_matches([' ', '\t', '"', '\'']).rsplit(|c: char| !c.is_alphabetic()).next();
-        key.is_some_and(|key| key.ends_with("password") || matches!(key, "passwd" | "pass" | "pwd" | "psw"))
-    })
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ fn nothing_is_decided_by_words_in_a_text() {
         "last_error.rs",
         // What people type.
         "settings/",
-        "text.rs",
+        "connection_string.rs",
         "cli/settings.rs",
         // What the clients and servers report only as text.
         "outbox/connect/failure.rs",

@@ -13,7 +13,7 @@ use super::once::{self, Once};
 use super::operate::{self, Operate};
 use super::settings::CONFIG;
 use super::{check, config};
-use crate::text::may_be_secret;
+use crate::connection_string::may_be_secret;
 
 /// A command line that was understood.
 #[derive(Debug)]

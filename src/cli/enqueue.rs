@@ -22,13 +22,15 @@ pub(crate) struct Target {
     database: Database,
     /// Tells the content type. None if it is invalid, which does not keep an event from being written.
     routing: Option<Routing>,
+    payload_max: usize,
 }
 
 impl Target {
     pub(super) fn from_given(input: &Input) -> Result<Self, Problems> {
         let reading = input.read();
         let routing = reading.is_valid(part::ROUTING).then(|| reading.settings.routing.clone());
-        Ok(Self { database: reading.only(part::DATABASE)?.database, routing })
+        let settings = reading.only(&[part::DATABASE, &["payload_max"]].concat())?;
+        Ok(Self { payload_max: settings.payload_max, database: settings.database, routing })
     }
 }
 
@@ -70,7 +72,7 @@ pub(super) fn command() -> Command {
         Arg::new(id).long(flag).value_name(value).allow_hyphen_values(true)
     };
     let time = |id, flag| text(id, flag, "TIME").value_parser(event_time);
-    settings(Command::new("enqueue"), &["database_url", "table", "time_zone", "open_timeout"])
+    settings(Command::new("enqueue"), &["database_url", "table", "time_zone", "open_timeout", "payload_max"])
         .about("Append one event")
         .arg(
             Arg::new("event_type")
@@ -145,7 +147,7 @@ pub(super) fn read(matches: &ArgMatches) -> Option<Enqueue> {
 
 /// Appends the event and prints its id.
 pub(crate) fn enqueue(target: &Target, asked: Enqueue) -> Exit {
-    let (event, warning) = match event(asked, target.routing.as_ref()) {
+    let (event, warning) = match event(asked, target) {
         Ok(it) => it,
         Err(reason) => {
             print::error(reason);
@@ -166,17 +168,20 @@ pub(crate) fn enqueue(target: &Target, asked: Enqueue) -> Exit {
 }
 
 /// The event and a warning about its payload, or why it is refused.
-fn event(asked: Enqueue, routing: Option<&Routing>) -> Result<(NewEvent, Option<String>), String> {
-    // Invalid JSON becomes null, which `check` refuses as not an object.
-    let mut headers = asked.headers.map(|it| serde_json::from_str(&it).unwrap_or(Value::Null));
+fn event(asked: Enqueue, target: &Target) -> Result<(NewEvent, Option<String>), String> {
+    let headers = asked.headers.map(|it| serde_json::from_str::<Value>(&it)).transpose();
+    let mut headers = headers
+        .map_err(|error| format!("the event could never be sent: --headers is unreadable: {error}"))?;
     for (name, value) in asked.properties {
         if let Value::Object(headers) = headers.get_or_insert_with(|| json!({})) {
             headers.insert(name.into(), value);
         }
     }
-    let payload = Payload::read(asked.payload)?;
-    let routed =
-        routing.map(|it| route::find(&it.routes, &it.fallback, &asked.event_type).content_type.as_str());
+    let payload = Payload::read(asked.payload, target.payload_max)?;
+    let routed = target
+        .routing
+        .as_ref()
+        .map(|it| route::find(&it.routes, &it.fallback, &asked.event_type).content_type.as_str());
     let warning = if asked.raw { None } else { payload.check(headers.as_ref(), routed)? };
 
     let mut event = payload.put_into(NewEvent::new(asked.event_type));

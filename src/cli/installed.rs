@@ -8,7 +8,7 @@ use std::path::Path;
 use outboxd::config::{Problem, read_text};
 use outboxd::shell;
 
-use crate::text::may_be_secret;
+use crate::connection_string::may_be_secret;
 
 pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use outboxd::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
-use crate::text::may_be_secret;
+use crate::connection_string::may_be_secret;
 
 /// Where systemd puts a service's credentials.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";

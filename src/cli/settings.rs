@@ -12,8 +12,8 @@ use outboxd::config::{
 use super::installed::{self, Access};
 use super::logging;
 use super::secrets::{self, Secrets, why};
+use crate::connection_string::may_be_secret;
 use crate::settings::{Input, Settings};
-use crate::text::may_be_secret;
 
 /// Collects the given values, and has `build` read them.
 ///

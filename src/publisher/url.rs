@@ -3,6 +3,8 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
+use crate::connection_string::{has_login, has_stray_password, is_among, names_password, parameter};
+
 const FORM: &str = "expected amqp://user:password@host:port/vhost";
 const LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";
 
@@ -11,6 +13,12 @@ const HOSTS_MAX: usize = 32;
 
 const ENCODE: &str =
     "a password with @, /, : or # in it must be percent-encoded (@ is %40, / is %2F, : is %3A, # is %23)";
+
+const SEPARATE: &str = "has a password in the wrong place: write amqp://user:password@host:port/vhost";
+
+/// These tune the application's own client. Our settings, and what the broker offers, take their place.
+const IGNORED: &str = "connection_timeout channel_max frame_max connect_timeout socket_timeout read_timeout \
+    write_timeout blocked_connection_timeout connection_attempts retry_delay locale name connection_name auto_setup";
 
 /// RabbitMQ's ports, without and with TLS.
 const PORT: u16 = 5672;
@@ -74,7 +82,7 @@ impl BrokerAddress {
     /// # Errors
     /// What is wrong with it, without repeating any of it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        if text.split('?').next().is_some_and(|it| it.contains(',') && it.matches("://").count() > 1) {
+        if text.split('?').next().is_some_and(|it| it.contains([',', ';']) && it.matches("://").count() > 1) {
             return Err(format!("holds several URLs: {LIST}"));
         }
         // A password with @, / or # would be split there, and its rest shown as the host.
@@ -84,20 +92,26 @@ impl BrokerAddress {
         if place.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
             return Err(ENCODE.into());
         }
+        if has_stray_password(place) {
+            return Err(SEPARATE.into());
+        }
         // The URL parser would drop these silently.
         if text.contains(char::is_control) {
             return Err("has a line break, or another character that cannot be seen".into());
         }
-        // Checked before parsing, which would remove `name/..` from the path.
-        if path.contains('/') {
-            return Err("has a / in its virtual host: write it as %2F".into());
+        // Checked before parsing, which would remove `name/..` from the path. Celery writes `/` as `//`.
+        if path.contains('/') && path != "/" {
+            return Err(
+                "has a / in its virtual host: write it as %2F, or remove what follows if that is an exchange"
+                    .into(),
+            );
         }
         let urls = url_per_host(text)?;
         let url = urls.first().ok_or(FORM)?;
         let mut tls = match url.scheme() {
-            "amqp" => None,
-            "amqps" if cfg!(feature = "tls") => Some(TlsFiles::default()),
-            "amqps" => {
+            "amqp" | "pyamqp" | "rabbitmq" => None,
+            "amqps" | "rabbitmqs" if cfg!(feature = "tls") => Some(TlsFiles::default()),
+            "amqps" | "rabbitmqs" => {
                 return Err("asks for TLS, and this build has none: build it with the feature tls".into());
             }
             _ => return Err(format!("{FORM}, or amqps://")),
@@ -107,6 +121,9 @@ impl BrokerAddress {
             let name = url.host_str().filter(|it| !it.is_empty()).ok_or(format!("names no host: {FORM}"))?;
             let port = url.port().unwrap_or(if tls.is_some() { PORT_TLS } else { PORT });
             let host = Host { name: decoded("host", name.trim_matches(['[', ']']))?, port };
+            if host.name.contains(['@', '=', ';']) {
+                return Err(FORM.into());
+            }
             if !hosts.contains(&host) {
                 hosts.push(host);
             }
@@ -119,21 +136,31 @@ impl BrokerAddress {
             path => decoded("virtual host", path.strip_prefix('/').unwrap_or(path))?,
         };
         let (mut heartbeat_s, mut external) = (HEARTBEAT_S, false);
-        for (name, value) in url.query_pairs() {
+        for (index, (name, value)) in url.query_pairs().enumerate() {
+            if names_password(&value) || has_login(&value) {
+                return Err(SEPARATE.into());
+            }
             match name.as_ref() {
                 "heartbeat" => {
                     heartbeat_s = value.parse().map_err(|_| "heartbeat: expected seconds from 0 to 65535")?;
                 }
                 "auth_mechanism" => {
                     external = match value.to_lowercase().as_str() {
-                        "plain" => false,
+                        "plain" | "amqplain" => false,
                         "external" => true,
                         _ => return Err("auth_mechanism: expected plain or external".into()),
                     };
                 }
+                name if is_among(name, IGNORED) => {}
+                "server_name_indication" if value == "disable" => {
+                    return Err("server_name_indication: write the name in the broker's certificate instead of disable".into());
+                }
+                "verify" if tls.is_none() => {
+                    return Err("verify needs amqps://: write that, or remove it".into());
+                }
                 "verify" if value == "verify_peer" => {}
                 "verify" => {
-                    return Err("verify: expected verify_peer; name an own CA with cacertfile".into());
+                    return Err("verify: write verify_peer, and name your own CA with cacertfile".into());
                 }
                 name => {
                     let files = tls.as_mut();
@@ -143,11 +170,11 @@ impl BrokerAddress {
                         "keyfile" => files.map(|it| &mut it.key),
                         "server_name_indication" => files.map(|it| &mut it.server_name),
                         _ => {
-                            return Err(
-                                "has an unknown parameter: expected heartbeat, auth_mechanism, verify, \
-                                 cacertfile, certfile, keyfile or server_name_indication"
-                                    .into(),
-                            );
+                            // Before an `@`, the `?` may have been a password's.
+                            let name = parameter(name, index, url.query().is_some_and(|it| it.contains('@')));
+                            return Err(format!(
+                                "{name} is not supported: remove it; for TLS use amqps:// with cacertfile, certfile and keyfile"
+                            ));
                         }
                     };
                     *file.ok_or(format!("{name} needs amqps://"))? = Some(value.into());
@@ -269,7 +296,7 @@ mod tests {
             "amqp://u:5#secret@h",
             "amqp://u:x@secret@h",
             "amqp://u:x@secret/y@h",
-            "amqp://u:secret@h?frame_max=secret",
+            "amqp://u:secret@h?depth=secret",
             "amqp://u:secret@h?heartbeat=secret",
             "amqp://u:secret%ff@h",
             "amqp://u:secret@h:99999",

@@ -5,7 +5,8 @@ use std::fmt;
 use super::setting::Setting;
 use super::table::SETTINGS;
 use crate::config::is_libpq_variable;
-use crate::text::{cut, names_password};
+use crate::connection_string::names_password;
+use crate::text::cut;
 
 /// Most characters of a name or a value that a problem shows.
 pub(super) const SHOWN_MAX: usize = 80;
@@ -189,7 +190,7 @@ pub(super) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
 /// Whether a text is an address, even an invalid one, with a password in it.
 pub(super) fn holds_password(text: &str) -> bool {
     let login = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
-    login.is_some_and(|(login, _)| login.contains(':')) || (text.contains('=') && names_password(text))
+    login.is_some_and(|(login, _)| login.contains(':')) || names_password(text)
 }
 
 /// Where each value that is not a default comes from, in the order of the settings, such as `--workers` or `window in

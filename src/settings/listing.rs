@@ -4,7 +4,7 @@ use super::given::{Given, GivenRoute, effective, is_fallback};
 use super::table::{ROUTE_KEYS, SETTINGS};
 use super::{Input, Source, part};
 use crate::config::Database;
-use crate::text::may_be_secret;
+use crate::connection_string::may_be_secret;
 use crate::{outbox, publisher};
 
 const HIDDEN: &str = "(hidden)";

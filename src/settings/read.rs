@@ -16,9 +16,10 @@ use super::setting::{RouteKey, Setting};
 use super::source::Source;
 use super::table::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
 use crate::config::{Fallback, Secret};
+use crate::connection_string::may_be_secret;
 use crate::outbox;
 use crate::route::{Destination, Route};
-use crate::text::{cut, may_be_secret};
+use crate::text::cut;
 
 /// What was given by flags, environment, file or code, as text.
 #[derive(Default)]

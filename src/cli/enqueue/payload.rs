@@ -9,9 +9,6 @@ use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-/// The longest payload that is read from standard input, in bytes: RabbitMQ's own limit.
-const STDIN_MAX: u64 = 512 << 20;
-
 pub(super) enum Payload {
     Argument(String),
     Piped(String),
@@ -21,14 +18,17 @@ pub(super) enum Payload {
 
 impl Payload {
     /// The argument itself, or standard input for `-`.
-    pub(super) fn read(argument: String) -> Result<Self, String> {
+    pub(super) fn read(argument: String, bytes_max: usize) -> Result<Self, String> {
+        let too_large = format!(
+            "the payload is larger than payload_max, {bytes_max} bytes: raise that here and for the relay"
+        );
         if argument != "-" {
-            return Ok(Self::Argument(argument));
+            return if argument.len() > bytes_max { Err(too_large) } else { Ok(Self::Argument(argument)) };
         }
-        let (mut input, mut bytes) = (stdin().take(STDIN_MAX + 1), Vec::new());
+        let (mut input, mut bytes) = (stdin().take(bytes_max as u64 + 1), Vec::new());
         input.read_to_end(&mut bytes).map_err(|error| format!("payload from standard input: {error}"))?;
         if input.limit() == 0 {
-            return Err(format!("payload from standard input: over {STDIN_MAX} bytes"));
+            return Err(too_large);
         }
         if bytes.contains(&0) {
             return Ok(Self::Binary(bytes));

@@ -11,11 +11,13 @@ use postgres::{Client, NoTls};
 
 use crate::config::{Database, Fallback, Login};
 use crate::error::{Error, Kind, Result};
+use crate::outbox::sql::{self, Run, values};
 
-use super::failure::opening_failure;
+use super::failure::{SCHEMA_AT_POOLER, failure, opening_failure};
+use super::keywords::Parameters;
 #[cfg(feature = "tls")]
 use super::late_tls::LateTls;
-use super::parameters::{self, FORM, Parameters};
+use super::parameters::{self, FORM};
 use super::passfile::{self, PasswordKey};
 use super::target::Target;
 use super::tls::{Mode, Tls};
@@ -44,6 +46,8 @@ pub(crate) struct Address {
     /// The client's options, without place and password.
     options: postgres::Config,
     tls: Tls,
+    /// From a parameter such as `schema`.
+    search_path: Option<String>,
     password: Option<String>,
     /// The variable that the password is from, when the address has none.
     password_variable: Option<&'static str>,
@@ -126,7 +130,9 @@ impl Address {
     }
 
     fn read(mut parameters: Parameters) -> std::result::Result<Self, String> {
+        parameters::check_shown(&parameters)?;
         let places = places(&mut parameters)?;
+        let search_path = parameters.remove("search_path");
         let mut tls = Tls::take(&mut parameters)?;
         // PostgreSQL has no TLS on unix sockets.
         if places.iter().all(Place::is_socket) {
@@ -175,6 +181,7 @@ impl Address {
             target,
             options,
             tls,
+            search_path,
             password,
             password_variable: None,
             password_file,
@@ -195,6 +202,31 @@ impl Address {
     /// Why `what` failed: the server's reason, or a certificate file that cannot be used.
     pub(crate) fn connect(&self, place: &Place, limit: Duration, what: &str) -> Result<Client> {
         let mut options = self.options.clone();
+        let Some(path) = &self.search_path else { return self.log_in(options, place, limit, what) };
+        let with_path = |options| {
+            let mut client = self.log_in(options, place, limit, what)?;
+            let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
+            Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
+        };
+        // A pooler refuses or drops the option, and the usual schema seldom needs it.
+        if let Some(client) = if path == "public" { with_path(options.clone())? } else { None } {
+            return Ok(client);
+        }
+        let (others, path) = (self.options.get_options().unwrap_or_default(), path.replace('\\', r"\\"));
+        options.options(&format!("{others} -c search_path={}", path.replace(' ', r"\ ")));
+        with_path(options)?.ok_or_else(|| {
+            Error::new(Kind::Configuration, format!("{what} failed: the URL's schema was dropped"))
+                .with_remedy(SCHEMA_AT_POOLER)
+        })
+    }
+
+    fn log_in(
+        &self,
+        mut options: postgres::Config,
+        place: &Place,
+        limit: Duration,
+        what: &str,
+    ) -> Result<Client> {
         options.host(&place.host).port(place.port).connect_timeout(limit);
         if let Some(address) = place.address {
             options.hostaddr(address);
@@ -282,6 +314,11 @@ fn places(parameters: &mut Parameters) -> std::result::Result<Vec<Place>, String
     // libpq would guess the local server. We do not.
     if count == 0 {
         return Err(format!("names no host: {FORM}"));
+    }
+    // Such a name is more likely a login, or several parameters, and would be shown.
+    let is_no_name = |it: &String| it.contains(['@', '=', ';', ' ']) || it.matches(':').count() == 1;
+    if hosts.iter().any(|it| !it.starts_with('/') && is_no_name(it)) {
+        return Err("host: write only a name, an IP address or a socket's folder".into());
     }
     if !(addresses.is_empty() || hosts.is_empty() || addresses.len() == hosts.len()) {
         return Err("host and hostaddr name different numbers of servers".into());

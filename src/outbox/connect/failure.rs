@@ -15,6 +15,9 @@ const INIT: &str = "outboxd init (with --table, unless it is event_outbox)";
 
 const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 
+pub(super) const SCHEMA_AT_POOLER: &str =
+    "behind a pooler, remove the schema from the URL, and write it as --table SCHEMA.TABLE";
+
 const STANDBY: &str = "the server takes no writes; is it a standby?";
 
 /// Our error for one of the client's. `what` names the operation and its object.
@@ -142,7 +145,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         // PgBouncer's own words, which are not translated.
         _ if db.message().contains("startup parameter") => {
             error.of_kind(Kind::Configuration).with_remedy(
-                "a pooler refuses it: init has to reach the server directly, and for the rest leave it out of the address",
+                format!("a pooler refuses it: init has to reach the server directly, and for the rest leave it out of the address; {SCHEMA_AT_POOLER}"),
             )
         }
         _ => error,

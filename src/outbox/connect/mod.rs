@@ -2,6 +2,7 @@
 
 pub(super) mod address;
 pub(super) mod failure;
+mod keywords;
 #[cfg(feature = "tls")]
 mod late_tls;
 mod parameters;

@@ -1,9 +1,11 @@
-//! A database's address as libpq's keywords and their values: from a URL, or from `keyword=value` text. Knows the
-//! form only; what a value means is `address.rs`. Errors never repeat a value, nor a name that may be one.
-
-use std::collections::BTreeMap;
+//! Splits a database's connection string into parameters: a URL, libpq's `keyword=value` text, or pairs between
+//! semicolons. Knows the form only; `keywords.rs` has the names, and `address.rs` the values. Errors never repeat a
+//! value, nor a name that may be one.
 
 use percent_encoding::percent_decode_str;
+
+use super::keywords::{self, Parameters, keyword};
+use crate::connection_string::{has_login, has_stray_password, is_among, names_password};
 
 /// The form that errors show.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
@@ -11,75 +13,52 @@ pub(crate) const FORM: &str = "expected postgres://user:password@host:port/datab
 const ENCODE: &str =
     "a password with @, /, : or ? in it must be percent-encoded (@ is %40, / is %2F, : is %3A, ? is %3F)";
 
-/// The keywords that are understood. libpq has more; one that is unknown is refused, because what it asks for would not
-/// be done.
-const KEYWORDS: &[&str] = &[
-    "host",
-    "hostaddr",
-    "port",
-    "dbname",
-    "user",
-    "password",
-    "passfile",
-    "connect_timeout",
-    "application_name",
-    "options",
-    "sslmode",
-    "sslrootcert",
-    "sslcert",
-    "sslkey",
-    "sslsni",
-    "sslnegotiation",
-    "channel_binding",
-    "target_session_attrs",
-    "load_balance_hosts",
-    "tcp_user_timeout",
-    "keepalives",
-    "keepalives_idle",
-    "keepalives_interval",
-    "keepalives_count",
-    "keepalives_retries",
-];
+const SEPARATE: &str =
+    "write parameters as ?a=1&b=2 in a URL, and otherwise with only spaces or only semicolons between them";
 
-/// Common keywords of libpq that we do not support. Errors may name them.
-const REFUSED: &[&str] = &[
-    "service",
-    "require_auth",
-    "requirepeer",
-    "sslcrl",
-    "sslcrldir",
-    "sslpassword",
-    "sslcompression",
-    "ssl_min_protocol_version",
-    "ssl_max_protocol_version",
-    "gssencmode",
-    "krbsrvname",
-    "client_encoding",
-    "replication",
-];
-
-/// Each keyword's value; the last one given counts.
-pub(crate) type Parameters = BTreeMap<&'static str, String>;
-
-/// Reads either form.
+/// Reads any of the forms.
 ///
 /// # Errors
 /// What is wrong with it, without repeating any of it.
 pub(crate) fn parse(text: &str) -> Result<Parameters, String> {
     let text = text.trim();
-    match text.strip_prefix("postgres://").or_else(|| text.strip_prefix("postgresql://")) {
-        Some(rest) => parse_url(rest),
-        None if text.contains("://") || !(text.is_empty() || text.contains('=')) => Err(FORM.into()),
-        None => parse_pairs(text),
+    let (is_jdbc, text) = text.strip_prefix("jdbc:").map_or((false, text), |rest| (true, rest));
+    let mut found = match text.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) {
+        Some((scheme, rest)) if is_postgres(scheme) => parse_url(rest, is_jdbc)?,
+        Some(_) => return Err(FORM.into()),
+        // PHP's PDO puts the driver's name first.
+        None => parse_pairs(text.strip_prefix("pgsql:").unwrap_or(text))?,
+    };
+    keywords::resolve_ssl(&mut found, is_jdbc)?;
+    Ok(found)
+}
+
+/// Refuses a password within another parameter's value, where a wrong separator puts it: those values are shown.
+pub(super) fn check_shown(parameters: &Parameters) -> Result<(), String> {
+    let is_suspect = |(keyword, value): &(&&str, &String)| match **keyword {
+        "password" => false,
+        "application_name" => names_password(value),
+        // `-c app.password=...` is the application's own setting.
+        "options" => value
+            .split(" -")
+            .any(|it| names_password(it) && !it.split('=').next().unwrap_or(it).contains('.')),
+        _ => names_password(value) || has_login(value),
+    };
+    let suspect = parameters.iter().find(is_suspect);
+    suspect.map_or(Ok(()), |(keyword, _)| Err(format!("{keyword} seems to hold a password: {SEPARATE}")))
+}
+
+/// SQLAlchemy names its driver after a `+`.
+fn is_postgres(scheme: &str) -> bool {
+    let (server, driver) = scheme.split_once('+').unwrap_or((scheme, ""));
+    is_among(server, "postgres postgresql pgsql pdo_pgsql postgis") && !is_among(driver, "ssl tls")
+}
+
+fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
+    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
+    if has_stray_password(place) {
+        return Err(SEPARATE.into());
     }
-}
-
-fn keyword(name: &str) -> Option<&'static str> {
-    KEYWORDS.iter().copied().find(|it| *it == name)
-}
-
-fn parse_url(rest: &str) -> Result<Parameters, String> {
-    let (place, query) = rest.split_once('?').map_or((rest, None), |(place, query)| (place, Some(query)));
     // With two `@`, the rest of the password would be shown as a host.
     if place.matches('@').count() > 1 {
         return Err(ENCODE.into());
@@ -95,6 +74,21 @@ fn parse_url(rest: &str) -> Result<Parameters, String> {
         insert(&mut found, "password", password.unwrap_or_default())?;
     }
     insert(&mut found, "dbname", database.unwrap_or_default())?;
+    insert_hosts(&mut found, hosts)?;
+    // Before an `@`, the `?` may have been a password's.
+    let is_suspect = query.contains('@');
+    let mut pairs = Vec::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (name, value) =
+            pair.split_once('=').ok_or_else(|| format!("has a parameter without a value: {ENCODE}"))?;
+        pairs.push((name, decoded(&value.replace('+', if is_jdbc { " " } else { "+" }))?));
+    }
+    keywords::add(&mut found, pairs, is_suspect)?;
+    Ok(found)
+}
+
+/// Reads `host:port,host:port`.
+fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
     let (mut names, mut ports) = (Vec::new(), Vec::new());
     for host in hosts.split(',').filter(|_| !hosts.is_empty()) {
         let (name, port) = host_and_port(host)?;
@@ -109,28 +103,11 @@ fn parse_url(rest: &str) -> Result<Parameters, String> {
         found.insert("host", names.join(","));
     }
     if ports.iter().any(|port| !port.is_empty()) {
-        let ports: Vec<_> = ports.iter().map(|port| if port.is_empty() { "5432" } else { port }).collect();
+        let default = found.get("port").map_or("5432", String::as_str);
+        let ports: Vec<_> = ports.iter().map(|port| if port.is_empty() { default } else { port }).collect();
         found.insert("port", ports.join(","));
     }
-    for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').ok_or("has a parameter without a value after the ?")?;
-        let Some(name) = keyword(name) else {
-            return Err(unknown(name, query.unwrap_or_default()));
-        };
-        insert(&mut found, name, value)?;
-    }
-    Ok(found)
-}
-
-/// The error for an unknown parameter. If an `@` follows, the name may be the rest of a password with a `?`, and is hidden.
-fn unknown(name: &str, query: &str) -> String {
-    let is_name =
-        (1..=40).contains(&name.len()) && name.bytes().all(|it| it.is_ascii_lowercase() || it == b'_');
-    match (query.contains('@'), is_name) {
-        (true, _) => ENCODE.into(),
-        (false, true) => format!("unknown parameter {name:?}"),
-        (false, false) => "has an unknown parameter after the ?".into(),
-    }
+    Ok(())
 }
 
 /// The parts of `host`, `host:port` or `[address]:port`.
@@ -158,30 +135,48 @@ fn decoded(text: &str) -> Result<String, String> {
     Ok(decoded.into_owned())
 }
 
-/// Reads `keyword=value` pairs as libpq does: apart by blanks, values in single quotes where they hold blanks, a
-/// backslash before a quote or a backslash.
+/// Reads `keyword=value` pairs: between spaces as libpq has them, or between semicolons as Npgsql and PDO do.
 fn parse_pairs(text: &str) -> Result<Parameters, String> {
-    let mut found = Parameters::new();
-    let mut rest = text.trim_start();
+    // For libpq a semicolon is a letter, as in a password. But no host has one beside it.
+    let is_host = |(name, value): (&str, &str)| keyword(name.trim()) == Some("host") && !value.contains('=');
+    let has_semicolons =
+        text.contains(';') && text.split(';').filter_map(|it| it.split_once('=')).any(is_host);
+    let read_value = if has_semicolons { semicolon_value } else { libpq_value };
+    let (mut pairs, mut rest) = (Vec::new(), text);
     while !rest.is_empty() {
         let (name, value) = rest.split_once('=').ok_or(FORM)?;
-        // The name is not shown: it may be the end of a password that holds a blank.
-        if REFUSED.contains(&name.trim()) {
-            return Err(format!("the keyword {} is not supported", name.trim()));
-        }
-        let name = keyword(name.trim())
-            .ok_or("has an unknown keyword, or a value with a blank in it that is not in single quotes")?;
-        let (value, after) = pair_value(value.trim_start())?;
-        if !value.is_empty() {
-            found.insert(name, value);
-        }
-        rest = after.trim_start();
+        let (value, after) = read_value(value.trim_start())?;
+        pairs.push((name.trim(), value));
+        rest = after.trim_start_matches(|c: char| c.is_whitespace() || c == ';');
+    }
+    // A single pair may be a bare password in Base64.
+    let (mut found, is_suspect) = (Parameters::new(), pairs.len() == 1 || has_login(text));
+    keywords::add(&mut found, pairs, is_suspect)?;
+    let has_port =
+        |hosts: &&String| has_semicolons && hosts.split(',').any(|it| it.matches(':').count() == 1);
+    if let Some(hosts) = found.get("host").filter(has_port).cloned() {
+        insert_hosts(&mut found, &hosts)?;
     }
     Ok(found)
 }
 
-/// A value, and what follows it.
-fn pair_value(text: &str) -> Result<(String, &str), String> {
+/// A value up to a semicolon, and what follows it. Within quotes of either kind, a quote is doubled.
+fn semicolon_value(text: &str) -> Result<(String, &str), String> {
+    let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
+        let (value, after) = text.split_once(';').unwrap_or((text, ""));
+        return Ok((value.trim_end().into(), after));
+    };
+    let (mut pieces, mut rest) = (Vec::new(), text);
+    while let Some(inside) = rest.strip_prefix(quote) {
+        let (piece, after) = inside.split_once(quote).ok_or("has a value without its closing quote")?;
+        pieces.push(piece);
+        rest = after;
+    }
+    Ok((pieces.join(&quote.to_string()), rest))
+}
+
+/// A value up to a space or in single quotes, and what follows it. A backslash escapes the next character.
+fn libpq_value(text: &str) -> Result<(String, &str), String> {
     let mut value = String::new();
     let (quoted, text) = text.strip_prefix('\'').map_or((false, text), |text| (true, text));
     let mut chars = text.char_indices();
@@ -239,6 +234,25 @@ mod tests {
     }
 
     #[test]
+    fn other_drivers_forms_equal_libpqs() {
+        for (theirs, libpq) in [
+            ("jdbc:postgresql://h?ssl=true&password=a+b%2B", "host=h sslmode=verify-full password='a b+'"),
+            ("jdbc:postgresql://h?ssl=true&sslmode=require", "host=h sslmode=require"),
+            ("jdbc:postgresql://h?targetServerType=master", "host=h target_session_attrs=primary"),
+            ("postgresql+asyncpg://h?ssl=require&password=a+b", "host=h sslmode=require password=a+b"),
+            (
+                "Server=a:1,b; Port=2; SSL Mode=VerifyCA; Root Certificate=/c a;",
+                "host=a,b port=1,2 sslmode=verify-ca sslrootcert='/c a'",
+            ),
+            (r#"Password="a;""b\";Host=::1"#, r#"host=::1 password=a;"b\\"#),
+            ("pgsql:host=h;password=a://b==", "password=a://b== host=h"),
+        ] {
+            assert_eq!(parse(theirs).unwrap(), parse(libpq).unwrap(), "{theirs}");
+        }
+        assert_eq!(parse("password=a;port=1 host=h").unwrap()["password"], "a;port=1");
+    }
+
+    #[test]
     fn what_is_wrong_is_said_without_being_repeated() {
         for (text, word) in [
             ("secret", "expected postgres://"),
@@ -251,14 +265,22 @@ mod tests {
             ("postgres://h%2Fx/d@h/e@secret", "percent-encoded"),
             ("postgres://h:secret/d", "percent-encoded"),
             ("postgres://u:%ffsecret@h/d", "UTF-8"),
-            ("postgres://u:secret@h/d?nope=1", "unknown parameter \"nope\""),
+            ("postgres://u:secret@h/d?nope=1", "\"nope\" is not supported: remove it"),
             ("postgres://u:5?secret=x@h/d", "percent-encoded"),
-            ("postgres://h/d?postgres://u:secret=1", "unknown parameter after"),
+            ("postgres://h/d?postgres://u:secret=1", "parameter number 1"),
             ("postgres://u:secret@h/d?sslmode", "without a value"),
             ("postgres://u:secret@[::1/d", "expected postgres://"),
-            ("host=h password=a secret=c", "unknown keyword"),
-            ("service=secret", "the keyword service is not supported"),
+            ("host=h password=a secret=c", "parameter number 3"),
+            ("service=secret", "\"service\" is not supported"),
             ("host=h password=a secret", "expected postgres://"),
+            ("jdbc:postgresql://h/d?password=a&secret=c", "parameter number 2"),
+            ("jdbc:postgresql://h/d?password=secret&sslfactory=x", "sslfactory"),
+            ("postgres://h/d?ssl=true", "write sslmode=verify-full"),
+            ("postgres://h/d?ssl=true&sslmode=disable", "write sslmode=verify-full"),
+            ("postgres://h/d?gssencmode=require", "gssencmode"),
+            ("postgres+ssl://h/d", "expected postgres://"),
+            ("Host=h;Password=secret;Trust Server Certificate=false", "Trust Server Certificate"),
+            ("secret==", "parameter number 1"),
             ("host=h password='secret", "closing quote"),
         ] {
             let reason = parse(text).unwrap_err();

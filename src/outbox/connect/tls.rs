@@ -1,15 +1,14 @@
 //! TLS to the database: what libpq's `sslmode` and its files ask for, and a connector that does it.
 
 #[cfg(feature = "tls")]
-use std::fs;
-
-#[cfg(feature = "tls")]
-use native_tls::{Certificate, Identity, TlsConnector};
+use native_tls::TlsConnector;
 
 #[cfg(feature = "tls")]
 use crate::error::{Error, Kind, Result};
+#[cfg(feature = "tls")]
+use crate::tls::TlsFile;
 
-use super::parameters::Parameters;
+use super::keywords::Parameters;
 
 /// How much is asked of the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,7 +88,11 @@ impl Tls {
         let identity = match (parameters.remove("sslcert"), parameters.remove("sslkey")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            _ => return Err("sslcert and sslkey go together".into()),
+            _ => {
+                return Err(
+                    "sslcert and sslkey go together; for the server's CA write sslrootcert instead".into()
+                );
+            }
         };
         let sni = match parameters.remove("sslsni").as_deref() {
             None | Some("1") => true,
@@ -127,35 +130,14 @@ impl Tls {
             .use_sni(self.sni);
         postgres_native_tls::set_postgresql_alpn(&mut builder);
         if let Root::File(path) = &self.root {
-            builder.disable_built_in_roots(true);
-            let roots = Certificate::stack_from_pem(&read("sslrootcert", path)?)
-                .map_err(|error| unusable("sslrootcert", path, &error))?;
-            if roots.is_empty() {
-                return Err(unusable("sslrootcert", path, &"holds no certificate in PEM"));
-            }
-            for root in roots {
-                builder.add_root_certificate(root);
-            }
+            TlsFile { parameter: "database_url: sslrootcert", path }.trust(&mut builder)?;
         }
-        if let Some((certificate_path, key_path)) = &self.identity {
-            let (certificate, key) = (read("sslcert", certificate_path)?, read("sslkey", key_path)?);
-            let identity = Identity::from_pkcs8(&certificate, &key).map_err(|error| {
-                unusable("sslcert and sslkey (PEM, the key as PKCS#8)", certificate_path, &error)
-            })?;
-            builder.identity(identity);
+        if let Some((path, key)) = &self.identity {
+            let key = TlsFile { parameter: "database_url: sslkey", path: key };
+            builder.identity(TlsFile { parameter: "database_url: sslcert", path }.identity(&key)?);
         }
         builder.build().map_err(|error| Error::new(Kind::Internal, format!("starting TLS failed: {error}")))
     }
-}
-
-#[cfg(feature = "tls")]
-fn read(parameter: &str, path: &str) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error| unusable(parameter, path, &error))
-}
-
-#[cfg(feature = "tls")]
-fn unusable(parameter: &str, path: &str, reason: &dyn std::fmt::Display) -> Error {
-    Error::new(Kind::Configuration, format!("database_url: {parameter} {path}: {reason}"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! The properties, of what proptest makes up. `fuzz/` has them of what libFuzzer finds.
 
+use std::sync::LazyLock;
+
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -52,6 +54,39 @@ fn json() -> impl Strategy<Value = Value> {
             vec((".{0,20}", inner), 0..6).prop_map(|it| Value::Object(it.into_iter().collect())),
         ]
     })
+}
+
+/// A connection string in any driver's form, with wrong separators, and a password that is neither quoted nor encoded.
+fn malformed() -> impl Strategy<Value = String> {
+    let scheme = "(postgres://|jdbc:postgresql://|postgresql\\+psycopg://|amqps?://|pgsql:|host=|)";
+    let pair =
+        "(host=h|Server=h:1|host=/run|port=1|dbname=d|User Id=u|sslmode=require|heartbeat=1|user=|x=y)";
+    let (apart, password) = ("([;&?, \n]|; )", "sesame([@/:?#&;, ='\"%]sesame){0,2}");
+    let as_pair = format!(
+        "{scheme}((u@)?h(:1)?(/d)?{apart})?({pair}{apart}){{0,3}}(password|Password|PWD)( = |=){password}"
+    );
+    let in_url = format!("{scheme}u:{password}@h(:1)?(/d)?");
+    proptest::string::string_regex(&format!("({as_pair}|{in_url})({apart}{pair}){{0,2}}")).unwrap()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(3000) })]
+
+    #[test]
+    fn a_malformed_connection_string_shows_no_piece_of_its_password(text in malformed()) {
+        static CONFIG: LazyLock<Config> = LazyLock::new(|| Config::new("postgres://h", "amqp://h").unwrap());
+        let mut database = CONFIG.database.clone();
+        database.url = crate::config::Secret::new(&text);
+        let shown = format!(
+            "{:?}",
+            (
+                (crate::outbox::check_url(&text, &[]), crate::outbox::describe(&database)),
+                (publisher::check_url(&text), publisher::describe_url(&text), publisher::login(&text)),
+            )
+        );
+        prop_assert!(!shown.contains("sesame"), "{}", shown);
+        prop_assert!(crate::connection_string::may_be_secret(&text));
+    }
 }
 
 proptest! {

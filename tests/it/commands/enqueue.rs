@@ -80,7 +80,7 @@ fn what_could_never_be_sent_is_refused_and_not_written() {
     let long = "x".repeat(256);
     let cases = [
         (&["x", "--headers", "[1]"][..], "the headers are not a JSON object"),
-        (&["x", "--headers", "{"], "the headers are not a JSON object"),
+        (&["x", "--headers", "{"], "--headers is unreadable: EOF while parsing an object at line 1 column 1"),
         (&[&long], "the event type has 256 bytes, at most 255 can be sent"),
         (&[""], "the event type is empty"),
         (&["x", "--routing-key", &long], "the routing key has 256 bytes, at most 255 can be sent"),

@@ -172,13 +172,50 @@ fn a_client_certificate_says_who_we_are() {
 }
 
 #[test]
+fn client_keys_work_in_every_unencrypted_form() {
+    let (certificates, folder) = (Certificates::make(), right().server.folder().display());
+    let (ec, ca) = (certificates.client(), certificates.ca());
+    let script = format!(
+        "set -e; cd {folder}; cp {} ec.pem; cp {} pkcs8.key
+         openssl ecparam -name prime256v1 > ec.key; openssl ec -in pkcs8.key >> ec.key
+         openssl pkcs8 -topk8 -nocrypt -in pkcs8.key -outform der -out der.key
+         openssl pkey -in pkcs8.key -aes128 -passout pass:word -out locked.key
+         openssl genrsa -traditional -out rsa.key 2048
+         openssl req -x509 -subj /CN=card -key rsa.key -CA {} -CAkey {} -out rsa.pem
+         cat rsa.pem rsa.key > both.key",
+        ec.certificate.display(),
+        ec.key.display(),
+        ca.display(),
+        ca.with_extension("key").display(),
+    );
+    let made = Proc::run("sh", &["-c", &script], &[], DEADLINE);
+    assert_eq!(made.code, Some(0), "{made:?}");
+    for (certificate, key, code, words) in [
+        ("ec", "ec", 0, ""),
+        ("ec", "der", 0, ""),
+        ("rsa", "rsa", 0, ""),
+        ("rsa", "both", 0, ""),
+        ("ec", "locked", 78, "openssl pkey -in"),
+        ("ec", "rsa", 78, "is not the key of"),
+    ] {
+        let files = format!("sslmode=require&sslcert={folder}/{certificate}.pem&sslkey={folder}/{key}.key");
+        let output = right().enqueue("card", "localhost", &files, code);
+        assert!(output.stderr.contains(words), "{output:?}");
+    }
+}
+
+#[test]
 fn files_that_cannot_be_used_are_named() {
     let ca = Certificates::make().ca().display();
     for (parameters, expected) in [
         ("sslmode=verify-full&sslrootcert=/nowhere/ca.pem", "sslrootcert /nowhere/ca.pem: No such file"),
         ("sslmode=verify-full&sslrootcert=/etc/hostname", "sslrootcert /etc/hostname: "),
         ("sslmode=require&sslcert=/nowhere/c&sslkey=/nowhere/k", "sslcert /nowhere/c: No such file"),
-        ("sslmode=require&sslcert=/etc/hostname&sslkey=/etc/hostname", "the key as PKCS#8"),
+        (
+            "sslmode=require&sslcert=/etc/hostname&sslkey=/etc/hostname",
+            "sslcert /etc/hostname: holds no certificate",
+        ),
+        ("sslmode=verify-full&sslrootcert=/dev/zero", "more than 4194304 bytes"),
         (&format!("sslrootcert={ca}"), "add sslmode=verify-full or verify-ca"),
         ("sslmode=sometimes", "expected disable, allow, prefer, require, verify-ca or verify-full"),
     ] {

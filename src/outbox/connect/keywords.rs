@@ -1,0 +1,111 @@
+//! What a connection string's parameters mean: libpq's keywords, and other drivers' words for them. Pure.
+//!
+//! An unknown parameter is refused, because what it asks for would not be done.
+
+use std::collections::BTreeMap;
+
+use crate::connection_string::{is_among, names_password, parameter};
+use crate::outbox::sql::quoted;
+
+/// Each keyword's value; the last one given counts.
+pub(crate) type Parameters = BTreeMap<&'static str, String>;
+
+/// The keywords, each with its other names. All are libpq's but for the last three.
+const KEYWORDS: &str = "host|server hostaddr port dbname|database|db user|username|user_id|uid password|pwd|psw \
+    passfile connect_timeout|timeout|login_timeout application_name options sslmode sslrootcert|root_certificate \
+    sslcert|ssl_certificate sslkey sslsni sslnegotiation channel_binding load_balance_hosts tcp_user_timeout \
+    target_session_attrs|target_session_attributes|target_server_type keepalives keepalives_idle \
+    keepalives_interval keepalives_count keepalives_retries ssl search_path|current_schema";
+
+/// These tune the application's own driver or pool. None decides on server, schema, login or TLS.
+const IGNORED: &str = "charset client_encoding encoding server_version fallback_application_name \
+    pgbouncer pool pooling pool_size pool_timeout connection_limit min_pool_size max_pool_size minimum_pool_size \
+    maximum_pool_size connection_lifetime connection_idle_lifetime no_reset_on_close multiplexing enlist \
+    statement_cache_size prepared_statement_cache_size prepared_statements prepare_threshold max_auto_prepare \
+    socket_timeout command_timeout keepalive tcp_keepalive rewrite_batched_inserts default_row_fetch_size \
+    stringtype include_error_detail persist_security_info";
+
+/// These are accepted with a value that says what we do anyway.
+const IMPLIED: &str = "gssencmode=disable gssencmode=prefer sslcompression=0 sslcertmode=allow \
+    trust_server_certificate=true integrated_security=false";
+
+/// Unsupported parameters that concern TLS.
+const TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl sslcrldir \
+    sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version requiressl \
+    trust_server_certificate check_certificate_revocation gssencmode";
+
+/// Other unsupported parameters, which errors may name wherever they stand.
+const OTHERS: &str = "service require_auth requirepeer krbsrvname replication integrated_security timezone";
+
+/// The keyword for a name in any driver's spelling.
+pub(super) fn keyword(name: &str) -> Option<&'static str> {
+    KEYWORDS.split(' ').find(|names| is_among(name, names))?.split('|').next()
+}
+
+/// Adds parameters under their keywords. With `is_suspect`, their names may be pieces of a password.
+pub(super) fn add(
+    found: &mut Parameters,
+    pairs: Vec<(&str, String)>,
+    mut is_suspect: bool,
+) -> Result<(), String> {
+    for (index, (name, value)) in pairs.into_iter().enumerate() {
+        is_suspect |= keyword(name) == Some("password") || names_password(&value);
+        let (keyword, value) = match keyword(name) {
+            Some(keyword) => (keyword, as_libpq(keyword, value)),
+            // Prisma's is one name, which keeps its case.
+            None if is_among(name, "schema") => ("search_path", as_identifier(value)),
+            None if is_among(name, IGNORED) || is_among(&format!("{name}={value}"), IMPLIED) => continue,
+            None => return Err(unsupported(name, index, is_suspect)),
+        };
+        if !value.is_empty() {
+            found.insert(keyword, value);
+        }
+    }
+    Ok(())
+}
+
+fn as_libpq(keyword: &str, value: String) -> String {
+    if !is_among(
+        keyword,
+        "ssl sslmode sslnegotiation channel_binding target_session_attrs load_balance_hosts",
+    ) {
+        return value;
+    }
+    let mut words =
+        "verify-full verify-ca require|no-verify disable|false|0 read-write read-only primary|master"
+            .split(' ');
+    let word = words.find(|names| is_among(&value, names)).and_then(|names| names.split('|').next());
+    word.map_or_else(|| value.to_ascii_lowercase(), Into::into)
+}
+
+fn as_identifier(name: String) -> String {
+    if name.bytes().all(|it| it.is_ascii_lowercase()) { name } else { quoted(&name) }
+}
+
+fn unsupported(name: &str, index: usize, is_suspect: bool) -> String {
+    let (is_suspect, instead) = match is_among(name, TLS) {
+        true => (
+            false,
+            ", and ask for TLS with sslmode=verify-full, sslrootcert, sslcert and an unencrypted sslkey",
+        ),
+        false => (is_suspect && !is_among(name, OTHERS), ""),
+    };
+    format!("{} is not supported: remove it{instead}", parameter(name, index, is_suspect))
+}
+
+/// Turns `ssl` into `sslmode`. `ssl=true` verifies the server for JDBC and Node.js, and does not for libpq.
+pub(super) fn resolve_ssl(found: &mut Parameters, is_jdbc: bool) -> Result<(), String> {
+    let Some(ssl) = found.remove("ssl") else { return Ok(()) };
+    let mode = match (ssl.as_str(), found.get("sslmode").map(String::as_str)) {
+        (_, Some("verify-full")) | ("true" | "1", Some("require" | "verify-ca")) => return Ok(()),
+        (ssl, Some(mode)) if ssl == mode => return Ok(()),
+        ("true", None) if is_jdbc => "verify-full",
+        ("disable", None) if is_jdbc => "prefer",
+        ("true" | "1", None) | (_, Some(_)) => {
+            return Err("ssl has several meanings: instead write sslmode=verify-full, or sslmode=require not to verify".into());
+        }
+        (mode, None) => mode,
+    };
+    found.insert("sslmode", mode.into());
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Reads the certificate and key files of both servers' URLs.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read;
+
+use native_tls::{Certificate, Identity, TlsConnectorBuilder};
+use openssl::pkey::PKey;
+use openssl::x509::X509;
+
+use crate::error::{Error, Kind, Result};
+use crate::shell;
+
+/// Most bytes of a file. A bundle of all public CAs has about 200 KiB.
+const FILE_MAX: u64 = 4 << 20;
+
+/// A file that a URL names.
+pub(crate) struct TlsFile<'a> {
+    /// For errors, such as `amqp_url: keyfile`.
+    pub(crate) parameter: &'a str,
+    pub(crate) path: &'a str,
+}
+
+impl TlsFile<'_> {
+    /// Has the connector trust the CAs in this file, and no others.
+    pub(crate) fn trust(&self, builder: &mut TlsConnectorBuilder) -> Result<()> {
+        let roots = Certificate::stack_from_pem(&self.read()?).map_err(|error| self.unusable(error))?;
+        if roots.is_empty() {
+            return Err(self.unusable("holds no certificate in PEM"));
+        }
+        roots
+            .into_iter()
+            .fold(builder, TlsConnectorBuilder::add_root_certificate)
+            .disable_built_in_roots(true);
+        Ok(())
+    }
+
+    /// The certificate in this file with its key, which may be PKCS#8, PKCS#1 or EC, in PEM or DER.
+    pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
+        let (chain, key) = (self.read()?, key_file.read()?);
+        let public = X509::from_pem(&chain).and_then(|it| it.public_key());
+        let public = public.map_err(|_| self.unusable("holds no certificate in PEM"))?;
+        // Without a passphrase, OpenSSL would ask for one on the terminal.
+        let key =
+            PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
+        let key = key.map_err(|_| {
+            let convert =
+                format!("convert it with: openssl pkey -in {} -out plain.key", shell::word(key_file.path));
+            key_file.unusable("holds no unencrypted private key").with_remedy(convert)
+        })?;
+        if !public.public_eq(&key) {
+            return Err(
+                key_file.unusable(format!("is not the key of the first certificate in {}", self.path))
+            );
+        }
+        let key = key.private_key_to_pem_pkcs8().map_err(|error| key_file.unusable(error))?;
+        Identity::from_pkcs8(&chain, &key).map_err(|error| self.unusable(error))
+    }
+
+    fn read(&self) -> Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        match File::open(self.path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes)) {
+            Ok(length) if length as u64 > FILE_MAX => {
+                Err(self.unusable(format!("more than {FILE_MAX} bytes")))
+            }
+            Ok(_) => Ok(bytes),
+            Err(error) => Err(self.unusable(error)),
+        }
+    }
+
+    fn unusable(&self, reason: impl Display) -> Error {
+        Error::new(Kind::Configuration, format!("{} {}: {reason}", self.parameter, self.path))
+    }
+}
