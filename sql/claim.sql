@@ -64,7 +64,7 @@ select exists (
 --   the same, 200,000 of them just published, behind a
 --   snapshot from before                                  5,600 pages and the locks     27 to 33 ms
 --   the same after the snapshot's end and a vacuum        17 pages and the locks        0.6 ms
---   behind 100,000 followers of two keys in $barred            2,900 pages and the locks     27 to 29 ms
+--   behind 100,000 followers of two keys in $barred       2,900 pages and the locks     27 to 29 ms
 select
     outbox.id::bigint,
     {size} as bytes,
@@ -87,10 +87,7 @@ for no key update skip locked
 -- $first_id int8
 -- $barred text[]
 -- $skipped int8[]
-select
-    id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
-    ordering_key, headers, exchange, routing_key, available_at, last_error,
-    {size} as bytes
+select {stored}, last_error, {size} as bytes
 from {table}
 where status in ('WAITING', 'FAILED')
     and id >= $first_id
@@ -100,6 +97,45 @@ where status in ('WAITING', 'FAILED')
 order by id
 limit $rows_max
 for no key update skip locked
+
+-- part: stored
+-- The columns that `fetched` reads, besides last_error.
+id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
+ordering_key, headers, exchange, routing_key, available_at
+
+-- part: fetched
+-- What a claim fetches of a row of `outbox`, with the payload as the stored bytes. `claim/fetch.rs` reads it.
+-- $payload_max int4: in bytes. A larger payload comes as null, as it does where `fits` is false
+-- $headers_max int4: the same for the text of the headers
+--
+-- Texts that a message cannot carry beyond 255 bytes are cut just above that. A time without a zone is read in the
+-- session's, and 'infinity' becomes null.
+outbox.id::bigint,
+left(coalesce(event_id::text, ''), 256) as event_id,
+left(coalesce(event_type::text, ''), 256) as event_type,
+convert_to(left(ordering_key, 256), {wire}) as ordering_key,
+octet_length(headers::text) as headers_length,
+case when octet_length(headers::text) <= $headers_max and fits then headers::text end as headers,
+left(exchange, 256) as exchange,
+left(routing_key, 256) as routing_key,
+case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
+case
+    when expired_at = '-infinity' then 0
+    when isfinite(expired_at) then
+        greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
+end as expires_in_ms,
+{over_max_age} as over_max_age,
+status = 'FAILED' as failed,
+least(coalesce(fail_count, 0), 2147483647)::integer as fail_count,
+convert_to(left(last_error, 1000), {wire}) as last_error,
+octet_length({payload_text}) as payload_length,
+case when octet_length({payload_text}) <= $payload_max and fits then payload end as payload,
+case
+    when status = 'FAILED' and isfinite(available_at) and isfinite(last_retried_at) then
+        greatest(0, extract(epoch from available_at - last_retried_at))
+    else 0
+end::float8 as last_backoff,
+{identity} as identity
 
 -- name: along
 -- Fetches rows in the statement that locks them, `backlog` or `events`: a round trip and an index scan fewer
@@ -206,10 +242,7 @@ cross join lateral (
 -- Index: the unique one on event_id, which a varchar finds whether the column is text, varchar or char(n); a text reads all of
 -- a table with char(n). Locks: as `walk`.
 -- $event_ids text[]
-select
-    id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
-    ordering_key, headers, exchange, routing_key, available_at, last_error,
-    {size} as bytes
+select {stored}, last_error, {size} as bytes
 from {table}
 where event_id = any($event_ids::varchar[])
     and status in ('WAITING', 'FAILED')
@@ -282,9 +315,7 @@ where id = any($ids) and status in ('WAITING', 'FAILED')
 -- $note text: stands in for last_error
 select {fetched}
 from (
-    select
-        id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
-        ordering_key, headers, exchange, routing_key, available_at, $note as last_error, true as fits
+    select {stored}, $note as last_error, true as fits
     from {table}
     where id = any($ids) and status in ('WAITING', 'FAILED')
 ) as outbox

@@ -79,7 +79,7 @@
 //   outbox/settle/mod.rs   update and commit: sql/settle.sql
 //
 // The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
-// `settings/table.rs` says how to add a setting, and `outbox/claim/fetch.rs` how to claim another column.
+// `settings/table.rs` says how to add a setting, and `docs/development.md` how to claim another column.
 //
 // Hidden modules are public only for programs that use them already.
 
@@ -112,6 +112,7 @@ mod reason;
 pub mod relay;
 pub mod replay;
 pub mod route;
+mod row;
 mod secret;
 mod settings;
 #[doc(hidden)]

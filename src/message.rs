@@ -11,6 +11,7 @@ use crate::event::{Event, Outcome, Payload};
 use crate::last_error::may_be_duplicate;
 use crate::reason::Attempt;
 use crate::route;
+use crate::row::Row;
 
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
@@ -50,7 +51,8 @@ pub struct Message {
 
 impl Message {
     /// The message for an event, or why the event cannot be sent.
-    pub(crate) fn of(event: &Event, payload: Payload, routing: &Routing) -> Result<Self, Attempt> {
+    pub(crate) fn of(event: &Row, payload: Payload, routing: &Routing) -> Result<Self, Attempt> {
+        event.unreadable.clone().map_or(Ok(()), |why| Err(Attempt::invalid(why)))?;
         let destination = route::find(&routing.routes, &routing.fallback, &event.event_type);
         limits::check_texts(event)?;
         let mut message = Self {
@@ -96,7 +98,7 @@ impl Message {
 /// The event's outcome, when it cannot be sent: [`Outcome::Invalid`] when it never can, [`Outcome::Refused`] when
 /// the configuration decides so.
 pub fn encode(event: &Event, payload: Payload, routing: &Routing) -> Result<Message, Outcome> {
-    Message::of(event, payload, routing).map_err(|attempt| attempt.outcome)
+    Message::of(&event.clone().into(), payload, routing).map_err(|attempt| attempt.outcome)
 }
 
 #[cfg(test)]

@@ -8,12 +8,13 @@ mod rules;
 use std::time::Duration;
 
 use crate::confirm::Receipt;
-use crate::event::{Event, Outcome};
+use crate::event::Outcome;
 use crate::last_error;
+use crate::row::Row;
 use crate::settings::Settings;
 
 #[doc(hidden)]
-pub use crate::compat::config::{end, settlement};
+pub use crate::compat::event::{end, settlement};
 #[doc(hidden)]
 pub use crate::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
@@ -73,7 +74,7 @@ impl Settlement {
 }
 
 /// What an outcome makes of its event.
-pub(crate) fn decide(event: &Event, outcome: Outcome, config: &Settings) -> Settlement {
+pub(crate) fn decide(event: &Row, outcome: Outcome, config: &Settings) -> Settlement {
     let (fail_count, before) = (event.fail_count, event.last_error.as_deref());
     let text = |why| last_error::keeping_doubt(before, why);
     match outcome {

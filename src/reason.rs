@@ -138,7 +138,7 @@ mod tests {
             (event(), Payload::TooLarge(11), Reason::TooLarge),
         ];
         for (event, payload, expected) in cases {
-            let attempt = Message::of(&event, payload.clone(), &config.routing).unwrap_err();
+            let attempt = Message::of(&event.clone().into(), payload.clone(), &config.routing).unwrap_err();
             assert_eq!(attempt.reason, Some(expected), "{attempt:?}");
             let outcome = message::encode(&event, payload, &config.routing);
             let Err(Outcome::Invalid(reason) | Outcome::Refused(reason)) = outcome else {

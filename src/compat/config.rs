@@ -1,8 +1,6 @@
 //! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
 
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
-use crate::event::{Event, Outcome};
-use crate::policy::{self, Settlement};
 use crate::settings::{Builder, Given, GivenRoute, Input, Origin, Problems, Reading, Settings, part};
 
 /// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
@@ -175,14 +173,4 @@ impl From<Config> for Parts {
     fn from(config: Config) -> Self {
         Self::of(&Reading::of(config.into()))
     }
-}
-
-/// What an outcome makes of its event.
-pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
-    policy::decide(event, outcome, &retry.over(Settings::defaults()))
-}
-
-/// The settlement of an event that must not be sent.
-pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
-    policy::end_unsent(event, &retry.over(Settings::defaults()))
 }

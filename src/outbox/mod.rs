@@ -24,7 +24,6 @@ mod inspect;
 mod listen;
 mod operate;
 mod pool;
-mod released;
 mod settle;
 mod sql;
 mod table;
@@ -45,6 +44,7 @@ pub use table::schema::{Initialised, init, init_notify, notify_sql, schema_sql};
 // Public for the binary and the benchmark. They are released, and stay.
 #[doc(hidden)]
 pub use {
+    crate::compat::event::{Claimed, Look, LostClaim, Scope, Suggestion},
     append::enqueue,
     claim::batch::Left,
     claim::lease::Claim,
@@ -56,16 +56,15 @@ pub use {
         DEPTH_MAX, KEYS_MAX, OldSnapshot, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE,
         SNAPSHOT_TRANSACTIONS,
     },
-    released::{Claimed, Look, LostClaim, Scope, Suggestion},
     settle::apart::{Settled, Unsettled},
     settle::late::{Confirmed, Late},
     table::advice::advice,
 };
 
-pub(crate) use claim::batch::{Area, Batch, Identity, PassedOver, Trial, Wanted};
+pub(crate) use claim::batch::{Area, Batch, PassedOver, Trial, Wanted};
 pub(crate) use claim::lease::Hold;
 pub(crate) use claim::search::BARRED_MAX;
-pub(crate) use operate::{Bookmark, QueueLock, Refetched, ReplayName, Span};
+pub(crate) use operate::{Bookmark, QueueLock, ReplayName, Span};
 pub(crate) use pool::Task;
 pub(crate) use settle::{Settling, apart::confirms};
 
@@ -79,7 +78,7 @@ use table::row_security;
 /// The outbox, with the sessions that are open on it and at rest.
 pub struct Outbox {
     database: Database,
-    config: Arc<Settings>,
+    pub(crate) config: Arc<Settings>,
     pool: Pool,
     /// How many rows are likely to fit into `batch_bytes`, by the last claims.
     rows_fitting: usize,

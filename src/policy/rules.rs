@@ -6,12 +6,13 @@ use crate::config::OnDead;
 use crate::event::Event;
 use crate::last_error;
 use crate::reason::Reason;
+use crate::row::Row;
 use crate::settings::Settings;
 
 use super::Settlement;
 
 /// The settlement of an event that must not be sent: it has expired, or `max_failures` was lowered to its count.
-pub(crate) fn end_unsent(event: &Event, config: &Settings) -> Option<Settlement> {
+pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
     let expired = |limit| {
         let why = format!("{limit} passed before it was sent");
         Some(Settlement::Expired { reason: last_error::keeping_doubt(event.last_error.as_deref(), why) })

@@ -3,6 +3,7 @@
 use super::*;
 use crate::config::{OnDead, Retry};
 use crate::confirm::{Ledger, Verdict};
+use crate::event::Event;
 use crate::last_error::in_doubt;
 
 const RETRY: Retry =

@@ -4,12 +4,12 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
 
 use crate::clock;
-use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::{Batch, Hold};
 use crate::policy::{self, Settlement};
 use crate::publisher::Job;
 use crate::reason::{Attempt, Reason};
+use crate::row::Row;
 use crate::settings::Settings;
 
 use super::followers::Followers;
@@ -21,14 +21,13 @@ pub(super) struct Flight {
     pub(super) departed: Instant,
     /// Events that wait for an earlier one of their key.
     pub(super) followers: Followers,
-    ready: VecDeque<(Event, Payload)>,
+    ready: VecDeque<Row>,
     /// With the workers or the broker, by row. Boxed, so that each is freed at its outcome.
-    pub(super) sent: HashMap<i64, Box<Event>>,
+    pub(super) sent: HashMap<i64, Box<Row>>,
     /// Decided, and not reported yet.
-    pub(super) decided: Vec<(Event, Settlement, Option<Reason>)>,
+    pub(super) decided: Vec<(Row, Settlement, Option<Reason>)>,
     /// What is to be written, by row.
     pub(super) settlements: Vec<(i64, Settlement)>,
-    unreadable: HashMap<i64, String>,
 }
 
 impl Flight {
@@ -36,40 +35,28 @@ impl Flight {
         let (sent, settlements) =
             (HashMap::with_capacity(batch.events.len()), Vec::with_capacity(batch.events.len()));
         let (ready, followers) = Followers::split(batch.events, batch.chains, batch.withheld.is_some());
-        Self {
-            claim,
-            hold: Hold::Firm,
-            departed: clock::now(),
-            followers,
-            ready,
-            sent,
-            decided: Vec::new(),
-            settlements,
-            unreadable: batch.unreadable,
-        }
+        let (hold, departed) = (Hold::Firm, clock::now());
+        Self { claim, hold, departed, followers, ready, sent, decided: Vec::new(), settlements }
     }
 
     /// The messages of the ready events. An event that has expired, or cannot be sent, is decided here.
     pub(super) fn jobs(&mut self, may_send: bool, config: &Settings) -> Vec<Job> {
         let mut jobs = Vec::with_capacity(self.ready.len());
-        while let Some((mut event, payload)) = self.ready.pop_front() {
-            event.expires_in = event.expires_in.map(|left| left.saturating_sub(clock::since(self.departed)));
-            if let Some(settlement) = policy::end_unsent(&event, config) {
+        while let Some(mut row) = self.ready.pop_front() {
+            let waited = clock::since(self.departed);
+            row.event.expires_in = row.expires_in.map(|left| left.saturating_sub(waited));
+            if let Some(settlement) = policy::end_unsent(&row, config) {
                 let reason = Reason::of(&settlement);
-                self.record(event, settlement, reason, config);
+                self.record(row, settlement, reason, config);
                 continue;
             }
-            let message = match self.unreadable.remove(&event.id) {
-                Some(why) => Err(Attempt::invalid(why)),
-                None if may_send => Message::of(&event, payload, &config.routing),
-                None => Err(Attempt::UNSENT),
-            };
-            match message {
+            let payload = row.take_payload();
+            match if may_send { Message::of(&row, payload, &config.routing) } else { Err(Attempt::UNSENT) } {
                 Ok(message) => {
-                    jobs.push(Job::of(self.claim, &event, message));
-                    self.sent.insert(event.id, Box::new(event));
+                    jobs.push(Job::of(self.claim, &row, message));
+                    self.sent.insert(row.id, Box::new(row));
                 }
-                Err(attempt) => self.decide(event, attempt, config),
+                Err(attempt) => self.decide(row, attempt, config),
             }
         }
         self.ready.shrink_to_fit();
@@ -77,21 +64,21 @@ impl Flight {
     }
 
     /// Takes in what the broker said of an event.
-    pub(super) fn hear(&mut self, row: i64, attempt: Attempt, config: &Settings) {
-        if let Some(event) = self.sent.remove(&row) {
-            self.decide(*event, attempt, config);
+    pub(super) fn hear(&mut self, id: i64, attempt: Attempt, config: &Settings) {
+        if let Some(row) = self.sent.remove(&id) {
+            self.decide(*row, attempt, config);
         }
     }
 
-    fn decide(&mut self, event: Event, attempt: Attempt, config: &Settings) {
-        let settlement = policy::decide(&event, attempt.outcome, config);
-        self.record(event, settlement, attempt.reason, config);
+    fn decide(&mut self, row: Row, attempt: Attempt, config: &Settings) {
+        let settlement = policy::decide(&row, attempt.outcome, config);
+        self.record(row, settlement, attempt.reason, config);
     }
 
-    fn record(&mut self, event: Event, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
-        self.ready.extend(self.followers.after(event.id, &settlement, config.on_dead));
-        self.settlements.push((event.id, settlement.clone()));
-        self.decided.push((event, settlement, reason));
+    fn record(&mut self, row: Row, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
+        self.ready.extend(self.followers.after(row.id, &settlement, config.on_dead));
+        self.settlements.push((row.id, settlement.clone()));
+        self.decided.push((row, settlement, reason));
     }
 
     pub(super) fn is_complete(&self) -> bool {

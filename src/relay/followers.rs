@@ -3,11 +3,11 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::config::OnDead;
-use crate::event::{Event, Payload};
 use crate::outbox::Chain;
 use crate::policy::{self, Settlement};
+use crate::row::Row;
 
-type Events = VecDeque<(Event, Payload)>;
+type Events = VecDeque<Row>;
 
 pub(super) struct Followers {
     keys: Vec<Key>,
@@ -42,35 +42,27 @@ pub(super) struct Leftover {
 
 impl Followers {
     /// Parts the events that may be sent at once from their followers.
-    pub(super) fn split(events: Vec<(Event, Payload)>, chains: Vec<Chain>, withheld: bool) -> (Events, Self) {
+    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: bool) -> (Events, Self) {
         let (mut keys, mut places) = (Vec::new(), HashMap::new());
         for Chain { key, ids, more } in chains {
             places.extend(ids.into_iter().map(|id| (id, keys.len())));
-            keys.push(Key {
-                name: key,
-                waiting: Events::new(),
-                rest: if more { Remaining::Next } else { Remaining::Nothing },
-            });
+            let rest = if more { Remaining::Next } else { Remaining::Nothing };
+            keys.push(Key { name: key, waiting: Events::new(), rest });
         }
         if keys.is_empty() {
             return (events.into(), Self { keys, places, withheld });
         }
         let mut ready = Events::with_capacity(events.len());
-        for (event, payload) in events {
+        for event in events {
             let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));
-            key.map_or(&mut ready, |key| &mut key.waiting).push_back((event, payload));
+            key.map_or(&mut ready, |key| &mut key.waiting).push_back(event);
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
         (ready, Self { keys, places, withheld })
     }
 
     /// The event that may be sent now that this row is decided.
-    pub(super) fn after(
-        &mut self,
-        row: i64,
-        settlement: &Settlement,
-        on_dead: OnDead,
-    ) -> Option<(Event, Payload)> {
+    pub(super) fn after(&mut self, row: i64, settlement: &Settlement, on_dead: OnDead) -> Option<Row> {
         let key = self.keys.get_mut(*self.places.get(&row)?)?;
         if !policy::frees_key(settlement) {
             key.hand_back();
@@ -119,17 +111,17 @@ mod tests {
 
     /// Rows 1 to 3 of one key, and row 4 without one.
     fn followers() -> Followers {
-        let events = (1..=4).map(|id| (Event::new(id, "01", "t"), Payload::Missing)).collect();
+        let events = (1..=4).map(|id| crate::event::Event::new(id, "01", "t").into()).collect();
         let chain = Chain { key: "k".into(), ids: vec![1, 2, 3], more: false };
         let (ready, followers) = Followers::split(events, vec![chain], false);
-        assert_eq!(ready.iter().map(|(event, _)| event.id).collect::<Vec<_>>(), [4, 1]);
+        assert_eq!(ready.iter().map(|event| event.id).collect::<Vec<_>>(), [4, 1]);
         followers
     }
 
     #[test]
     fn events_come_one_by_one() {
         let mut all = followers();
-        let next = [4, 1, 2, 3].map(|row| all.after(row, &THROUGH, OnDead::Block).map(|(event, _)| event.id));
+        let next = [4, 1, 2, 3].map(|row| all.after(row, &THROUGH, OnDead::Block).map(|event| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);
         assert_eq!(all.left().keys, [("k".into(), Remaining::Nothing)]);
     }

@@ -60,12 +60,13 @@ impl<T: Table> Leases<T> {
         let (claim, mut batch) = taken;
         self.owed.forget(&batch.stale);
         let Some(claim) = claim else { return (None, batch) };
+        let rows = ClaimedRows::of(&batch, began);
         if let Area::Events(_) = area {
             self.owed.leave_out_sent(&mut batch, |row| self.open.values().any(|(_, rows)| rows.has(row)));
         }
-        self.budget.claimed(batch.identities.len());
+        self.budget.claimed(rows.len());
         self.last_number += 1;
-        self.open.insert(self.last_number, (Lease::Held(claim), ClaimedRows::of(&batch, began)));
+        self.open.insert(self.last_number, (Lease::Held(claim), rows));
         (Some(self.last_number), batch)
     }
 

@@ -5,17 +5,15 @@
 //! dropped when the row holds another event.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Event, Tally};
-use crate::outbox::{
-    Area, Batch, Confirmed, Identity, Late, Left, PassedOver, Settled, Trial, Unsettled, confirms,
-};
+use crate::outbox::{Area, Batch, Confirmed, Late, Left, PassedOver, Settled, Trial, Unsettled, confirms};
 use crate::policy::{self, Settlement};
 use crate::publisher::JobId;
+use crate::row::Identity;
 use crate::settings::Settings;
 use crate::{clock, last_error};
 
@@ -80,7 +78,7 @@ struct PutOff {
 
 /// What is kept of a claim until the result of its commit is known.
 pub(super) struct ClaimedRows {
-    identities: Arc<HashMap<i64, Identity>>,
+    identities: HashMap<i64, Identity>,
     /// `last_error` of the rows that an operator had retried.
     retried: HashMap<i64, String>,
     at: Instant,
@@ -92,10 +90,9 @@ pub(super) struct ClaimedRows {
 
 impl ClaimedRows {
     pub(super) fn of(batch: &Batch, began: Instant) -> Self {
-        let retried =
-            batch.events.iter().filter_map(|(event, _)| Some((event.id, retry_mark(event)?.clone())));
+        let retried = batch.events.iter().filter_map(|event| Some((event.id, retry_mark(event)?.clone())));
         Self {
-            identities: Arc::clone(&batch.identities),
+            identities: batch.events.iter().map(|it| (it.id, it.identity)).collect(),
             retried: retried.collect(),
             at: clock::now(),
             pace: Pace {
@@ -195,12 +192,10 @@ impl Owed {
     /// A claim by event ids passes over nothing in the server. What is confirmed or in flight must not be sent again.
     pub(super) fn leave_out_sent(&self, batch: &mut Batch, is_in_flight: impl Fn(i64) -> bool) {
         let mut busy_keys = HashSet::new();
-        batch.events.retain(|(event, _)| {
+        batch.events.retain(|event| {
             let key = &event.ordering_key;
             let left = match self.confirms.get(&event.id) {
-                Some(it) if it.is_for(event, batch.identities.get(&event.id)) => {
-                    Left::Finished("PUBLISHED".into())
-                }
+                Some(it) if it.is_for(event, Some(&event.identity)) => Left::Finished("PUBLISHED".into()),
                 None if key.as_ref().is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
                     busy_keys.extend(key.clone());
                     Left::Locked(key.clone())

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::Result;
-use crate::outbox::{Batch, Claim, Confirmed, Hold, Identity, Late, Outbox, Settled, Settling, Task, Wanted};
+use crate::outbox::{Batch, Claim, Confirmed, Hold, Late, Outbox, Settled, Settling, Task, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
+use crate::row::Identity;
 use crate::settings::Settings;
 
 /// A claim, if any events were due, and what it brought.

@@ -198,7 +198,7 @@ impl Cursor for Walk {
         if !matches!(area, Area::Walk { .. }) {
             return self.resumed.extend(batch.unasked.iter().cloned());
         }
-        let first = batch.events.first().map(|(event, _)| event.id).into_iter().chain(batch.withheld).min();
+        let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();
         self.time_search(took, first.is_some() || batch.more_after.is_none());
         self.shortcut.next =
             self.shortcut.next.into_iter().chain(first.map(|row| row.saturating_sub(1))).min();

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::Replay;
 use crate::config::OnDead;
-use crate::event::{Event, Outcome, Payload};
+use crate::event::{Event, Outcome};
 use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
-use crate::outbox::Refetched;
+use crate::row::Row;
 use crate::settings::Settings;
 
 /// The headers with the exchange and the routing key of the event's first message.
@@ -27,11 +27,11 @@ pub(super) enum Fate {
 
 pub(super) struct Window {
     /// In id order. An event without a fate is still to be sent.
-    slots: Vec<(Refetched, Option<Fate>)>,
+    slots: Vec<(Row, Option<Fate>)>,
 }
 
 impl Window {
-    pub(super) fn new(events: Vec<Refetched>) -> Self {
+    pub(super) fn new(events: Vec<Row>) -> Self {
         Self { slots: events.into_iter().map(|event| (event, None)).collect() }
     }
 
@@ -45,16 +45,12 @@ impl Window {
         age: Duration,
     ) -> Vec<(i64, Message)> {
         let (mut ready, mut leaving, mut refused) = (Vec::new(), HashSet::new(), HashSet::new());
-        for ((event, payload), fate) in &mut self.slots {
+        for (event, fate) in &mut self.slots {
             let key = event.ordering_key.as_ref();
             if fate.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
-                let made = match payload {
-                    _ if is_held && config.on_dead == OnDead::Block => Err(Fate::HeldBack),
-                    Ok(payload) => message(event, payload, replay, config, age),
-                    Err(why) => Err(Fate::Refused(format!("its row cannot be read: {why}"))),
-                };
-                match made {
+                let is_blocked = is_held && config.on_dead == OnDead::Block;
+                match if is_blocked { Err(Fate::HeldBack) } else { message(event, replay, config, age) } {
                     Ok(message) => {
                         leaving.extend(key);
                         ready.push((event.id, message));
@@ -70,7 +66,7 @@ impl Window {
     }
 
     pub(super) fn decide(&mut self, row: i64, decided: Fate) {
-        let place = self.slots.binary_search_by_key(&row, |((event, _), _)| event.id);
+        let place = self.slots.binary_search_by_key(&row, |(event, _)| event.id);
         if let Some((_, fate)) = place.ok().and_then(|place| self.slots.get_mut(place)) {
             *fate = Some(decided);
         }
@@ -78,24 +74,21 @@ impl Window {
 
     /// The events before the first one without a fate. A bookmark may move past these.
     pub(super) fn finished(self) -> impl Iterator<Item = (Event, Fate)> {
-        self.slots.into_iter().map_while(|((event, _), fate)| Some((event, fate?)))
+        self.slots.into_iter().map_while(|(row, fate)| Some((row.event, fate?)))
     }
 }
 
 /// The event's message as a relay makes it, for the replay's queue alone.
-fn message(
-    event: &Event,
-    payload: &Payload,
-    replay: &Replay,
-    config: &Settings,
-    age: Duration,
-) -> Result<Message, Fate> {
+fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Result<Message, Fate> {
     let expires_in = event.expires_in.filter(|_| !replay.no_deadline).map(|left| left.saturating_sub(age));
     if expires_in == Some(Duration::ZERO) {
         return Err(Fate::Expired);
     }
     let of = |routing_key| {
-        Message::of(&Event { routing_key, expires_in, ..event.clone() }, payload.clone(), &config.routing)
+        let mut row = event.clone();
+        (row.event.routing_key, row.event.expires_in) = (routing_key, expires_in);
+        let payload = row.take_payload();
+        Message::of(&row, payload, &config.routing)
     };
     // Today's route may have no routing key for an old event, and a replay needs none.
     let made = of(event.routing_key.clone()).or_else(|_| of(Some(String::new())));
@@ -126,10 +119,8 @@ mod tests {
         let config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
         let mut window = Window::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
-            (
-                Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") },
-                Ok(Payload::Stored(vec![])),
-            )
+            let event = Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") };
+            Row { payload: crate::event::Payload::Stored(vec![]), ..event.into() }
         })));
         let ready = |window: &mut Window| {
             let ready = window.ready(&Replay::to("q"), &config, &["held".into()].into(), Duration::ZERO);

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use postgres::fallible_iterator::FallibleIterator;
-use postgres::{Client, Row, SimpleQueryMessage};
+use postgres::{Client, SimpleQueryMessage};
 
 use crate::clock;
 use crate::error::{Error, Kind, Result};
@@ -11,10 +11,11 @@ use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::RENUMBER;
+use crate::row::Row;
 use crate::settings::Settings;
 
 use super::batch::{Area, Left, Wanted};
-use super::fetch::{self, Fetched};
+use super::fetch;
 use super::order::Locked;
 use super::search::{Ask, BARRED_MAX, SPAN_ROWS};
 
@@ -27,7 +28,7 @@ pub(super) struct Asker<'a> {
     config: &'a Settings,
     wanted: &'a Wanted,
     /// Rows that were fetched together with their locks.
-    fetched: Vec<Fetched>,
+    fetched: Vec<Row>,
     /// The server's own error, if the last query failed.
     pub(super) failed: Option<postgres::Error>,
     /// Whether a fetch was refused, because rows share an id.
@@ -68,19 +69,13 @@ impl Ask for Asker<'_> {
         let share = self.config.batch_bytes / rows_max.max(1);
         let along = sql::claim::ALONG.replace("{share}", &share.to_string());
         let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());
-        let rows = self.lock_within(&along, area, rows_max, |row| {
+        let mut fetched = Vec::new();
+        let locked = self.lock_within(&along, area, rows_max, |row| {
             let locked = read_locked(row)?;
-            let fetched = (locked.bytes <= bigint(share)).then(|| read_fetched(row));
-            Ok((locked, fetched.transpose()?))
+            fetched.extend((locked.bytes <= bigint(share)).then(|| read_fetched(row)).transpose()?);
+            Ok(locked)
         })?;
-        let mut locked = Vec::with_capacity(rows.len());
-        self.fetched = rows
-            .into_iter()
-            .filter_map(|(row, fetched)| {
-                locked.push(row);
-                fetched
-            })
-            .collect();
+        self.fetched = fetched;
         Ok(locked)
     }
 
@@ -92,20 +87,20 @@ impl Ask for Asker<'_> {
         })
     }
 
-    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
+    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
         if let Some(id) = self.twins(ids)?.first() {
             self.met_twins = true;
             let what = format!("{WHAT} failed: several unfinished rows have the id {id}");
             return Err(Error::new(Kind::Configuration, what).with_remedy(RENUMBER));
         }
         let mut rows = std::mem::take(&mut self.fetched);
-        rows.retain(|it| ids.binary_search(&it.event.id).is_ok());
+        rows.retain(|it| ids.binary_search(&it.id).is_ok());
         if rows.len() < ids.len() {
-            let known: HashSet<i64> = rows.iter().map(|it| it.event.id).collect();
+            let known: HashSet<i64> = rows.iter().map(|it| it.id).collect();
             let ids: Vec<&i64> = ids.iter().filter(|id| !known.contains(id)).collect();
             rows.extend(self.query(sql::claim::FETCH, values![ids], fetch::reader())?);
         }
-        rows.sort_unstable_by_key(|it| it.event.id);
+        rows.sort_unstable_by_key(|it| it.id);
         Ok(rows)
     }
 
@@ -166,7 +161,7 @@ impl<'a> Asker<'a> {
         outer: &str,
         area: &Area,
         rows_max: usize,
-        read: impl FnMut(&Row) -> Queried<T>,
+        read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
         let skipped = &self.wanted.passed_over.rows;
         let (lock, values) = match area {
@@ -192,7 +187,7 @@ impl<'a> Asker<'a> {
         &mut self,
         sql: &str,
         own: Values<'_>,
-        mut read: impl FnMut(&Row) -> Queried<T>,
+        mut read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
         let drain_age = seconds(clock::since(self.wanted.drain_began));
         let values = own.or(&values![drain_age, min_age = self.min_age()]).or(&claim_values(self.config));
@@ -220,7 +215,7 @@ impl<'a> Asker<'a> {
 }
 
 /// Reads the rows of one statement that locks.
-pub(super) fn locked_reader() -> impl FnMut(&Row) -> Queried<Locked> {
+pub(super) fn locked_reader() -> impl FnMut(&postgres::Row) -> Queried<Locked> {
     columns!(Columns: id, bytes, key);
     let mut columns = None;
     move |row| {

@@ -1,11 +1,10 @@
 //! What a claim is asked for, and what it brings. No I/O.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Instant;
 
 use crate::error::Error;
-use crate::event::{Event, Payload};
+use crate::row::{Identity, Row};
 
 use super::order::Chain;
 
@@ -77,19 +76,11 @@ impl PassedOver {
     }
 }
 
-/// Which event a row holds: the number that the part `identity` makes of it. Row ids are given out again after a restore or
-/// a failover, so whatever is remembered of a row beyond its claim is remembered with this.
-pub(crate) type Identity = i64;
-
 /// What a claim took, and what it learned on the way.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Batch {
     /// In id order.
-    pub(crate) events: Vec<(Event, Payload)>,
-    /// By row, for all events.
-    pub(crate) identities: Arc<HashMap<i64, Identity>>,
-    /// The events whose values cannot be read, by row, and why.
-    pub(crate) unreadable: HashMap<i64, String>,
+    pub(crate) events: Vec<Row>,
     /// See [`PassedOver::drop_stale`].
     pub(crate) stale: HashMap<i64, Identity>,
     /// The events that have a key.

@@ -1,28 +1,15 @@
-//! From a fetched row to an event.
-//!
-//! To claim another column:
-//! 1. Select it in the part `fetched`, and name it in `backlog`, `events` and `in_doubt` of `sql/claim.sql`.
-//! 2. Read it here into `Fetched`, which `unreadable.rs` also makes. `Event` is public and cannot gain a field.
-//! 3. Pass it on as `identity` is: through `Search::found` into the `Batch` that `Flight::new` gets.
-//!
-//! A column that the table lacks also needs a file in `sql/schema` and a line in `table/shape.rs`.
+//! Reads what the SQL part `fetched` selects. `docs/development.md` says how to add a column.
 
-use std::time::Duration;
+use std::fmt::Display;
+use std::time::{Duration, SystemTime};
 
-use postgres::Row;
 use postgres::row::RowIndex;
 use postgres::types::{FromSql, Type};
 
 use crate::event::{Event, Headers, Payload};
 use crate::outbox::sql::columns;
-
-use super::batch::Identity;
-
-pub(crate) struct Fetched {
-    pub(crate) event: Event,
-    pub(crate) payload: Payload,
-    pub(crate) identity: Identity,
-}
+use crate::outbox::table::Queried;
+use crate::row::Row;
 
 columns!(Columns:
     id, event_id, event_type, ordering_key, headers_length, headers, exchange, routing_key, created_at,
@@ -30,12 +17,12 @@ columns!(Columns:
 );
 
 /// Reads the rows of one statement that selects `{fetched}`.
-pub(crate) fn reader() -> impl FnMut(&Row) -> Result<Fetched, postgres::Error> {
+pub(crate) fn reader() -> impl FnMut(&postgres::Row) -> Queried<Row> {
     let mut columns = None;
     move |row| read(row, columns.get_or_insert_with(|| Columns::of(row)))
 }
 
-fn read(row: &Row, at: &Columns) -> Result<Fetched, postgres::Error> {
+fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
     let headers: Option<String> = row.try_get(at.headers)?;
     let headers = match (headers, row.try_get::<_, Option<i32>>(at.headers_length)?) {
         (Some(json), _) => Headers::Json(json),
@@ -48,6 +35,8 @@ fn read(row: &Row, at: &Columns) -> Result<Fetched, postgres::Error> {
         (None, Some(length)) => Payload::TooLarge(usize::try_from(length).unwrap_or(0)),
         (None, None) => Payload::Missing,
     };
+    let created_at: Option<SystemTime> = row.try_get(at.created_at)?;
+    let created_at = created_at.and_then(|it| it.duration_since(SystemTime::UNIX_EPOCH).ok());
     let event = Event {
         id: row.try_get(at.id)?,
         event_id: row.try_get(at.event_id)?,
@@ -56,9 +45,7 @@ fn read(row: &Row, at: &Columns) -> Result<Fetched, postgres::Error> {
         headers,
         exchange: row.try_get(at.exchange)?,
         routing_key: row.try_get(at.routing_key)?,
-        created_at: row
-            .try_get::<_, Option<i64>>(at.created_at)?
-            .and_then(|seconds| u64::try_from(seconds).ok()),
+        created_at: created_at.map(|it| it.as_secs()),
         expires_in: row
             .try_get::<_, Option<i64>>(at.expires_in_ms)?
             .map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
@@ -68,14 +55,12 @@ fn read(row: &Row, at: &Columns) -> Result<Fetched, postgres::Error> {
         last_error: lossy(row, at.last_error)?,
         last_backoff: Duration::try_from_secs_f64(row.try_get(at.last_backoff)?).unwrap_or_default(),
     };
-    Ok(Fetched { event, payload, identity: row.try_get(at.identity)? })
+    let created_at_us = created_at.and_then(|it| it.as_micros().try_into().ok());
+    Ok(Row { event, payload, created_at_us, identity: row.try_get(at.identity)?, unreadable: None })
 }
 
 /// A text that comes as bytes, because the server may have cut it within a character.
-pub(super) fn lossy(
-    row: &Row,
-    column: impl RowIndex + std::fmt::Display,
-) -> Result<Option<String>, postgres::Error> {
+pub(super) fn lossy(row: &postgres::Row, column: impl RowIndex + Display) -> Queried<Option<String>> {
     Ok(row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 

@@ -1,7 +1,5 @@
 //! An open claim: its session, whose transaction holds the row locks.
 
-use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::Result;
@@ -9,8 +7,7 @@ use crate::outbox::Ready;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::Pending;
 use crate::outbox::sql::{self, Run, values};
-
-use super::batch::{Batch, Identity};
+use crate::row::{Identity, Row};
 
 /// Between two signs of life on a claim's session. A lost claim is noticed this soon.
 const TOUCH: Duration = Duration::from_secs(1);
@@ -37,7 +34,7 @@ pub struct Claim {
     pub(in crate::outbox) ready: Ready,
     /// Just after its rows were locked.
     pub(in crate::outbox) claimed: Instant,
-    pub(in crate::outbox) identities: Arc<HashMap<i64, Identity>>,
+    pub(in crate::outbox) rows: Vec<(i64, Identity)>,
     touched: Instant,
     /// The answer to a sign of life, and when it came.
     touching: Option<Pending<(Hold, Instant)>>,
@@ -50,9 +47,9 @@ impl std::fmt::Debug for Claim {
 }
 
 impl Claim {
-    pub(super) fn new(ready: Ready, batch: &Batch) -> Self {
-        let now = Instant::now();
-        Self { ready, claimed: now, identities: Arc::clone(&batch.identities), touched: now, touching: None }
+    pub(super) fn new(ready: Ready, rows: &[Row]) -> Self {
+        let (now, rows) = (Instant::now(), rows.iter().map(|it| (it.id, it.identity)).collect());
+        Self { ready, claimed: now, rows, touched: now, touching: None }
     }
 
     /// Frees the rows at once, unchanged.

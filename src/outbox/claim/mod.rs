@@ -42,7 +42,7 @@ impl Outbox {
         if batch.more_after.is_some() {
             self.open_spares();
         }
-        let mut claim = Claim::new(ready, &batch);
+        let mut claim = Claim::new(ready, &batch.events);
         match wanted.trial {
             Trial::Sample(error) if !claim.takes_any_confirm()? => return Err(error),
             Trial::Sample(_) | Trial::Probe => claim.probe()?,

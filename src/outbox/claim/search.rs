@@ -1,13 +1,12 @@
 //! Finding rows for a claim where the first try does not do: rows over the byte bound, and keys that are held back.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use crate::error::{Error, Kind, Result};
+use crate::row::Row;
 use crate::settings::Settings;
 
 use super::batch::{Area, Batch, Left, Wanted};
-use super::fetch::Fetched;
 use super::order::{Locked, Ours};
 
 /// Most keys that a walk leaves out. Rows of further keys are locked, found not to be ours, and given back.
@@ -34,7 +33,7 @@ pub(crate) trait Ask {
     /// The first unfinished rows of each key, one more than are locked: the key's place, and the row's id.
     fn order(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches locked rows. Both lists are in id order.
-    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>>;
+    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
     /// Why these events were not taken.
     fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
     /// How far a walk may skip ahead from `last`; none at the table's end.
@@ -101,13 +100,12 @@ impl Search {
     }
 
     /// The batch of these events.
-    pub(super) fn found(mut self, ask: &mut impl Ask, ours: Ours, fetched: Vec<Fetched>) -> Result<Batch> {
+    pub(super) fn found(mut self, ask: &mut impl Ask, ours: Ours, fetched: Vec<Row>) -> Result<Batch> {
         if fetched.len() != ours.ids.len() {
             let text = format!("claiming events fetched {} of {} locked rows", fetched.len(), ours.ids.len());
             return Err(Error::new(Kind::Internal, text));
         }
-        self.batch.identities = Arc::new(fetched.iter().map(|it| (it.event.id, it.identity)).collect());
-        self.batch.events = fetched.into_iter().map(|it| (it.event, it.payload)).collect();
+        self.batch.events = fetched;
         self.batch.barred.extend(ours.barred);
         self.explain_left(ask)?;
         Ok(Batch { chains: ours.chains, withheld: ours.withheld, ..self.batch })
@@ -140,7 +138,7 @@ impl Search {
     /// Stage 1 tells its callers why their events were not taken.
     fn explain_left(&mut self, ask: &mut impl Ask) -> Result<()> {
         let Area::Events(event_ids) = &self.area else { return Ok(()) };
-        let taken: HashSet<&String> = self.batch.events.iter().map(|(event, _)| &event.event_id).collect();
+        let taken: HashSet<&String> = self.batch.events.iter().map(|event| &event.event_id).collect();
         let others: Vec<String> = event_ids.iter().filter(|id| !taken.contains(id)).cloned().collect();
         if !others.is_empty() {
             self.batch.left = ask.left(&others)?;

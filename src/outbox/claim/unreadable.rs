@@ -7,15 +7,16 @@ use std::error::Error as _;
 use std::str::Utf8Error;
 
 use crate::error::{Error, Result};
-use crate::event::{Event, Payload};
+use crate::event::Event;
 use crate::last_error::RESENT;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
+use crate::row::Row;
 
 use super::ask::{Asker, locked_reader};
 use super::batch::{Area, Batch, Left};
-use super::fetch::{self, Fetched, lossy};
+use super::fetch::{self, lossy};
 use super::order::Locked;
 use super::search::{Ask, Search};
 
@@ -29,9 +30,7 @@ pub(super) fn take_again(mut asker: Asker<'_>, mut search: Search, error: Error)
     }
     asker.rollback()?;
     search.rows_max = search.rows_max.min(ROWS_MAX);
-    let mut careful = Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() };
-    let batch = super::take(&mut careful, search)?;
-    Ok(Batch { unreadable: careful.unreadable, ..batch })
+    super::take(&mut Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() }, search)
 }
 
 /// The reason for `last_error`, if the last query failed over a value.
@@ -134,7 +133,7 @@ impl Ask for Careful<'_> {
         self.asker.order(keys, locked)
     }
 
-    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
+    fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
         let (mut bad, rest): (Vec<i64>, Vec<i64>) =
             ids.iter().partition(|id| self.unreadable.contains_key(id));
         let (mut rows, failed) = self.in_halves(&rest, |asker, ids| asker.fetch(ids))?;
@@ -148,7 +147,8 @@ impl Ask for Careful<'_> {
             rows.extend(read);
             bad = failed.into_iter().map(|(id, _)| id).collect();
         }
-        rows.sort_by_key(|it| it.event.id);
+        rows.iter_mut().for_each(|it| it.unreadable = self.unreadable.remove(&it.id));
+        rows.sort_by_key(|it| it.id);
         self.asker.execute(sql::settle::LIMITS)?;
         Ok(rows)
     }
@@ -167,24 +167,19 @@ impl Ask for Careful<'_> {
     }
 }
 
-/// The lost text may have told of an earlier copy, so these go as possible duplicates. the part `confirmed` knows the note.
-fn without_last_error(asker: &mut Asker<'_>, ids: &[i64]) -> Result<Vec<Fetched>> {
+/// The lost text may have told of an earlier copy, so these go as possible duplicates. The part `confirmed` knows the note.
+fn without_last_error(asker: &mut Asker<'_>, ids: &[i64]) -> Result<Vec<Row>> {
     let note = format!("{RESENT}, perhaps: last_error cannot be read");
     asker.query(sql::claim::IN_DOUBT, values![ids, note], fetch::reader())
 }
 
 /// What is needed to end and to name events whose rows cannot be fetched.
-fn remains(asker: &mut Asker<'_>, ids: &[i64], values: i32) -> Result<Vec<Fetched>> {
+fn remains(asker: &mut Asker<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
     asker.query(sql::claim::REMAINS, values![ids, values], |row| {
-        let event = Event {
-            fail_count: u32::try_from(row.try_get::<_, i32>("fail_count")?).unwrap_or(0),
-            last_error: lossy(row, "last_error")?,
-            ..Event::new(
-                row.try_get("id")?,
-                lossy(row, "event_id")?.unwrap_or_default(),
-                lossy(row, "event_type")?.unwrap_or_default(),
-            )
-        };
-        Ok(Fetched { event, payload: Payload::Missing, identity: row.try_get("identity")? })
+        let text = |column| lossy(row, column).map(Option::unwrap_or_default);
+        let mut event = Event::new(row.try_get("id")?, text("event_id")?, text("event_type")?);
+        event.fail_count = u32::try_from(row.try_get::<_, i32>("fail_count")?).unwrap_or(0);
+        event.last_error = lossy(row, "last_error")?;
+        Ok(Row { identity: row.try_get("identity")?, ..event.into() })
     })
 }

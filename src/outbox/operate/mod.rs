@@ -24,7 +24,6 @@ pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABL
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
 pub(crate) use published::Span;
-pub(crate) use refetch::Refetched;
 pub use show::{Show, Shown, Way};
 pub use standing::{Moment, Standing};
 pub(super) use trouble::read_old_snapshots;

@@ -2,16 +2,14 @@
 
 use super::query::Query;
 use crate::error::Result;
-use crate::event::{Event, Payload};
+use crate::event::Event;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, values};
+use crate::row::Row;
 
 const WHAT: &str = "fetching events to replay";
-
-/// An event with its payload, or with the reason why its row cannot be read.
-pub(crate) type Refetched = (Event, std::result::Result<Payload, &'static str>);
 
 impl Outbox {
     /// Splits rows into runs of at most so many bytes. A larger row goes alone.
@@ -35,10 +33,10 @@ impl Outbox {
     }
 
     /// Those of these rows that are still PUBLISHED, in id order. One that cannot be read is found by halving.
-    pub(crate) fn refetch(&mut self, rows: &[i64]) -> Result<Vec<Refetched>> {
+    pub(crate) fn refetch(&mut self, rows: &[i64]) -> Result<Vec<Row>> {
         match Self::of_rows(sql::replay::FETCH, rows).attempt(self)? {
             Ok(found) => (found.iter().map(|row| &row.0).map(fetch::reader()))
-                .map(|read| read.map(|it| (it.event, Ok(it.payload))).map_err(|error| failure(WHAT, &error)))
+                .map(|read| read.map_err(|error| failure(WHAT, &error)))
                 .collect(),
             Err(_) if rows.len() > 1 => {
                 let (first, second) = rows.split_at(rows.len() / 2);
@@ -47,7 +45,8 @@ impl Outbox {
             Err(bad) => Ok(Vec::from_iter(self.listed(rows)?.into_iter().map(|it| {
                 // Cut as in `{fetched}`.
                 let ordering_key = it.ordering_key.map(|key| key.chars().take(256).collect());
-                (Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) }, Err(bad.why))
+                let event = Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) };
+                Row { unreadable: Some(format!("its row cannot be read: {}", bad.why)), ..event.into() }
             }))),
         }
     }

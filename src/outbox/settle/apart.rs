@@ -1,15 +1,15 @@
 //! Settling a claim when the table refuses some of its rows, by an error or silently.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::time::Instant;
 
 use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result};
 use crate::event::Tally;
-use crate::outbox::Identity;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Run, Values, integer, values};
 use crate::policy::{self, Settlement};
+use crate::row::Identity;
 
 use super::halves::{Before, SETTLE_MAX};
 use super::{Settle, WHAT};
@@ -53,7 +53,7 @@ impl Settle<'_> {
         &mut self,
         settlements: Vec<(i64, Settlement)>,
         claimed: Instant,
-        identities: &HashMap<i64, Identity>,
+        rows: Vec<(i64, Identity)>,
         why: Error,
     ) -> Result<Settled> {
         let before = if self.began.elapsed() > SETTLE_MAX / 2 { Before::Hanging } else { Before::Refused };
@@ -62,7 +62,7 @@ impl Settle<'_> {
             return Err(if why.is_transient() { why } else { lost });
         }
         self.execute(sql::claim::BEGIN)?;
-        let (ids, identities): (Vec<i64>, Vec<Identity>) = identities.iter().unzip();
+        let (ids, identities): (Vec<i64>, Vec<Identity>) = rows.into_iter().unzip();
         let age = claimed.elapsed().as_secs_f64();
         let ours = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
         let is_ours = |(id, it): &(i64, Settlement)| *it == Settlement::Released || ours.contains(id);

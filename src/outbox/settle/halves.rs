@@ -127,7 +127,7 @@ impl Claim {
     /// Whether the table lets any of a sample of rows become PUBLISHED. Nothing of the trial stays.
     pub(crate) fn takes_any_confirm(&mut self) -> Result<bool> {
         let (statements, rows) =
-            (Arc::clone(&self.ready.statements), Vec::from_iter(self.identities.keys().copied()));
+            (Arc::clone(&self.ready.statements), Vec::from_iter(self.rows.iter().map(|it| it.0)));
         self.ready.session.call(WHAT, move |client| {
             let mut settle = Settle { client, statements: &statements, began: Instant::now() };
             settle.execute(&format!("savepoint sample; {}", sql::settle::APART))?;

@@ -7,9 +7,10 @@ use std::time::Instant;
 use crate::confirm::Receipt;
 use crate::error::Result;
 use crate::last_error::{RESENT, RETRIED};
+use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, values};
-use crate::outbox::{Identity, Outbox};
 use crate::policy::Settlement;
+use crate::row::Identity;
 
 use super::Settle;
 use super::apart::Unsettled;

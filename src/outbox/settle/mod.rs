@@ -31,14 +31,14 @@ pub(crate) struct Settling {
 impl Claim {
     /// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
     pub(crate) fn begin_settle(self, settlements: Vec<(i64, Settlement)>) -> Settling {
-        let Self { mut ready, claimed, identities, .. } = self;
+        let Self { mut ready, claimed, rows, .. } = self;
         let statements = Arc::clone(&ready.statements);
         let result = ready.session.start(WHAT, move |client| {
             let mut settle = Settle { client, statements: &statements, began: Instant::now() };
             // A trigger or a constraint may refuse one row. The others are then written without it.
             let settled = settle
                 .together(&settlements)
-                .or_else(|why| settle.apart(settlements, claimed, &identities, why))
+                .or_else(|why| settle.apart(settlements, claimed, rows, why))
                 // The result may not be looked at for a while, and the locks must not stay until then.
                 .inspect_err(|_| drop(settle.execute("rollback")))?;
             Ok((settled, settle.began.elapsed()))

@@ -153,7 +153,7 @@ impl<'y> Table<'y> {
             self.rest(session);
             return Ok((None, batch));
         }
-        let rows = batch.events.iter().map(|(event, _)| event.id).collect();
+        let rows = batch.events.iter().map(|event| event.id).collect();
         Ok((Some(Claim { session, touched: clock::now(), rows }), batch))
     }
 

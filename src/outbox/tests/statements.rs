@@ -7,10 +7,10 @@ use crate::event::Payload;
 
 use super::rows::{Row, Rows, event_id, micros};
 use super::sessions::Wire;
-use crate::outbox::claim::fetch::Fetched;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::search::{Ask, SPAN_ROWS};
 use crate::outbox::{Area, Left, PassedOver, Wanted};
+use crate::row::Row as Fetched;
 
 pub(super) struct Asker<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
@@ -130,9 +130,9 @@ impl Ask for Asker<'_, '_> {
         self.ask(|rows| {
             let rows = ids.iter().filter_map(|id| rows.get(*id).map(|it| (it, rows.now)));
             rows.map(|(it, now)| Fetched {
-                event: it.event(config, now),
                 payload: Payload::Stored(vec![b' '; it.bytes]),
                 identity: it.id,
+                ..it.event(config, now).into()
             })
             .collect()
         })
@@ -160,7 +160,7 @@ impl Ask for Asker<'_, '_> {
 
     fn skip(&mut self, last: i64) -> Result<Option<i64>> {
         let (config, drain_age) = (&self.wire.config, micros(clock::since(self.wanted.drain_began)));
-        let PassedOver { rows: passed_over, free } = &self.wanted.passed_over;
+        let PassedOver { rows: passed_over, free, .. } = &self.wanted.passed_over;
         self.ask(|rows| {
             assert!(rows.rows.len() < usize::try_from(SPAN_ROWS).unwrap());
             let is_head = |it: &&Row| {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::config::Config;
 use crate::error::Result;
-use crate::event::{Event, Payload};
+use crate::event::Event;
 use crate::message::Message;
 use crate::outbox::{Area, Claim, Outbox, Wanted};
 use crate::policy::{Settlement, decide, end_unsent};
+use crate::row::Row;
 use crate::settings::Settings;
 
 use crate::relay::walk::START;
@@ -84,13 +85,12 @@ pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<Preview> {
     let (mut after, mut barred) = (START, Vec::new());
     for look in 0..LOOKS_MAX {
         let area = Area::Walk { after, fresh: look == 0, barred: barred.clone() };
-        let (claim, mut batch) = outbox.claim_batch(Wanted::new(area, limit, std::time::Instant::now()))?;
+        let (claim, batch) = outbox.claim_batch(Wanted::new(area, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;
         barred.extend(batch.barred);
-        for (event, payload) in batch.events {
-            let plan =
-                batch.unreadable.remove(&event.id).map_or_else(|| plan(&event, payload, config), Plan::Dead);
-            let Event { id, event_id, event_type, ordering_key, .. } = event;
+        for mut row in batch.events {
+            let plan = plan(&mut row, config);
+            let Event { id, event_id, event_type, ordering_key, .. } = row.event;
             seen.events.push(Previewed { id, event_id, event_type, ordering_key, plan });
         }
         match batch.more_after {
@@ -108,7 +108,8 @@ pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<Preview> {
     Ok(seen)
 }
 
-fn plan(event: &Event, payload: Payload, config: &Settings) -> Plan {
+fn plan(event: &mut Row, config: &Settings) -> Plan {
+    let payload = event.take_payload();
     let unsent = match (end_unsent(event, config), Message::of(event, payload, &config.routing)) {
         (Some(ended), _) => ended,
         (None, Err(attempt)) => decide(event, attempt.outcome, config),

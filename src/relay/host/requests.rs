@@ -145,7 +145,7 @@ impl Cursor for Requests {
 
     fn saw(&mut self, _: &Area, batch: &Batch, _: Duration) {
         self.look_again(batch.unasked.iter().cloned());
-        for (event, _) in &batch.events {
+        for event in &batch.events {
             if let Some(open) = self.open.get_mut(&event.event_id) {
                 open.claimed.clone_from(&event.ordering_key);
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::confirm::{Ledger, Verdict};
-use crate::event::Payload;
+use crate::row::Row;
 use crate::settings::Settings;
 use crate::testing::simulated::set_clock;
 
@@ -20,11 +20,7 @@ fn receipt() -> Receipt {
 
 fn batch(row: i64, identity: Identity, last_error: Option<&str>) -> Batch {
     let event = Event { last_error: last_error.map(Into::into), ..Event::new(row, "01", "t") };
-    Batch {
-        events: vec![(event, Payload::Missing)],
-        identities: Arc::new([(row, identity)].into()),
-        ..Batch::default()
-    }
+    Batch { events: vec![Row { identity, ..event.into() }], ..Batch::default() }
 }
 
 /// A claim of one row, whose identity is its id.
@@ -50,7 +46,7 @@ fn owing(count: i64) -> Owed {
 
 fn lose(owed: &mut Owed, batch: &Batch) {
     let mut rows = ClaimedRows::of(batch, clock::now());
-    owed.settling(1, &mut rows, &[(batch.events[0].0.id, Settlement::Published(receipt()))]);
+    owed.settling(1, &mut rows, &[(batch.events[0].id, Settlement::Published(receipt()))]);
     owed.keep_confirms_of_lost(&rows);
 }
 
@@ -190,10 +186,9 @@ fn too_many_rows_put_off_are_trouble_until_they_are_due_again() {
 
 #[test]
 fn stage_1_leaves_a_row_and_its_followers_to_the_lost_claim_that_is_still_sending_it() {
-    let event = |id, key: &str| {
-        (Event { ordering_key: Some(key.into()), ..Event::new(id, "01", "t") }, Payload::Missing)
-    };
+    let event =
+        |id, key: &str| Row::from(Event { ordering_key: Some(key.into()), ..Event::new(id, "01", "t") });
     let mut batch = Batch { events: vec![event(1, "a"), event(2, "a"), event(3, "b")], ..Batch::default() };
     owing(0).leave_out_sent(&mut batch, |row| row == 1);
-    assert_eq!((batch.events, batch.left.len()), (vec![event(3, "b")], 2));
+    assert_eq!((batch.events[0].id, batch.left.len()), (3, 2));
 }

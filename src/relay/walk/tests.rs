@@ -3,7 +3,7 @@
 mod simulation;
 
 use super::*;
-use crate::event::{Event, Payload};
+use crate::event::Event;
 use crate::outbox::Chain;
 
 /// No walk takes that long.
@@ -39,7 +39,7 @@ fn held(key: &str) -> Vec<(String, Remaining)> {
 fn sight(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
     let mut batch = Batch { more_after, ..Batch::default() };
     if let Some((first, keys)) = claimed {
-        batch.events.push((Event::new(first, "01", "t"), Payload::Missing));
+        batch.events.push(Event::new(first, "01", "t").into());
         batch.chains.extend(strings(keys).into_iter().map(|key| Chain { key, ids: Vec::new(), more: false }));
     }
     batch

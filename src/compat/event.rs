@@ -1,13 +1,15 @@
-//! Claim and settle in the public form that hosts may rely on. The relay itself uses `claim/` and `settle/`.
+//! Claiming, deciding and settling in their released form, on [`Event`]. The relay itself works on [`Row`].
 
 use std::time::{Duration, Instant};
 
+use crate::config::Retry;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
-use crate::event::{Event, Payload};
-use crate::policy::Settlement;
-
-use super::{Area, Batch, Chain, Claim, Left, Outbox, Settled, Wanted, confirms};
+use crate::event::{Event, Outcome, Payload};
+use crate::outbox::{Area, Batch, Chain, Claim, Left, Outbox, Settled, Wanted, confirms};
+use crate::policy::{self, Settlement};
+use crate::row::Row;
+use crate::settings::Settings;
 
 /// Where a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +66,16 @@ pub struct LostClaim {
     pub confirmed: Vec<(i64, Receipt)>,
 }
 
+/// What an outcome makes of its event.
+pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
+    policy::decide(&Row::from(event.clone()), outcome, &retry.over(Settings::defaults()))
+}
+
+/// The settlement of an event that must not be sent.
+pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
+    policy::end_unsent(&Row::from(event.clone()), &retry.over(Settings::defaults()))
+}
+
 impl Outbox {
     /// Claims due events, up to `batch_rows` and `batch_bytes`. A single event over `batch_bytes` is claimed alone.
     /// Events that were tried within the last `drain_age` are left for the next drain.
@@ -80,6 +92,7 @@ impl Outbox {
         };
         let (claim, batch) = self.claim_batch(Wanted::new(area, self.config.batch_rows, began))?;
         let Batch { events, chains, withheld, barred, unasked, left, more_after, .. } = batch;
+        let events = events.into_iter().map(|row| (row.event, row.payload)).collect();
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
         Ok(Look { claimed, barred, unasked, left, more_after })
     }
@@ -123,7 +136,7 @@ impl std::fmt::Display for Suggestion {
     }
 }
 
-impl super::Inspector {
+impl crate::outbox::Inspector {
     /// As [`advice`](crate::outbox::advice), in parts.
     ///
     /// # Errors
