@@ -25,20 +25,39 @@ select
 from unnest(array['select', 'insert', 'update']) as privilege
 
 -- name: purge
--- Forgets some of what was received long ago.
--- Looks through the table. Locks: the rows that it deletes; passes over those that are locked.
+-- Deletes some old rows. A ctid repeats among partitions, so it names a row only together with the tableoid.
+-- Scans the table, unless rows are named. Locks: the rows that it deletes; skips those that are locked.
 -- $before timestamptz
 -- $rows_max int8
-delete from event_inbox
-where ctid = any(
-    array(
-        select ctid
-        from event_inbox
-        where received_at < $before
-        limit $rows_max
-        for update skip locked
-    )
+-- $consumer text: with the event ids, only these rows; null for any
+-- $event_ids text[]
+with free as materialized (
+    select tableoid as part, ctid as place
+    from event_inbox
+    where received_at < $before and ($consumer is null or (consumer = $consumer and event_id = any($event_ids)))
+    limit $rows_max
+    for update skip locked
 )
+delete from event_inbox
+where ctid = any(array(select place from free)) and (tableoid, ctid) in (select part, place from free)
+
+-- name: old
+-- The next old rows, by consumer. A purge needs this order to get past rows that it cannot delete.
+-- Index: primary key. Locks: none.
+-- $before timestamptz
+-- $rows_max int8
+-- $consumer text: with the event id, the row to begin after
+-- $event_id text
+select consumer::text, array_agg(event_id::text order by event_id) as event_ids
+from (
+    select consumer, event_id
+    from event_inbox
+    where received_at < $before and (consumer, event_id) > ($consumer, $event_id)
+    order by consumer, event_id
+    limit $rows_max
+) as page
+group by page.consumer
+order by page.consumer
 
 -- name: purge_record
 -- Records that rows before a time are about to be purged.

@@ -198,6 +198,10 @@ changed as (
 )
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
+-- name: check_at_once
+-- Makes a deferred foreign key fail the delete itself, and not its commit.
+set constraints all immediate
+
 -- name: purge
 -- Deletes finished rows.
 -- Index: primary key. Locks: the rows. A locked row is passed over.

@@ -33,10 +33,14 @@ use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
-use super::connect::failure::failure;
+use super::bisect::Bisect;
+use super::connect::failure::{failure, is_vetoed};
 use super::connect::session::Opening;
-use super::sql::{self, Run, schema, values};
+use super::sql::{self, Run, bigint, schema, values};
 
+type Answer<T> = std::result::Result<T, postgres::Error>;
+
+const PURGING: &str = "purging event_inbox";
 const INIT: &str = "create it with: outboxd init --inbox";
 
 /// The most rows that one transaction of a purge deletes.
@@ -85,8 +89,9 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// Deletes up to `limit` rows that are older than `older_than`, and returns their number.
 ///
 /// A copy that arrives after its row is gone is handled again, so leave more time than a message can take: its time in
-/// queues, and a `retry` of published events by hand. Works in transactions of 1,000 rows, and passes over rows that
-/// someone else holds. It needs `select`, `delete` and `update` on the table, and is the same for all consumers.
+/// queues, and a `retry` of published events by hand. Works in transactions of 1,000 rows, and skips rows that are locked,
+/// or that a foreign key or a trigger protects. It needs `select`, `delete` and `update` on the table, and is the
+/// same for all consumers.
 ///
 /// It records its age in `event_inbox_purged`, so that an [audit](super::Outbox::audit) does not call these events missing.
 /// That needs `select`, `insert` and `update` there. Without them, or without that table, it still purges.
@@ -94,27 +99,51 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// # Errors
 /// The database's; what was deleted by then stays deleted.
 pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u64> {
-    let before = record_purge(client, older_than).map_err(|error| failure("purging event_inbox", &error))?;
-    let mut purged = 0;
+    let purged = record_purge(client, older_than).and_then(|before| delete_old(client, before, limit));
+    purged.map_err(|error| with_inbox_remedy(failure(PURGING, &error), &error, INIT))
+}
+
+fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Answer<u64> {
+    let (mut purged, consumer, event_ids) = (0, None::<&str>, None::<&[String]>);
     while purged < limit {
         let batch = BATCH.min(limit - purged);
-        let rows = i64::try_from(batch).unwrap_or(i64::MAX);
-        let deleted = client
-            .changed(sql::inbox::PURGE, values![before, rows_max = &rows])
-            .map_err(|error| with_inbox_remedy(failure("purging event_inbox", &error), &error, INIT))?;
-        purged += deleted;
-        if deleted < batch {
-            break;
+        match client
+            .changed(sql::inbox::PURGE, values![before, rows_max = bigint(batch), consumer, event_ids])
+        {
+            Err(error) if is_vetoed(&error) => {
+                log::warn!("{}", failure(PURGING, &error).after("some rows are kept"));
+                return Ok(purged + delete_unprotected(client, before, limit - purged)?);
+            }
+            Ok(deleted) if deleted < batch => return Ok(purged + deleted),
+            deleted => purged += deleted?,
         }
     }
     Ok(purged)
 }
 
+/// Goes along the primary key, which is slower than a scan but meets each protected row only once.
+fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Answer<u64> {
+    let (mut purged, mut consumer, mut event_id) = (0, String::new(), String::new());
+    loop {
+        let rows_max = bigint(BATCH.min(limit - purged));
+        let page = client.rows(sql::inbox::OLD, values![before, rows_max, consumer, event_id])?;
+        let Some(first) = page.first() else { return Ok(purged) };
+        let old: Vec<String> = first.try_get("event_ids")?;
+        (consumer, event_id) = (first.try_get("consumer")?, old.last().cloned().unwrap_or_default());
+        let mut parts = Bisect::new(&old);
+        while let Some(event_ids) = parts.next() {
+            match client
+                .changed(sql::inbox::PURGE, values![before, rows_max, consumer = &consumer, event_ids])
+            {
+                Err(error) if is_vetoed(&error) => _ = parts.split(event_ids),
+                deleted => purged += deleted?,
+            }
+        }
+    }
+}
+
 /// Returns the time before which rows go. It is recorded first, because the purge may die at any point.
-fn record_purge(
-    client: &mut Client,
-    older_than: Duration,
-) -> std::result::Result<SystemTime, postgres::Error> {
+fn record_purge(client: &mut Client, older_than: Duration) -> Answer<SystemTime> {
     let age = older_than.min(AGE_MAX).as_secs_f64();
     let state = client.row(sql::inbox::STATE, values![age])?;
     let before: SystemTime = state.try_get("moment")?;

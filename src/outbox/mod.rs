@@ -16,6 +16,7 @@
 //! [`Relay`](crate::relay::Relay::outbox) lends its own.
 
 mod append;
+mod bisect;
 mod claim;
 mod connect;
 mod ids;

@@ -146,8 +146,7 @@ impl Performed<'_> {
         let (changes, dry_run) = (&self.changes, self.asked.get_flag("dry-run"));
         let would = if dry_run { "would have " } else { "" };
         print::line(format_args!("{would}{} {}", self.verb.done, events(self.count())));
-        let kept =
-            "the table kept them as they were (a trigger, a rule, a damaged value, or an id that rows share)";
+        let kept = "the table kept them as they were (a foreign key, a trigger, a rule, a damaged value, or an id that rows share)";
         for (count, why) in [(changes.being_sent(), self.verb.locked), (changes.kept, kept)] {
             if count > 0 && !dry_run {
                 print::line(format_args!("left {}: {why}", events(count)));

@@ -152,6 +152,11 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     }
 }
 
+/// Whether a constraint, or an exception that a trigger raised, stopped the statement.
+pub(crate) fn is_vetoed(error: &postgres::Error) -> bool {
+    error.code().is_some_and(|it| it.code().starts_with("23") || *it == SqlState::RAISE_EXCEPTION)
+}
+
 /// Whether a published table refuses every update because of its replica identity.
 pub(crate) fn lacks_replica_identity(db: &DbError) -> bool {
     db.routine() == Some(REPLICA_IDENTITY_CHECK)

@@ -9,6 +9,7 @@ use super::walk::{Cursor, Selection};
 use crate::error::{Error, Kind, Result};
 use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
+use crate::outbox::bisect::Bisect;
 use crate::outbox::sql::{self, bigint, seconds, values};
 
 /// Most examples that a report holds.
@@ -92,7 +93,7 @@ pub struct Changes {
     pub changed: u64,
     /// Left, because their deadline has passed and no new one was given.
     pub overdue: u64,
-    /// Left unchanged because of a trigger, a rule, a damaged value, or another row with the same id.
+    /// Left unchanged because of a foreign key, a trigger, a rule, a damaged value, or another row with the same id.
     pub kept: u64,
     /// The first ten that were changed or would be, as they were.
     pub examples: Vec<Listed>,
@@ -151,7 +152,9 @@ impl Outbox {
             ..Selection::default()
         };
         let grant = Some("the role needs this, too: grant update (expired_at) on the table");
-        Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }.run(self, go_on)
+        Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }
+            .run(self, go_on)
+            .map(|it| it.0)
     }
 
     /// Makes unfinished events SKIPPED: they are never sent, and hold no others back. The time of it goes into
@@ -173,7 +176,9 @@ impl Outbox {
         let own = values![reason, skipped = SKIPPED];
         let selection =
             Selection { what: "giving events up", filter, limit: skip.limit, own, ..Selection::default() };
-        Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }.run(self, go_on)
+        Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }
+            .run(self, go_on)
+            .map(|it| it.0)
     }
 
     /// The event that blocks the filter's key, unless the filter names only other events.
@@ -187,13 +192,25 @@ impl Outbox {
     /// Deletes events that were finished long enough ago, the lowest ids first.
     ///
     /// PUBLISHED events count from `published_at`, the others from the latest of their past times. The walk ends after
-    /// 5,000 consecutive rows that were created within `finished_before`.
+    /// 5,000 consecutive rows that were created within `finished_before`. A row that a foreign key or a trigger protects is
+    /// [kept](Changes::kept), and the first such reason is logged.
     ///
     /// After each batch, `go_on` is told what was done so far, and may end it. Any number of purges may work at once.
     ///
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
     pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let (changes, why_kept) = self.purge_quietly(purge, go_on)?;
+        why_kept.inspect(|why| log::warn!("{why}"));
+        Ok(changes)
+    }
+
+    /// Also returns why the first row was kept.
+    pub(crate) fn purge_quietly(
+        &mut self,
+        purge: &Purge,
+        go_on: impl FnMut(&Changes) -> bool,
+    ) -> Result<(Changes, Option<Error>)> {
         let selection = Selection {
             what: "purging events",
             filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
@@ -211,52 +228,67 @@ impl Outbox {
 }
 
 impl Edit {
-    /// Works until the table ends, the limit is reached, or `go_on` says no.
-    fn run(&self, outbox: &mut Outbox, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let mut changes = Changes::default();
+    /// Works until the table ends, the limit is reached, or `go_on` says no. Also returns why the first row was kept.
+    fn run(
+        &self,
+        outbox: &mut Outbox,
+        mut go_on: impl FnMut(&Changes) -> bool,
+    ) -> Result<(Changes, Option<Error>)> {
+        let (mut changes, mut why_kept) = (Changes::default(), None);
         if self.selection.filter.statuses.is_empty() {
-            return Ok(changes);
+            return Ok((changes, None));
         }
         let began = outbox.now()?;
         // On no rows first: what fails here is not the fault of a row, and a dry run shows it too.
         self.query(&[], true, began, 0).rows(outbox).map_err(|error| self.with_grant(error))?;
         let mut cursor = Cursor::open(outbox, &self.selection, began)?;
-        while !cursor.is_done {
+        while !cursor.is_done() && changes.stopped_at.is_none() {
             let mut page = cursor.next(outbox)?;
             changes.matched += page.rows.len() as u64;
             changes.overdue += page.overdue.len() as u64;
             page.rows.retain(|id| !page.overdue.contains(id));
             let room = EXAMPLES.saturating_sub(changes.examples.len());
             changes.examples.extend(outbox.listed(page.rows.get(..room).unwrap_or(&page.rows))?);
-            if !self.dry_run && !page.rows.is_empty() {
-                self.change(outbox, &page.rows, began, &mut changes)?;
+            let mut parts = Bisect::new(if self.dry_run { &[] } else { &page.rows[..] });
+            while let Some(part) = parts.next() {
+                let Some(error) = self.change(outbox, part, began, &mut changes)? else { continue };
+                let Some(&row) = parts.split(part) else { continue };
+                why_kept.get_or_insert(error.after(&format!("kept row {row}")));
+                changes.kept += 1;
+                // Otherwise such rows could use up the limit of every run.
+                cursor.left += 1;
+                // A page of them takes seconds, and a relay must not wait that long.
+                if !go_on(&changes) {
+                    changes.matched -= page.rows.iter().filter(|it| **it > row).count() as u64;
+                    return Ok((Changes { stopped_at: Some(row), ..changes }, why_kept));
+                }
             }
-            if (!go_on(&changes) && !cursor.is_done) || cursor.left == 0 {
+            if (!go_on(&changes) && !cursor.is_done()) || cursor.left == 0 {
                 changes.stopped_at = cursor.after;
-                break;
             }
         }
-        Ok(changes)
+        Ok((changes, why_kept))
     }
 
-    /// Changes one batch. A row with a damaged value is found by halving, and changed without its old `last_error`.
-    fn change(&self, outbox: &mut Outbox, rows: &[i64], began: f64, changes: &mut Changes) -> Result<()> {
+    /// Changes these rows, or returns the error that one of them causes.
+    fn change(
+        &self,
+        outbox: &mut Outbox,
+        rows: &[i64],
+        began: f64,
+        changes: &mut Changes,
+    ) -> Result<Option<Error>> {
         let mut answer = self.query(rows, true, began, changes.changed).attempt(outbox)?;
-        if answer.is_err() {
-            if rows.len() > 1 {
-                let mut halves = rows.chunks(rows.len().div_ceil(2));
-                return halves.try_for_each(|half| self.change(outbox, half, began, changes));
-            }
+        if answer.is_err() && rows.len() == 1 && self.statement != sql::operate::PURGE {
+            // The damaged value may be the old `last_error`, which can go.
             answer = self.query(rows, false, began, changes.changed).attempt(outbox)?;
         }
-        // The server cannot update a row whose damaged value has to go into an index.
-        changes.kept += u64::from(answer.is_err());
-        for counts in answer.unwrap_or_default() {
+        for counts in answer.iter().flatten() {
             let changed = counts.count("changed")?;
             changes.changed += changed;
             changes.kept += counts.count("free")?.saturating_sub(changed);
         }
-        Ok(())
+        Ok(answer.err().map(|bad| bad.error))
     }
 
     fn query(&self, rows: &[i64], reads_last_error: bool, began: f64, changed: u64) -> Query {
@@ -271,7 +303,8 @@ impl Edit {
         ]
         .or(&values![reads_last_error, began, changed = bigint(changed)])
         .or(&self.selection.own);
-        Query::new(self.selection.what, self.statement, parameters).writing().by_index()
+        let query = Query::new(self.selection.what, self.statement, parameters).writing().by_index();
+        if self.statement == sql::operate::PURGE { query.deleting() } else { query }
     }
 
     fn with_grant(&self, error: Error) -> Error {

@@ -82,7 +82,7 @@ impl Outbox {
         let now = self.now()?;
         let mut cursor = Cursor::open(self, &selection, now)?;
         let mut events = Vec::new();
-        while !cursor.is_done {
+        while !cursor.is_done() {
             let page = cursor.next(self)?;
             events.extend(self.listed(&page.rows)?);
         }

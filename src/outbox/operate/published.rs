@@ -51,7 +51,7 @@ impl Outbox {
             ..Selection::default()
         };
         let mut cursor = Cursor::open(self, &selection, span.began)?;
-        while !cursor.is_done && cursor.after < Some(span.last) {
+        while !cursor.is_done() && cursor.after < Some(span.last) {
             let page = cursor.next(self)?;
             if !each(self, &page.rows, cursor.after.min(Some(span.last)))? {
                 return Ok(false);

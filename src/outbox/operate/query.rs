@@ -8,7 +8,8 @@ use postgres::types::FromSql;
 
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
-use crate::outbox::connect::failure::failure;
+use crate::outbox::bisect::Bisect;
+use crate::outbox::connect::failure::{failure, is_vetoed};
 use crate::outbox::sql::{self, Run, Values, claim_values};
 
 /// A statement with its own parameters. Those of its parts come from the outbox's configuration.
@@ -19,6 +20,7 @@ pub(super) struct Query {
     /// Statements that go before it in its transaction.
     setup: Vec<&'static str>,
     values: &'static [(&'static str, &'static str)],
+    deletes: bool,
 }
 
 /// A row of a result, read by the names of its columns.
@@ -34,7 +36,7 @@ pub(super) struct BadValue {
 impl Query {
     /// `what` says in an error what was being done.
     pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
-        Self { what, text: text.into(), parameters, setup: Vec::new(), values: &[] }
+        Self { what, text: text.into(), parameters, setup: Vec::new(), values: &[], deletes: false }
     }
 
     /// Gives values to placeholders in its shared parts.
@@ -58,6 +60,11 @@ impl Query {
         self.after(sql::session::READ_WRITE)
     }
 
+    /// Makes a row that a constraint or a trigger protects a [`BadValue`].
+    pub(super) fn deleting(self) -> Self {
+        Self { deletes: true, ..self.after(sql::operate::CHECK_AT_ONCE) }
+    }
+
     pub(super) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
         self.attempt(outbox)?.map_err(|bad| bad.error)
     }
@@ -73,27 +80,46 @@ impl Query {
         let parameters = self.parameters.or(&claim_values(&outbox.config));
         outbox.with_session(|ready| {
             let (what, text) = (self.what, ready.statements.with(&self.text, self.values));
-            let (setup, parameters) = (self.setup.clone(), parameters.clone());
+            let (setup, parameters, deletes) = (self.setup.clone(), parameters.clone(), self.deletes);
             ready.session.within_limits(what, move |client| {
                 setup.iter().try_for_each(|it| client.batch_execute(it))?;
                 match client.rows(&text, parameters) {
                     Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
                     // The COMMIT that follows rolls the failed transaction back.
-                    Err(error) => BadValue::of(what, &error).map(Err).ok_or(error),
+                    Err(error) => BadValue::of(what, &error, deletes).map(Err).ok_or(error),
                 }
             })
         })
     }
 }
 
+/// Reads these rows in their order. A row with a bad value stops no other: `instead` says what stands for it.
+pub(super) fn read_rows<T>(
+    outbox: &mut Outbox,
+    rows: &[i64],
+    query: impl Fn(Vec<i64>) -> Query,
+    read: impl Fn(&Fields) -> Result<T>,
+    mut instead: impl FnMut(&mut Outbox, i64, BadValue) -> Result<Option<T>>,
+) -> Result<Vec<T>> {
+    let (mut parts, mut all) = (Bisect::new(rows), Vec::new());
+    while let Some(part) = parts.next() {
+        match query(part.to_vec()).by_index().attempt(outbox)? {
+            Ok(found) => all.extend(found.iter().map(&read).collect::<Result<Vec<_>>>()?),
+            Err(bad) => all.extend(parts.split(part).map_or(Ok(None), |row| instead(outbox, *row, bad))?),
+        }
+    }
+    Ok(all)
+}
+
 impl BadValue {
-    fn of(what: &str, error: &postgres::Error) -> Option<Self> {
+    fn of(what: &str, error: &postgres::Error, deletes: bool) -> Option<Self> {
         let why = match *error.code()? {
             // With a context, it comes from a trigger's function.
             SqlState::INTERNAL_ERROR if error.as_db_error()?.where_().is_some() => return None,
             SqlState::DATA_CORRUPTED | SqlState::INTERNAL_ERROR => "the stored value is damaged",
             SqlState::CHARACTER_NOT_IN_REPERTOIRE => "it holds bytes that are not UTF-8",
             SqlState::UNTRANSLATABLE_CHARACTER => "it holds bytes that cannot be converted to UTF-8",
+            _ if deletes && is_vetoed(error) => "a constraint or a trigger protects it",
             _ => return None,
         };
         Some(Self { why, error: failure(what, error) })

@@ -51,7 +51,7 @@ pub(super) struct Cursor<'a> {
     pub(super) after: Option<i64>,
     /// Matches left until the limit.
     pub(super) left: u64,
-    pub(super) is_done: bool,
+    is_at_end: bool,
 }
 
 impl<'a> Cursor<'a> {
@@ -63,7 +63,11 @@ impl<'a> Cursor<'a> {
 
     fn new(selection: &'a Selection, filter: Values<'static>) -> Self {
         let left = selection.limit.unwrap_or(u64::MAX);
-        Self { selection, filter, page_rows: PAGE_ROWS, after: selection.after, left, is_done: false }
+        Self { selection, filter, page_rows: PAGE_ROWS, after: selection.after, left, is_at_end: false }
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.is_at_end || self.left == 0
     }
 
     /// Reads the next page. If a condition meets a value that cannot be read, the page shrinks until it holds only that
@@ -118,7 +122,7 @@ impl<'a> Cursor<'a> {
         let is_last =
             page.page_length < self.page_rows || (page.ends && matched == 0 && self.page_rows == PAGE_ROWS);
         self.left = self.left.saturating_sub(matched);
-        self.is_done = self.left == 0 || (is_last && !is_full);
+        self.is_at_end = is_last && !is_full;
         self.after = if is_full { page.rows.last().copied() } else { page.page_last }.or(self.after);
         // Where every row matches, a page longer than a batch would be read twice.
         self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };
@@ -149,7 +153,7 @@ mod tests {
                 page_length,
                 ..Matches::default()
             });
-            assert_eq!((cursor.is_done, cursor.after.unwrap(), cursor.left), expected);
+            assert_eq!((cursor.is_done(), cursor.after.unwrap(), cursor.left), expected);
         }
     }
 }

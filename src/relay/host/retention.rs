@@ -16,6 +16,9 @@ const BUDGET_MIN: Duration = Duration::from_millis(50);
 /// Between the end of one walk through the table and the start of the next.
 const REST: Duration = Duration::from_secs(60);
 
+/// Each protected row costs failed statements in the server's log, so it adds a second to the rest, up to this many.
+const KEPT_MAX: u64 = 3600;
+
 /// Where the purge is.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
@@ -25,6 +28,8 @@ pub(crate) struct Retention {
     rests_until: Option<Instant>,
     /// Purged in this walk.
     purged: u64,
+    kept: u64,
+    has_warned_of_kept: bool,
     failed: bool,
 }
 
@@ -61,9 +66,15 @@ impl Retention {
             alive();
             stop.requested()
         };
-        if let Some(result) = outbox.interruptible(move |outbox| outbox.purge(&purge, goes_on), gives_up) {
-            self.record(result, now);
+        let work = move |outbox: &mut Outbox| outbox.purge_quietly(&purge, goes_on);
+        let Some(result) = outbox.interruptible(work, gives_up) else { return };
+        if let (Ok((_, Some(why))), false) = (&result, self.has_warned_of_kept) {
+            Line::new(Level::Warn, "retention: some events cannot be deleted")
+                .with("error", why.to_string())
+                .log();
+            self.has_warned_of_kept = true;
         }
+        self.record(result.map(|it| it.0), now);
     }
 
     fn record(&mut self, result: Result<Changes, Error>, now: Instant) {
@@ -71,13 +82,14 @@ impl Retention {
             Ok(changes) => {
                 self.failed = false;
                 self.purged += changes.changed;
+                self.kept += changes.kept;
                 self.after = changes.stopped_at;
                 if self.after.is_none() {
-                    self.rests_until = Some(now + REST);
+                    self.rests_until = Some(now + REST + Duration::from_secs(self.kept.min(KEPT_MAX)));
                     if self.purged > 0 {
                         Line::new(Level::Info, "retention: purged").with("events", self.purged).log();
                     }
-                    self.purged = 0;
+                    (self.purged, self.kept) = (0, 0);
                 }
             }
             Err(error) => {

@@ -84,3 +84,24 @@ fn above_read_committed_a_copy_that_was_handled_meanwhile_is_an_error_and_never_
         assert!(!receive(&mut client, "billing", &id));
     }
 }
+
+#[test]
+fn a_purge_of_a_partitioned_inbox_keeps_young_and_referenced_rows() {
+    let database = Servers::shared().database();
+    let mut client = database.connect();
+    let old = "insert into event_inbox select 'a', n, '2020-01-01' from generate_series(1, 1500) as n";
+    let tables = "create table event_inbox (consumer text, event_id text, received_at timestamptz, primary key (consumer, event_id))
+            partition by list (consumer);
+        create table a partition of event_inbox for values in ('a');
+        create table b partition of event_inbox default;
+        create table invoice (c text, e text, foreign key (c, e) references event_inbox initially deferred);
+        insert into event_inbox select 'b', n, now() from generate_series(1, 50) as n";
+    client.batch_execute(&format!("{tables}; {old}")).unwrap();
+    let day = Duration::from_secs(86_400);
+    assert_eq!((purge(&mut client, day, 9000), count(&mut client)), (Ok(1500), 50));
+
+    let held = "insert into invoice values ('a', '1'), ('a', '777'); insert into event_inbox values ('c', '1', '2020-01-01')";
+    client.batch_execute(&format!("{old}; {held}")).unwrap();
+    assert_eq!(purge(&mut client, day, 1), Ok(1));
+    assert_eq!((purge(&mut client, day, 9000), count(&mut client)), (Ok(1498), 52));
+}

@@ -187,3 +187,29 @@ fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
     json(&world, &["purge", "--older-than", "0s"]);
     assert_eq!(world.count("PUBLISHED"), 0);
 }
+
+#[test]
+fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retention() {
+    let mut world = World::new();
+    world.insert_many("old", 1500);
+    let protect = "update event_outbox set status = 'PUBLISHED', published_at = now() - interval '2 days';
+        create table receipt (event bigint constraint receipt_event references event_outbox initially deferred);
+        insert into receipt values (1), (700), (701);
+        create function hold() returns trigger language plpgsql as $$ begin raise 'legal hold'; end $$;
+        create trigger hold before delete on event_outbox for each row when (old.id = 1400) execute function hold()";
+    world.client.batch_execute(protect).unwrap();
+    let purge = ["purge", "--older-than", "1d", "--limit", "1"];
+    let said = Proc::run(OUTBOXD, &purge, &[("DATABASE_URL", &world.database.url)], DEADLINE);
+    assert!(
+        said.stdout.starts_with("purged 1 event\nleft 1 event") && said.stderr.contains("receipt_event"),
+        "{said:?}"
+    );
+
+    let mut relay = world.start(&["--retention", "1d", "--interval", "20ms"]);
+    relay.wait_for_line("msg=\"retention: purged\" events=1495", DEADLINE);
+    relay.signal("TERM");
+    assert_eq!(
+        (relay.wait(DEADLINE).stderr.matches("receipt_event").count(), world.count("PUBLISHED")),
+        (1, 4)
+    );
+}
