@@ -153,4 +153,4 @@ groups:
           severity: ticket
         annotations:
           summary: "The audit of {{ $labels.consumer }} fails, or no longer runs"
-          description: "Missing events would not be noticed. See the mail of cron, or run outboxd audit"
+          description: "Missing events would not be noticed. See journalctl -t outboxd-audit, or run outboxd audit"

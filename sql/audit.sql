@@ -17,24 +17,6 @@ date_part('epoch', coalesce(published_at::timestamptz, last_retried_at::timestam
 -- Index: primary key. Locks: none.
 select min(id)::bigint as first, max(id)::bigint as last from {table}
 
--- name: types
--- The types of these events.
--- Index: the one on event_id. Locks: none.
--- $event_ids varchar[]: a text would not find the index of a char(n) column
-select distinct convert_to(left(event_type::text, 256), {wire}) as event_type
-from {table}
-where event_id = any($event_ids) and event_type is not null
-
--- name: first
--- Which of these events was published first.
--- Index: the one on event_id. Locks: none.
--- $event_ids varchar[]
-select id::bigint, {published} as published
-from {table}
-where event_id = any($event_ids) and status::text = 'PUBLISHED' and {published} is not null
-order by 2, 1
-limit 1
-
 -- name: rows
 -- What an audit needs of some rows. Times are in seconds since 1970.
 -- Index: primary key. Locks: none.
@@ -44,8 +26,10 @@ select
     convert_to(left(event_id::text, 256), {wire}) as event_id,
     convert_to(left(event_type::text, 256), {wire}) as event_type,
     convert_to(left(ordering_key, 1024), {wire}) as ordering_key,
+    convert_to(left(exchange::text, 256), {wire}) as exchange,
+    convert_to(left(routing_key::text, 256), {wire}) as routing_key,
     date_part('epoch', created_at::timestamptz) as created,
-    {published} as published,
+    case when status::text = 'PUBLISHED' then {published} end as published,
     coalesce(expired_at <= statement_timestamp(), false) as expired
 from {table} as outbox
 where id = any($ids)

@@ -74,25 +74,16 @@ set received_before = greatest(event_inbox_purged.received_before, excluded.rece
 select date_part('epoch', max(received_before)) as purged from event_inbox_purged
 
 -- name: page
--- One page of a consumer's inbox: where it ends, and its oldest rows.
+-- One page of a consumer's inbox. Times are in seconds since 1970.
 -- Index: primary key. Locks: none.
 -- $consumer text
 -- $after text: an event id
 -- $page_rows int8
--- $wants_ids bool: whether to return all event ids
-with page as materialized (
-    select event_id, received_at
-    from event_inbox
-    where consumer = $consumer and event_id > $after
-    order by event_id
-    limit $page_rows
-)
-select
-    max(event_id) as last,
-    date_part('epoch', min(received_at)::timestamptz) as oldest,
-    array(select event_id from page where received_at = (select min(received_at) from page)) as oldest_ids,
-    array(select event_id from page where $wants_ids) as ids
-from page
+select event_id, date_part('epoch', received_at::timestamptz) as received
+from event_inbox
+where consumer = $consumer and event_id > $after
+order by event_id
+limit $page_rows
 
 -- name: handled
 -- Which of these events a consumer has handled.

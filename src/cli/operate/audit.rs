@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-use clap::{ArgMatches, Command, value_parser};
+use clap::{ArgAction, ArgMatches, Command, value_parser};
 use outboxd::config::Problems;
 use outboxd::error::Result;
 use outboxd::outbox::{Audit, Audited, Missing, Outbox};
@@ -21,8 +21,9 @@ use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
 use crate::settings::Input;
 
-/// These two flags are not the settings of the same names: those belong to the relay, even in a shared file.
+/// These flags are not the settings of the same names: those belong to the relay, even in a shared file.
 const GRACE: &str = "audit_grace";
+const ROUTING_KEY: &str = "audit_routing_key";
 const METRICS_FILE: &str = "audit_metrics_file";
 
 pub(super) fn command() -> Command {
@@ -43,6 +44,12 @@ pub(super) fn command() -> Command {
                 .help("write the counts for the textfile collector"),
         );
     filter::of_published(command, "filter_limit")
+        .arg(
+            valued(ROUTING_KEY, "routing-key", "KEY")
+                .action(ArgAction::Append)
+                .help_heading("Which events")
+                .help("with this routing key, * and # stand for anything; may be repeated"),
+        )
         .mut_arg("filter_limit", |arg| arg.help("stop after so many missing events"))
         .after_help(examples(
             "outboxd audit --consumer billing --type 'order.*' --since 1d",
@@ -59,6 +66,7 @@ pub(super) fn audit(
     if let Some(why) = filter::refuse_times(&audit.filter) {
         return Ok(usage(why));
     }
+    audit.routing_keys = filter::many(asked, ROUTING_KEY);
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
     (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
     let operator = crate::cli::settings::read(asked, environment.iter().cloned(), Input::for_operator);
@@ -115,30 +123,51 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
             summary(audit, &audited).join("\n")
         ));
     }
-    warn_of_doubt(&audited);
+    warn(audit, &audited);
     Ok(audited)
 }
 
 /// On standard error, so that it is seen beside a pipe too.
-fn warn_of_doubt(audited: &Audited) {
-    for (count, result, advice) in [
+fn warn(audit: &Audit, audited: &Audited) {
+    let Audited { on_their_way, not_known, other, unproven, maybe_purged, maybe_missing, .. } = *audited;
+    let grace = humantime::format_duration(audit.grace);
+    let examples = Vec::from_iter(audited.other_examples.iter().cloned()).join(", ");
+    let left_out = [
+        (on_their_way, format!("on their way, published within the last {grace} (--grace)")),
+        (not_known, "not known, older than the inbox or than the first such event in it (--since)".into()),
+        (other, format!("of another type or destination, such as {examples} (--type, --routing-key)")),
+    ];
+    let parts =
+        Vec::from_iter(left_out.iter().filter(|it| it.0 > 0).map(|(count, why)| format!("{count} {why}")));
+    if !parts.is_empty() {
+        print::error(format_args!(
+            "left out {}: {}",
+            events(on_their_way + not_known + other),
+            parts.join("; ")
+        ));
+    }
+    for (count, doubt) in [
         (
-            audited.maybe_purged,
-            "missing",
-            "if it was purged without a record since then, they may have been handled",
+            unproven,
+            "as missing that follow no handled event of their type and destination; was the queue bound then?",
         ),
         (
-            audited.maybe_missing,
-            "not known",
-            "if it was not purged since then, they are missing, and --since lists them",
+            maybe_purged,
+            "from before the inbox's oldest row as missing; if it was purged without a record since then, they may have been handled",
+        ),
+        (
+            maybe_missing,
+            "from before the inbox's oldest row as not known; if it was not purged since then, they are missing, and --since lists them",
         ),
     ] {
         if count > 0 {
-            print::error(format_args!(
-                "warning: counted {} from before the inbox's oldest row as {result}; {advice}",
-                events(count)
-            ));
+            print::error(format_args!("warning: counted {} {doubt}", events(count)));
         }
+    }
+    if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
+        print::error(
+            "warning: --routing-key matches no event; the audit needs the relay's routes to know the keys",
+        );
     }
 }
 
@@ -173,6 +202,7 @@ fn counts_json(audit: &Audit, audited: &Audited) -> Value {
         "expired": audited.expired,
         "on_their_way": audited.on_their_way,
         "not_known": audited.not_known,
+        "other": audited.other,
         "maybe_purged": audited.maybe_purged,
         "maybe_missing": audited.maybe_missing,
         "known_since": audited.known_since.map(time),

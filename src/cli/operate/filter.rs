@@ -130,7 +130,7 @@ pub(super) fn one<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &s
     matches.try_get_one::<T>(id).ok().flatten().cloned()
 }
 
-fn many<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Vec<T> {
+pub(super) fn many<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Vec<T> {
     matches.try_get_many::<T>(id).ok().flatten().map(|values| values.cloned().collect()).unwrap_or_default()
 }
 

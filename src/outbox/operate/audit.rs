@@ -1,26 +1,28 @@
 //! Audit: compares the PUBLISHED events with a consumer's inbox, page by page. Reads only.
 
-mod horizon;
+mod evidence;
 mod reader;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::filter::Filter;
+use super::filter::{Filter, Reference};
 use super::list::text;
 use super::published::Span;
-use super::query::{Fields, Query};
-use crate::config::Database;
+use super::query::{Fields, Query, read_rows};
+use crate::config::{Database, Routing};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::Outbox;
+use crate::event::{Event, Payload};
+use crate::message::Message;
 use crate::outbox::sql::{self, seconds, values};
-use horizon::{Horizon, KEPT_SECONDS, Publication};
-use reader::InboxReader;
+use crate::outbox::{Outbox, row_security};
+use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
+use reader::{InboxReader, report_hidden};
 
 const WHAT: &str = "auditing events";
 
-/// The most types that are taken from the inbox.
-const TYPES_MAX: usize = 10_000;
+/// How many types and routing keys of other events are named.
+const EXAMPLES: usize = 3;
 
 /// The end of the year 9999, in seconds since 1970.
 const TIME_MAX: f64 = 253_402_300_799.0;
@@ -33,6 +35,10 @@ pub struct Audit {
     pub consumer: String,
     /// The events that are meant for it. Without types, the types of which it has handled some. Statuses are ignored.
     pub filter: Filter,
+    /// The routing keys that are meant for it; `*` stands for anything, `#` for any number of words. Without any, those
+    /// of the events that it has handled. If routes use `{ordering_key}`, or with this field, audit through
+    /// [`Relay::outbox`](crate::relay::Relay::outbox), which knows the routes.
+    pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
     pub inbox: Option<Database>,
     /// An event that was published within this time is still on its way. One minute by default.
@@ -57,8 +63,14 @@ pub struct Audited {
     pub expired: u64,
     /// Not in the inbox, and published within the grace.
     pub on_their_way: u64,
-    /// Not in the inbox, and from before [`known_since`](Self::known_since); or without a readable id or time.
+    /// Not in the inbox, and from before [`known_since`](Self::known_since) or the first handled event of their type and
+    /// destination; or without a readable id or time.
     pub not_known: u64,
+    /// Not checked, because the consumer has handled no event of their type and destination.
+    pub other: u64,
+    pub(crate) other_examples: BTreeSet<String>,
+    /// Those of the missing that follow no handled event of their type and destination.
+    pub(crate) unproven: u64,
     /// Those of the missing from before the inbox's oldest row. An unrecorded purge may have taken their rows.
     pub maybe_purged: u64,
     /// Those of the not known that are missing unless the inbox was purged without a record. They count as missing if
@@ -94,12 +106,27 @@ impl Audit {
     /// An audit of this consumer, with the defaults.
     pub fn new(consumer: impl Into<String>) -> Self {
         let (consumer, grace) = (consumer.into(), Duration::from_secs(60));
-        Self { consumer, filter: Filter::default(), inbox: None, grace, after: None, limit: None }
+        Self {
+            consumer,
+            filter: Filter::default(),
+            routing_keys: Vec::new(),
+            inbox: None,
+            grace,
+            after: None,
+            limit: None,
+        }
     }
 
     /// A name that is the same whenever this audit is repeated, whatever it finds.
     pub fn selection(&self) -> String {
-        self.filter.selection(self.consumer.bytes().chain(self.after.into_iter().flat_map(i64::to_le_bytes)))
+        let after = self.after.into_iter().flat_map(i64::to_le_bytes);
+        let keys = self.routing_keys.iter().flat_map(|key| [0].into_iter().chain(key.bytes()));
+        self.filter.selection(self.consumer.bytes().chain(after).chain(keys))
+    }
+
+    fn refusal(&self, handled: &str, flags: &str) -> Error {
+        Error::new(Kind::Configuration, format!("consumer {:?} has handled {handled}", self.consumer))
+            .with_remedy(format!("say which events are meant for it, with {flags}"))
     }
 }
 
@@ -107,6 +134,27 @@ impl Audited {
     /// How many rows were checked.
     pub fn checked(&self) -> u64 {
         self.handled + self.missing + self.on_their_way + self.not_known
+    }
+
+    /// Returns whether the event is missing.
+    fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) -> bool {
+        if !evidence.is_routed_here(event) {
+            self.other += 1;
+            if self.other_examples.len() < EXAMPLES {
+                self.other_examples.insert(format!("{:?} to {:?}", event.event_type, event.destination.1));
+            }
+        } else if !evidence.covers(event) {
+            self.not_known += 1;
+            self.maybe_missing += u64::from(evidence.doubts(event));
+        } else if event.published > grace_began {
+            self.on_their_way += 1;
+        } else {
+            self.missing += 1;
+            self.maybe_purged += u64::from(evidence.doubts(event));
+            self.unproven += u64::from(!evidence.proves(event));
+            return true;
+        }
+        false
     }
 }
 
@@ -117,53 +165,53 @@ impl Outbox {
     ///
     /// # Errors
     /// A database cannot be reached, refuses, or lacks its table. [`Kind::Configuration`] if the inbox has no row of the
-    /// consumer, or if no types are given and none can be found.
+    /// consumer, or if no types are given and none can be found. [`Kind::Denied`] if row security hides all rows.
     pub fn audit(
         &mut self,
         audit: &Audit,
         mut go_on: impl FnMut(&[Missing], &Audited) -> bool,
     ) -> Result<Audited> {
         let range = self.id_range()?;
+        let table = self.table().clone();
+        let hidden = self.with_session(|ready| {
+            let table = table.clone();
+            ready.session.within_limits(WHAT, move |client| row_security::hidden(client, &table))
+        })?;
+        report_hidden(hidden, "missing events would be overlooked")?;
         let mut inbox = InboxReader::open(audit, self)?;
         let began = self.now()?;
-        let (mut horizon, types) = self.survey(&mut inbox, audit, began)?;
-        let patterns = audit.filter.event_types.iter().map(ToString::to_string);
+        let mut evidence = survey(self, &mut inbox, audit, began)?;
         let mut audited = Audited {
-            types: patterns.chain(types.iter().cloned()).collect(),
-            known_since: time(horizon.since()),
+            types: audit.filter.event_types.iter().map(ToString::to_string).collect(),
+            known_since: time(evidence.since()),
             first_row: range.as_ref().map(|it| *it.start()),
             ..Audited::default()
         };
+        if audited.types.is_empty() {
+            let untyped = || audit.refusal(&format!("no event that is still in {}", self.table()), "--type");
+            audited.types.extend(evidence.handled_types().ok_or_else(untyped)?);
+        }
         let Some(range) = range else { return Ok(audited) };
         let span = Span { began, after: audit.after, last: *range.end() };
         let is_complete = self.walk_published(&audit.filter, span, |outbox, ids, page_last| {
-            let mut rows = outbox.audited_rows(ids, &mut audited.not_known)?;
-            rows.retain(|(event, _)| types.is_empty() || types.contains(&event.event_type));
+            let mut rows = publications(outbox, ids, &mut audited.not_known)?;
+            rows.retain(|(_, it)| evidence.is_asked_for(it));
             let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
             if handled.len() < rows.len() {
                 // A purge may have run since the last page.
-                horizon.purged = inbox.purged()?;
-                audited.known_since = time(horizon.since());
+                evidence.purged = inbox.purged()?;
+                audited.known_since = time(evidence.since());
             }
             let (mut missing, mut limited_at) = (Vec::new(), None);
-            for (event, publication) in rows {
-                let in_doubt = u64::from(publication.is_some_and(|it| horizon.doubts(&it)));
-                match publication.filter(|it| horizon.covers(it)) {
-                    _ if handled.contains(&event.event_id) => audited.handled += 1,
-                    None => {
-                        audited.not_known += 1;
-                        audited.maybe_missing += in_doubt;
-                    }
-                    Some(it) if it.published > began - seconds(audit.grace) => audited.on_their_way += 1,
-                    Some(it) => {
-                        audited.missing += 1;
-                        audited.maybe_purged += in_doubt;
-                        audited.expired += u64::from(event.expired);
-                        missing.push(event);
-                        if audit.limit.is_some_and(|limit| audited.missing >= limit) {
-                            limited_at = Some(it.id);
-                            break;
-                        }
+            for (event, it) in rows {
+                if handled.contains(&event.event_id) {
+                    audited.handled += 1;
+                } else if audited.count_unhandled(&it, &evidence, began - seconds(audit.grace)) {
+                    audited.expired += u64::from(event.expired);
+                    missing.push(event);
+                    if audit.limit.is_some_and(|limit| audited.missing >= limit) {
+                        limited_at = Some(it.id);
+                        break;
                     }
                 }
             }
@@ -172,67 +220,47 @@ impl Outbox {
         })?;
         Ok(Audited { next_after: audited.next_after.filter(|_| !is_complete), ..audited })
     }
+}
 
-    /// Goes through the consumer's inbox once: how far back it reaches, and its types if the audit names none.
-    fn survey(
-        &mut self,
-        inbox: &mut InboxReader,
-        audit: &Audit,
-        now: f64,
-    ) -> Result<(Horizon, BTreeSet<String>)> {
-        let by_ids = |text, ids: Vec<String>| Query::new(WHAT, text, values![event_ids = ids]).by_index();
-        let untyped = |why: &str| {
-            Error::new(Kind::Configuration, format!("consumer {:?} has handled {why}", audit.consumer))
-                .with_remedy("say which types are meant for it, with --type")
-        };
-        let (needs_types, mut types) = (audit.filter.event_types.is_empty(), BTreeSet::new());
-        let (oldest, oldest_ids) = inbox.walk(needs_types, |ids| {
-            for row in by_ids(sql::audit::TYPES, ids).rows(self)? {
-                types.extend(text(&row, "event_type", 256, &[])?);
+/// Goes through the consumer's inbox once, and looks its events up in the outbox.
+fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64) -> Result<Evidence> {
+    let kept_since = audit.filter.published_since.is_none().then_some(now - KEPT_SECONDS);
+    let mut evidence = Evidence::new(&audit.filter.event_types, &audit.routing_keys, kept_since);
+    evidence.purged = inbox.purged()?;
+    loop {
+        let page = inbox.next_page()?;
+        if page.is_empty() {
+            return Ok(evidence);
+        }
+        evidence.oldest = page.values().copied().fold(evidence.oldest, f64::min);
+        let ids = outbox.rows_of(&Vec::from_iter(page.keys().cloned().map(Reference::Event)))?.concat();
+        for (event, it) in publications(outbox, &ids, &mut 0)? {
+            if page.get(&event.event_id).is_some_and(|received| !evidence.add(&it, *received)) {
+                let many = format!("over {DESTINATIONS_MAX} types and routing keys");
+                return Err(audit.refusal(&many, "--type and --routing-key"));
             }
-            if types.len() > TYPES_MAX { Err(untyped(&format!("over {TYPES_MAX} types"))) } else { Ok(()) }
-        })?;
-        if needs_types && types.is_empty() {
-            return Err(untyped(&format!("no event that is still in {}", self.table())));
         }
-        let first = match by_ids(sql::audit::FIRST, oldest_ids).rows(self)?.pop() {
-            Some(row) => Some((row.get("id")?, row.get("published")?)),
-            None => None,
-        };
-        // Who names a beginning vouches for the inbox from then on. The walk leaves out what came earlier.
-        let kept_since =
-            if audit.filter.published_since.is_some() { f64::NEG_INFINITY } else { now - KEPT_SECONDS };
-        Ok((Horizon { oldest, first, purged: inbox.purged()?, kept_since }, types))
-    }
-
-    /// Reads these rows. One with a damaged value is found by halving, and counted as `unreadable`.
-    fn audited_rows(
-        &mut self,
-        ids: &[i64],
-        unreadable: &mut u64,
-    ) -> Result<Vec<(Missing, Option<Publication>)>> {
-        if ids.is_empty() {
-            return Ok(Vec::new());
-        }
-        let parameters = values![ids = ids.to_vec()];
-        if let Ok(rows) = Query::new(WHAT, sql::audit::ROWS, parameters).by_index().attempt(self)? {
-            return rows.iter().map(read).collect();
-        }
-        if ids.len() == 1 {
-            *unreadable += 1;
-            return Ok(Vec::new());
-        }
-        let (first, second) = ids.split_at(ids.len() / 2);
-        Ok([self.audited_rows(first, unreadable)?, self.audited_rows(second, unreadable)?].concat())
     }
 }
 
-/// A row without a usable event id or time has no [`Publication`].
-fn read(row: &Fields) -> Result<(Missing, Option<Publication>)> {
-    let (id, published, created): (_, Option<f64>, Option<f64>) =
-        (row.get("id")?, row.get("published")?, row.get("created")?);
+/// Reads these rows. One with a damaged value is counted as `unreadable`.
+fn publications(
+    outbox: &mut Outbox,
+    ids: &[i64],
+    unreadable: &mut u64,
+) -> Result<Vec<(Missing, Publication)>> {
+    let (config, query) = (outbox.config.clone(), |ids| Query::new(WHAT, sql::audit::ROWS, values![ids]));
+    let count = |_: &mut Outbox, _, _| {
+        *unreadable += 1;
+        Ok(None)
+    };
+    read_rows(outbox, ids, query, |row| read(row, &config.routing), count)
+}
+
+fn read(row: &Fields, routing: &Routing) -> Result<(Missing, Publication)> {
+    let (id, published): (_, Option<f64>) = (row.get("id")?, row.get("published")?);
     let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|it| String::from_utf8(it).ok());
-    let event = Missing {
+    let missing = Missing {
         id,
         event_id: event_id.unwrap_or_default(),
         event_type: text(row, "event_type", 256, &[])?.unwrap_or_default(),
@@ -240,11 +268,18 @@ fn read(row: &Fields) -> Result<(Missing, Option<Publication>)> {
         published_at: published.and_then(time),
         expired: row.get("expired")?,
     };
-    let published = published.filter(|it| it.is_finite() && !event.event_id.is_empty());
-    Ok((
-        event,
-        published.map(|published| Publication { id, published, created: created.unwrap_or(published) }),
-    ))
+    let (exchange, routing_key) = (text(row, "exchange", 256, &[])?, text(row, "routing_key", 256, &[])?);
+    let (event_type, ordering_key) = (missing.event_type.clone(), missing.ordering_key.clone());
+    // No binding depends on an event id, so all events get the same one here.
+    let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
+    let message = Message::of(&event, Payload::Stored("0".into()), routing);
+    let destination = message.map(|it| (it.exchange, it.routing_key)).unwrap_or_default();
+    let is_routed_by_type = event.exchange.or(event.routing_key).is_none()
+        && event.ordering_key.is_none_or(|key| !destination.1.replace(&event_type, "").contains(&key));
+    let published =
+        published.filter(|it| it.is_finite() && !missing.event_id.is_empty()).unwrap_or(f64::INFINITY);
+    let created = row.get::<Option<f64>>("created")?.unwrap_or(published);
+    Ok((missing, Publication { id, event_type, destination, is_routed_by_type, created, published }))
 }
 
 fn time(epoch: f64) -> Option<SystemTime> {

@@ -1,8 +1,9 @@
 //! I14: `outboxd audit` names exactly the events that are PUBLISHED and were not handled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ledger::{Audit, Millis};
+use crate::setting::KEPT;
 
 use super::delivery::told;
 use super::{Event, Facts, Violations};
@@ -21,13 +22,27 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
 fn compare(audit: &Audit, facts: &Facts, wrong: &mut impl FnMut(String)) {
     let events = || facts.events.values().filter(|it| it.attempt.event_type.starts_with(&audit.consumer));
     let is_purged = |event: &Event| event.changes.iter().any(|change| change.operation == "DELETE");
-    let (handled, unhandled): (Vec<&Event>, Vec<&Event>) =
+    let (handled, mut unhandled): (Vec<&Event>, Vec<&Event>) =
         events().filter(|it| it.status() == "PUBLISHED" && !is_purged(it)).partition(|it| is_handled(it));
     // What was published before the inbox's first event may be reported as not known instead.
     let first = events().filter(|it| is_handled(it)).min_by_key(|it| it.receipts[0].0);
     let known_since = first.map_or(0, published_at).max(audit.inbox_began) + HISTORY_LAG;
+    // Without `--type`, each type counts from its first handled event that is still in the outbox.
+    let mut first_of_type = BTreeMap::new();
+    if audit.consumer == KEPT {
+        let mut proofs = Vec::from_iter(events().filter(|it| is_handled(it) && !is_purged(it)));
+        proofs.sort_by_key(|it| it.receipts[0].0);
+        for event in proofs {
+            let first = first_of_type.entry(&event.attempt.event_type).or_insert(Millis::MAX);
+            if *first == Millis::MAX && event.status() == "PUBLISHED" {
+                *first = published_at(event) + HISTORY_LAG;
+            }
+        }
+        unhandled.retain(|it| first_of_type.contains_key(&it.attempt.event_type));
+    }
     let mut named: BTreeSet<&String> = audit.missing.iter().collect();
     for event in &unhandled {
+        let known_since = *first_of_type.get(&event.attempt.event_type).unwrap_or(&known_since);
         if !named.remove(&event.attempt.event_id) && published_at(event) > known_since {
             wrong(format!("not handled, and not named: {}", told(event)));
         }

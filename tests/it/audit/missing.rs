@@ -91,7 +91,7 @@ fn an_unrecorded_purge_makes_nothing_missing_unless_since_vouches_for_the_inbox(
     shop.sql("delete from event_inbox where received_at < now() - interval '30 days'");
     shop.json(0, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995 }));
     shop.says(0, &pipe(), &["sent 0", "warning: counted 995 events", "--since lists them"]);
-    shop.says(75, &format!("{AUDIT} --since 41d"), &["995 missing", "may have been handled"]);
+    shop.says(75, &format!("{AUDIT} --since 41d"), &["999 missing", "may have been handled"]);
     shop.set("published_at = now() - interval '28 days' where id = 9");
     assert_eq!(missing(shop.json(75, AUDIT, json!({ "maybe_purged": 0 }))), named([9]));
 }

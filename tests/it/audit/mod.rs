@@ -1,5 +1,6 @@
 //! The consumer's inbox: each event is handled once, however often it is received.
 
+mod evidence;
 mod missing;
 mod odd;
 mod replay;

@@ -26,6 +26,7 @@ pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) -> R
             "Published events about which the inbox can say nothing.",
             count(|it| it.not_known),
         ),
+        ("other_events", "Unhandled events of another type or destination.", count(|it| it.other)),
     ];
     let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let families = gauges.into_iter().filter_map(|(name, help, value)| {

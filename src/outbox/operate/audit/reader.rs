@@ -1,15 +1,19 @@
 //! Reads one consumer's inbox on a session of its own. Its times are converted to the outbox's clock.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+
+use postgres::Client;
 
 use super::Audit;
-use crate::error::{Error, Kind, Result};
+use crate::config::TableName;
+use crate::error::{Error, Kind, Result, Server};
+use crate::finding::Finding;
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{DatabaseSession, Opening};
 use crate::outbox::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::operate::query::Fields;
-use crate::outbox::sql::{self, Run, Values, values};
-use crate::outbox::{Outbox, describe};
+use crate::outbox::sql::{self, Run, values};
+use crate::outbox::{Outbox, describe, row_security};
 
 const WHAT: &str = "reading event_inbox";
 
@@ -28,6 +32,8 @@ pub(super) struct InboxReader {
     /// By how many seconds the outbox's clock is ahead.
     skew: f64,
     records_purges: bool,
+    /// The last event id that was read.
+    after: String,
 }
 
 impl InboxReader {
@@ -43,51 +49,46 @@ impl InboxReader {
             has_url: audit.inbox.is_some(),
             skew: 0.0,
             records_purges: false,
+            after: String::new(),
         };
-        let state = reader.row(sql::inbox::STATE, values![age = 0.0])?;
+        let state = Fields(reader.ask(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
+        if let Some(inbox) = TableName::parse("event_inbox") {
+            let hidden = reader.ask(move |client| row_security::hidden(client, &inbox))?;
+            report_hidden(hidden, "handled events would count as missing")?;
+        }
         if reader.has_url {
             // In this order, the time between the two answers can only move events to "not known".
-            let theirs: f64 = reader.row(sql::session::NOW, values![])?.get("now")?;
+            let theirs: f64 = reader.ask(|client| client.value(sql::session::NOW, values![]))?;
             reader.skew = outbox.now()? - theirs;
         }
         Ok(reader)
     }
 
-    /// Returns the time and the event ids of the oldest rows. With `wants_ids`, `each` gets the event ids of each page.
-    pub(super) fn walk(
-        &mut self,
-        wants_ids: bool,
-        mut each: impl FnMut(Vec<String>) -> Result<()>,
-    ) -> Result<(f64, Vec<String>)> {
-        let (mut after, mut oldest) = (String::new(), None);
-        loop {
-            let parameters =
-                values![consumer = self.consumer.clone(), after, page_rows = PAGE_ROWS, wants_ids];
-            let page = self.row(sql::inbox::PAGE, parameters)?;
-            let Some(last) = page.get("last")? else { break };
-            after = last;
-            let received = page.get::<f64>("oldest")? + self.skew;
-            if oldest.as_ref().is_none_or(|(so_far, _)| received < *so_far) {
-                oldest = Some((received, page.get("oldest_ids")?));
-            }
-            if wants_ids {
-                each(page.get("ids")?)?;
-            }
-        }
-        oldest.ok_or_else(|| {
+    /// The next event ids, each with the time when it was handled. Fails if the consumer has no row at all.
+    pub(super) fn next_page(&mut self) -> Result<HashMap<String, f64>> {
+        let (consumer, after) = (self.consumer.clone(), self.after.clone());
+        let rows = self
+            .ask(|client| client.rows(sql::inbox::PAGE, values![consumer, after, page_rows = PAGE_ROWS]))?;
+        if rows.is_empty() && self.after.is_empty() {
             let what =
                 format!("event_inbox in database {} has no row of consumer {:?}", self.place, self.consumer);
-            Error::new(Kind::Configuration, what).with_remedy(
-                "check the name and --inbox-url; a new consumer gets its history with outboxd replay",
-            )
-        })
+            let remedy =
+                "check the name and --inbox-url; a new consumer gets its history with outboxd replay";
+            return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
+        }
+        let read = |row: Fields| {
+            self.after = row.get("event_id")?;
+            Ok((self.after.clone(), row.get::<Option<f64>>("received")?.unwrap_or(f64::INFINITY) + self.skew))
+        };
+        rows.into_iter().map(Fields).map(read).collect()
     }
 
     /// Those of these events that the consumer has handled.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
         let parameters = values![consumer = self.consumer.clone(), event_ids];
-        self.row(sql::inbox::HANDLED, parameters)?.get::<Vec<String>>("ids").map(HashSet::from_iter)
+        self.ask(|client| client.value::<Vec<String>>(sql::inbox::HANDLED, parameters))
+            .map(HashSet::from_iter)
     }
 
     /// Up to when the inbox was purged, as far as that was recorded.
@@ -95,14 +96,17 @@ impl InboxReader {
         if !self.records_purges {
             return Ok(None);
         }
-        let purged: Option<f64> = self.row(sql::inbox::PURGED, values![])?.get("purged")?;
+        let purged: Option<f64> = self.ask(|client| client.value(sql::inbox::PURGED, values![]))?;
         Ok(purged.map(|it| it + self.skew))
     }
 
-    fn row(&mut self, text: &'static str, parameters: Values<'static>) -> Result<Fields> {
+    fn ask<T: Send + 'static>(
+        &mut self,
+        query: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
+    ) -> Result<T> {
         let answer = self.session.within_limits(WHAT, move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
-            Ok(client.row(text, parameters))
+            Ok(query(client))
         })?;
         let other = if self.has_url {
             "check the inbox's URL"
@@ -111,8 +115,16 @@ impl InboxReader {
         };
         let remedy =
             format!("database {} has no inbox: {other}, or create it with: outboxd init --inbox", self.place);
-        answer
-            .map(Fields)
-            .map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
+        answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
     }
+}
+
+/// Row security that hides only some rows may be meant, as for one tenant's audit.
+pub(super) fn report_hidden(hidden: Option<Finding>, effect: &str) -> Result<()> {
+    match hidden {
+        Some(it) if it.is_error() => return Err(Error::new(Kind::Denied(Server::Database), it.to_string())),
+        Some(it) => log::warn!("{effect}: {it}"),
+        None => {}
+    }
+    Ok(())
 }
