@@ -84,6 +84,11 @@ impl Error {
         self
     }
 
+    /// Whether the servers answer, so that a look at the table may explain it.
+    pub(crate) fn may_be_of_table(&self) -> bool {
+        !matches!(self.kind, Kind::Unavailable(_) | Kind::Denied(_))
+    }
+
     /// Whose fault it is.
     pub fn kind(&self) -> Kind {
         self.kind

@@ -65,6 +65,16 @@ impl Finding {
     pub fn is_error(&self) -> bool {
         matches!(self.state, State::Error(_))
     }
+
+    /// The error that ends a command, if it is one.
+    pub(crate) fn to_error(&self) -> Option<Error> {
+        let State::Error(kind) = self.state else { return None };
+        Some(Error::new(kind, self.to_string()))
+    }
+
+    pub(crate) fn log(&self) {
+        log::log!(if self.is_error() { log::Level::Error } else { log::Level::Warn }, "{self}");
+    }
 }
 
 impl fmt::Display for Finding {

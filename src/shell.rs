@@ -1,13 +1,40 @@
-//! Commands for error messages, quoted so that they can be pasted into a shell. Pure.
+//! Commands for messages, quoted so that they can be pasted into a shell.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
 
 use crate::config::TableName;
 
 /// The table that needs no `--table`.
 const DEFAULT_TABLE: &str = "event_outbox";
 
+/// The flags that lead another command to this process's outbox, each with a space in front.
+pub(crate) struct Invocation {
+    pub(crate) table: String,
+    /// The others, by the command that takes them.
+    pub(crate) flags: HashMap<String, String>,
+}
+
+/// Global, because a process has one command line and every layer suggests commands. Only the program sets it.
+pub(crate) static INVOCATION: OnceLock<Invocation> = OnceLock::new();
+
 /// `outboxd` with these arguments, on this table.
 pub fn outboxd(arguments: &str, table: &TableName) -> String {
-    format!("outboxd {arguments}{}", at(table))
+    command(arguments, Some(table))
+}
+
+/// Like [`outboxd`]. Without a table it is for the one that the program was given.
+pub(crate) fn command(arguments: &str, table: Option<&TableName>) -> String {
+    format!("outboxd {arguments}{}", flags(arguments.split(' ').next().unwrap_or_default(), table))
+}
+
+/// What follows this command's own arguments.
+pub(crate) fn flags(command: &str, table: Option<&TableName>) -> String {
+    let table = table.map(at).unwrap_or_default();
+    let Some(given) = INVOCATION.get() else { return table };
+    // The default table is named too, if that overrides the file.
+    let table = if table.is_empty() { given.table.clone() } else { table };
+    table + given.flags.get(command).map_or("", String::as_str)
 }
 
 /// ` --table NAME`, or nothing for the default table.

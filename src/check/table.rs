@@ -173,7 +173,8 @@ fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<
         None => Finding::ok(
             "sequence",
             format!(
-                "not looked at: role {role} lacks select on {name}; after moving the table, run outboxd init"
+                "not looked at: role {role} lacks select on {name}; after moving the table, run {}",
+                shell::outboxd("init", table)
             ),
         ),
     }])

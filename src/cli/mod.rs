@@ -7,6 +7,7 @@ mod enqueue;
 mod exit;
 mod init;
 mod installed;
+mod invocation;
 mod logging;
 mod monitoring;
 mod once;
@@ -73,6 +74,7 @@ fn run(
 
 fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Exit {
     let environment: Vec<_> = environment.into_iter().collect();
+    crate::shell::INVOCATION.get_or_init(|| invocation::of(&command(), &args.matches, &environment));
     // `check` reports exposed passwords as findings.
     if !matches!(args.action, Action::Check { .. }) {
         settings::warn_of_passwords(&args.matches);

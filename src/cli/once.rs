@@ -23,6 +23,7 @@ use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
 use super::{preview, print};
+use crate::shell;
 use run::Run;
 
 const MAX_DURATION: &str = "max_duration";
@@ -78,7 +79,9 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
             ended: SystemTime::now(),
             took: began.elapsed(),
             tally: run.as_ref().map(|it| it.tally).unwrap_or_default(),
-            succeeded: run.as_ref().is_some_and(|it| it.ended && it.trouble.is_none()),
+            succeeded: run
+                .as_ref()
+                .is_some_and(|it| it.ended && it.trouble.is_none() && it.unusable.is_none()),
             exit_code: exit.code(),
             figures: run.as_ref().and_then(|it| it.figures.clone()),
         };
@@ -152,9 +155,10 @@ impl Run {
 
     /// The error to print, and the exit code.
     fn result(&self, grace: Duration) -> (Option<String>, Exit) {
-        match (&self.trouble, &self.backlog) {
+        let error = self.backlog.as_ref().and_then(|it| it.as_ref().err()).or(self.unusable.as_ref());
+        match (&self.trouble, error) {
             (Some(trouble), _) => (Some(since(trouble)), trouble.error.kind().into()),
-            (None, Some(Err(error))) => (Some(error.to_string()), error.kind().into()),
+            (None, Some(error)) => (Some(error.to_string()), error.kind().into()),
             _ if !self.ended => (Some(overdue(grace, self.stopped)), Exit::Unavailable),
             _ if self.leaves_work() => (None, Exit::Incomplete),
             _ => (None, Exit::Done),
@@ -203,7 +207,10 @@ pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration) -> String {
         (backlog.young, young),
         (backlog.backing_off, "failed and backing off".into()),
         (backlog.scheduled, "scheduled for later".into()),
-        (backlog.held_back, "held back by the first event of their key: outboxd status names it".into()),
+        (
+            backlog.held_back,
+            format!("held back by the first event of their key: {} names it", shell::command("status", None)),
+        ),
         (backlog.due, "held by another session".into()),
     ];
     let mut text = String::from("0 due");

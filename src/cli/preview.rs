@@ -7,6 +7,8 @@ use outboxd::relay::{Plan, Previewed, preview_with};
 use super::args::switch;
 use super::exit::Exit;
 use super::print;
+use crate::finding::Finding;
+use crate::outbox::Outbox;
 
 /// Most events that are shown.
 const SHOWN_MAX: usize = 100;
@@ -32,6 +34,7 @@ pub(crate) fn preview(config: &Settings) -> Exit {
             return error.kind().into();
         }
     };
+    Outbox::with(config).findings().iter().flatten().for_each(Finding::log);
     seen.events.iter().for_each(|it| print::line(print::one_line(&sentence(it))));
     let types = seen.types().into_iter().map(|(event_type, count)| format!("{event_type} {count}"));
     let types = types.collect::<Vec<_>>().join(", ");

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::exit::Exit;
 use super::print;
 use super::trouble::{self, Warnings};
+use crate::finding::Finding;
 use crate::settings::Settings;
 use crate::text;
 
@@ -61,8 +62,11 @@ fn look(config: Settings) -> Overview {
     let interval = config.interval;
     let mut outbox = Outbox::with(&config);
     let look = |outbox: &mut Outbox| {
+        let findings = outbox.server().map(|_| outbox.findings())?;
+        // Counts of a table that row security hides would be false.
+        findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
         let (server, counts, backlog) = (outbox.server()?, outbox.counts(), outbox.backlog()?);
-        Ok(DatabaseView { server, counts, backlog, trouble: trouble::look(outbox) })
+        Ok(DatabaseView { server, counts, backlog, trouble: trouble::look(outbox, findings) })
     };
     let seen = Session::with(&config).map(|mut session| {
         let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };

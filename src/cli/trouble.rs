@@ -7,6 +7,7 @@ use outboxd::outbox::{
 use serde_json::{Value, json};
 
 use super::print;
+use crate::finding::Finding;
 use crate::text;
 
 /// Each part holds an error if it could not be read.
@@ -16,11 +17,11 @@ pub(super) struct Warnings {
     advice: Result<Vec<String>>,
 }
 
-pub(super) fn look(outbox: &mut Outbox) -> Warnings {
+pub(super) fn look(outbox: &mut Outbox, findings: Result<Vec<Finding>>) -> Warnings {
     Warnings {
         blocked: outbox.blocked_keys(),
         snapshots: outbox.old_snapshots(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS),
-        advice: outbox.advice(),
+        advice: findings.map(|all| all.iter().map(Finding::to_string).collect()),
     }
 }
 

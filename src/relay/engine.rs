@@ -69,9 +69,9 @@ impl<T: Table, B: Broker> Engine<T, B> {
         config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let leases = Leases::new(table, &config);
         Self {
+            report: Report::of(&config.database.table),
             config,
             leases,
-            report: Report::default(),
             link: Link::to(broker),
             id: ulid::Ulid::generate().to_string(),
         }

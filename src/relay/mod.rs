@@ -56,6 +56,7 @@ use crate::event::Tally;
 use crate::outbox::Outbox;
 use crate::settings::Settings;
 
+pub use crate::finding::Finding;
 pub use crate::reason::Reason;
 pub use host::background::{RelayHandle, Status, Stopped};
 pub(crate) use host::preview::preview_with;
@@ -78,6 +79,11 @@ const NUDGED_AGAIN: Duration = Duration::from_secs(5);
 /// How often a relay that waits looks at the broker's connection, and shows that it is alive.
 const LOOK_AROUND: Duration = Duration::from_secs(1);
 
+/// Looking for flaws takes a dozen round trips. It is done after so many poll intervals, within these limits.
+const INSPECT_POLLS: u32 = 25;
+const INSPECT_MIN: Duration = Duration::from_secs(5);
+const INSPECT_MAX: Duration = Duration::from_secs(50);
+
 /// What a tick did, or a drain.
 #[derive(Debug, Clone)]
 pub struct Tick {
@@ -99,6 +105,8 @@ pub struct Relay {
     engine: Engine,
     walk: Walk,
     retention: Retention,
+    /// When `run` last looked for flaws of the table.
+    inspected: Option<Instant>,
 }
 
 impl std::fmt::Debug for Relay {
@@ -115,7 +123,12 @@ impl Relay {
 
     /// The same, with the options of a [`Builder`](crate::config::Builder).
     pub fn with(config: Settings) -> Self {
-        Self { engine: Engine::new(config), walk: Walk::new(), retention: Retention::default() }
+        Self {
+            engine: Engine::new(config),
+            walk: Walk::new(),
+            retention: Retention::default(),
+            inspected: None,
+        }
     }
 
     /// The table, for looking at it, and for what an operator does by hand.
@@ -175,10 +188,25 @@ impl Relay {
             let tick = self.engine.tick(&mut self.walk, stop);
             total += tick.tally;
             tell(&tick);
+            self.inspect(&tick, stop);
             let next = self.next_tick(&tick, &mut beat);
             self.idle(&tick, next, stop);
         }
         total
+    }
+
+    /// Looks for what a migration may do to the table without causing an error, such as dropping an index.
+    fn inspect(&mut self, tick: &Tick, stop: &Stop) {
+        let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
+        let is_down = tick.trouble.as_ref().is_some_and(|it| !it.error.may_be_of_table());
+        if is_down || stop.requested() || self.inspected.is_some_and(|at| at.elapsed() < pause) {
+            return;
+        }
+        // A failure here is the next tick's to report.
+        if let Some(Ok(findings)) = self.outbox().interruptible(Outbox::findings, || stop.requested()) {
+            self.engine.report.found("table", findings);
+        }
+        self.inspected = Some(Instant::now());
     }
 
     /// When to tick again: at the next beat, or sooner where more is due or a server is in trouble.

@@ -30,7 +30,8 @@ pub(super) fn unreadiness(numbers: &Numbers) -> Option<String> {
     match numbers.problems().into_iter().next() {
         Some(Problem::Blocked(reason)) => Some(format!("the broker blocks publishers ({reason})")),
         Some(Problem::Unusable(_, reason) | Problem::TickFailed(reason)) => Some(reason),
-        _ => numbers.last_tick.is_none().then(|| "the first tick has not ended".into()),
+        _ if numbers.last_tick.is_none() => Some("the first tick has not ended".into()),
+        _ => numbers.errors("table").chain(numbers.errors("sources")).next().map(ToString::to_string),
     }
 }
 

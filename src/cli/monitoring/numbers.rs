@@ -2,7 +2,7 @@
 //!
 //! Their size is bounded. No I/O.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -15,6 +15,7 @@ use outboxd::relay::{Contact, Happening, Reason};
 use super::gather::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
+use crate::finding::Finding;
 use crate::text::cut;
 
 /// How many of the last failures are kept, and how many characters of each reason.
@@ -98,6 +99,8 @@ pub(super) struct Numbers {
     /// Of a relay on this table with another broker: whether that is certain, and the words for it.
     pub(super) split: Option<(bool, String)>,
     pub(super) database: ServerRecord,
+    /// What the relay has found, by subject.
+    pub(super) findings: BTreeMap<&'static str, Vec<Finding>>,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
     pub(super) last_tick: Option<SystemTime>,
@@ -139,6 +142,7 @@ impl Numbers {
             database: ServerRecord::default(),
             node: None,
             split: None,
+            findings: BTreeMap::new(),
             wakeups: 0,
             last_success: None,
             last_tick: None,
@@ -187,9 +191,15 @@ impl Numbers {
             Happening::BrokerNode(node) => self.node = Some(node.into()),
             Happening::OtherBroker { is_certain, reason } => self.split = Some((is_certain, reason.into())),
             Happening::OtherBrokerGone => self.split = None,
+            Happening::Findings { about, findings } => drop(self.findings.insert(about, findings.into())),
             Happening::Woken => self.wakeups += 1,
             _ => {}
         }
+    }
+
+    /// The findings on this subject that keep events from being sent.
+    pub(super) fn errors(&self, about: &str) -> impl Iterator<Item = &Finding> + use<'_> {
+        self.findings.get(about).into_iter().flatten().filter(|it| it.is_error())
     }
 
     /// What is wrong now.

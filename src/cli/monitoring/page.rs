@@ -17,6 +17,7 @@ use outboxd::shell;
 use super::health;
 use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
+use crate::config::TableName;
 use crate::settings::Settings;
 use crate::text;
 use plot::Plot;
@@ -34,9 +35,7 @@ const OLD: Duration = Duration::from_secs(90);
 /// What does not change while the relay runs.
 #[derive(Debug, Clone)]
 pub(super) struct Deployment {
-    table: String,
-    /// What a command needs to find the table, where it is not the usual one.
-    at_table: String,
+    table: TableName,
     database: String,
     broker: String,
     /// How long the relay may be silent.
@@ -46,8 +45,7 @@ pub(super) struct Deployment {
 impl Deployment {
     pub(super) fn of(config: &Settings) -> Self {
         Self {
-            table: config.database.table.to_string(),
-            at_table: shell::at(&config.database.table),
+            table: config.database.table.clone(),
             database: outbox::describe(&config.database),
             broker: publisher::describe_url(config.amqp_url.expose()),
             silence_max: health::silence_max(config.database.open_timeout),
@@ -55,8 +53,8 @@ impl Deployment {
     }
 
     /// An `outboxd` command for this table.
-    fn command(&self, line: &str) -> Markup {
-        html! { code.command { (line) (self.at_table) } }
+    fn command(&self, arguments: &str) -> Markup {
+        html! { code.command { (shell::outboxd(arguments, &self.table)) } }
     }
 }
 
@@ -64,7 +62,7 @@ impl Deployment {
 pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     let illness = health::illness(numbers, deployment.silence_max, Instant::now());
     let now = SystemTime::now();
-    let verdicts = verdict::of(numbers, illness, &deployment.at_table, now);
+    let verdicts = verdict::of(numbers, illness, &deployment.table, now);
     // Control characters show as their escapes, which hold nothing that HTML reads.
     let main = print::one_line(&Page { deployment, numbers, now }.main(&verdicts).into_string());
     String::from(html! { (DOCTYPE) html lang="en" {
@@ -89,7 +87,7 @@ struct Page<'a> {
 
 impl Page<'_> {
     fn main(&self, verdicts: &[Banner]) -> Markup {
-        let Deployment { table, at_table, database, broker, .. } = self.deployment;
+        let Deployment { table, database, broker, .. } = self.deployment;
         html! { main {
             header {
                 h1 { "outboxd" }
@@ -106,8 +104,8 @@ impl Page<'_> {
             }
             (self.backlog()) (self.plots()) (self.blocked_keys()) (self.failures())
             footer { p {
-                "More detail: " code { "outboxd status" (at_table) }
-                ". One event, and why it is not sent: " code { "outboxd show row:ID" (at_table) }
+                "More detail: " code { (shell::outboxd("status", table)) }
+                ". One event, and why it is not sent: " code { (shell::outboxd("show row:ID", table)) }
                 ". For monitoring: " code { "/metrics" } ", " code { "/healthz" } ", " code { "/readyz" } "."
             } }
         } }
@@ -223,7 +221,7 @@ impl Page<'_> {
         let class = if head.status == "DEAD" { "bad" } else { "warn" };
         // By id: on a stale page, `--key --head` would mean the next event.
         let action = |verb: &str, effect: &str| {
-            let command = self.deployment.command(&format!("outboxd {verb} --id row:{}", head.id));
+            let command = self.deployment.command(&format!("{verb} --id row:{}", head.id));
             html! { div.commands { (command) span.faint { (effect) } } }
         };
         html! { li {
@@ -262,7 +260,7 @@ impl Page<'_> {
             h2 { "Last failures" }
             @if rows.is_empty() { p.faint { "None since the start." } } @else {
                 ul.rows { @for row in rows { li { (row) } } }
-                (self.deployment.command("outboxd list --status failed,dead"))
+                (self.deployment.command("list --status failed,dead"))
             }
         }
     }
@@ -276,8 +274,7 @@ fn banners(verdicts: &[Banner]) -> Markup {
             div.commands { @for line in &it.commands { code.command { (line) } } }
         } }
         @if verdicts.iter().any(|it| it.level != Severity::Good) { p.faint.note {
-            "Run commands with this relay's " code { "--config" } " and URLs. Without them they use "
-            code { "/etc/outboxd/outboxd.toml" } ", which may be another relay's."
+            "If this relay has its URLs from the environment, the commands need the same variables."
         } }
     }
 }

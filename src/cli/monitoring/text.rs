@@ -55,8 +55,13 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(Metric, Option<f64>)]) -> St
     out.histogram(&names::CONFIRM_DURATION, &numbers.confirm);
 
     let servers = [("database", &numbers.database), ("broker", &numbers.broker)];
-    let is_up = |it: &Condition| u64::from(matches!(it, Condition::Usable | Condition::Blocked(_)));
-    out.labelled(&names::UP, "server", servers.map(|(name, it)| (name, is_up(&it.condition))));
+    let is_up = |it: &Condition| matches!(it, Condition::Usable | Condition::Blocked(_));
+    let database = is_up(&numbers.database.condition) && numbers.errors("table").next().is_none();
+    out.labelled(
+        &names::UP,
+        "server",
+        [("database", database.into()), ("broker", is_up(&numbers.broker.condition).into())],
+    );
     out.single(&names::BROKER_BLOCKED, matches!(numbers.broker.condition, Condition::Blocked(_)).into());
     out.labelled(&names::RECONNECTS, "server", servers.map(|(name, it)| (name, it.reconnects)));
     out.single(&names::WAKEUPS, numbers.wakeups as f64);

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, at, bounded, never, select};
-use outboxd::error::{Kind, Result, Server};
+use outboxd::error::{Error, Kind, Result, Server};
 use outboxd::event::Tally;
 use outboxd::outbox::{Backlog, Outbox};
 use outboxd::relay::{Happening, Relay, Stop, Trouble};
@@ -13,6 +13,7 @@ use outboxd::relay::{Happening, Relay, Stop, Trouble};
 use super::Once;
 use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
+use crate::finding::Finding;
 use crate::settings::Settings;
 
 /// What is known of a run so far.
@@ -30,6 +31,8 @@ pub(super) struct Run {
     pub(super) drained: bool,
     pub(super) took: Duration,
     pub(super) trouble: Option<Trouble>,
+    /// Why no event is sent although no statement fails.
+    pub(super) unusable: Option<Error>,
     /// Read only if nothing was due.
     pub(super) backlog: Option<Result<Backlog>>,
     pub(super) figures: Option<Figures>,
@@ -86,7 +89,7 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
         // Advice takes a dozen round trips. A long run asks for it meanwhile.
         let is_long = matches!(happening, Happening::Claimed { events: 1000.., .. });
         if let Some((mut outbox, early)) = adviser.take_if(|_| is_long) {
-            let _ = thread::Builder::new().spawn(move || outbox.advice().map(|it| early.send(it)));
+            let _ = thread::Builder::new().spawn(move || outbox.findings().map(|it| early.send(it)));
         }
         if let Happening::Settled { tally, .. } = happening {
             if let Some(count) = &count {
@@ -118,9 +121,13 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
         backlog = Some(relay.outbox().backlog());
         lock(run).backlog.clone_from(&backlog);
     }
-    if trouble.is_none() && !stop.requested() {
-        match advice.try_recv().or_else(|_| relay.outbox().advice()) {
-            Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
+    if trouble.as_ref().is_none_or(|it| it.error.may_be_of_table()) && !stop.requested() {
+        match advice.try_recv().or_else(|_| relay.outbox().findings()) {
+            Ok(findings) => {
+                // An error is printed last, unless the tick has one of its own.
+                findings.iter().filter(|it| trouble.is_some() || !it.is_error()).for_each(Finding::log);
+                lock(run).unusable = findings.iter().find_map(Finding::to_error);
+            }
             Err(error) => log::debug!("{error}"),
         }
     }

@@ -1,5 +1,7 @@
 //! `outboxd show`.
 
+use std::io::{IsTerminal, stdout};
+
 use clap::{Arg, ArgMatches, Command};
 use outboxd::config::Routing;
 use outboxd::error::Error;
@@ -11,6 +13,7 @@ use serde_json::{Value, json};
 use super::{filter, report};
 use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
+use crate::cli::logging::is_hidden;
 use crate::cli::print;
 use crate::text;
 
@@ -59,10 +62,12 @@ pub(super) fn show(outbox: &mut Outbox, routing: &Routing, asked: &ArgMatches) -
         Some((column, _)) => Err(format!("its {column} cannot be read")),
         None => shown.way(routing),
     };
-    let why = shown.standing.sentence(&shell::at(outbox.table()));
+    let why = shown.standing.sentence(&shell::flags("retry", Some(outbox.table())));
     let details = Details { shown, rows, unreadable, way, why };
     if asked.get_flag("json") {
-        print::line(document(details, payload));
+        print::line(for_output(&document(details, payload).to_string(), |c| {
+            format!("\\u{:04x}", u32::from(c))
+        }));
     } else {
         print(details);
     }
@@ -165,8 +170,19 @@ fn print(Details { shown, rows, unreadable, way, why }: Details) {
     if rows.len() > 1 {
         print::line(format_args!("\nthis event id has the rows {rows:?}; name another one as row:ID"));
     }
-    print::line(format_args!("\n{why}"));
+    print::line(format_args!("\n{}", print::one_line(&why)));
     if let Some(payload) = &shown.payload {
-        print::line(format_args!("\n{}", String::from_utf8_lossy(payload)));
+        let payload = for_output(&String::from_utf8_lossy(payload), |c| c.escape_default().to_string());
+        print::line(format_args!("\n{payload}"));
     }
+}
+
+/// Escapes what a terminal would obey, but for lines and tabs. A pipe gets the text as it is.
+fn for_output(text: &str, escape: fn(char) -> String) -> String {
+    if !stdout().is_terminal() {
+        return text.into();
+    }
+    text.chars()
+        .map(|c| if is_hidden(c) && !matches!(c, '\n' | '\t') { escape(c) } else { c.into() })
+        .collect()
 }

@@ -6,7 +6,7 @@ use super::shape::{Home, Shape, column_names};
 use super::{Queried, function, ids, index, row_security, trial};
 use crate::config::{Database, TableName};
 use crate::error::Result;
-use crate::finding::Finding;
+use crate::finding::{Finding, State};
 use crate::outbox::connect::session::{Opening, within_limits};
 use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::outbox::{Outbox, Ready};
@@ -18,13 +18,18 @@ const USUAL_FAILURES: u32 = 3;
 
 impl Outbox {
     /// One sentence for each flaw that is quick to find: times without a zone, missing or unusable indexes, a status that
-    /// the table does not take.
+    /// the table does not take, row security.
     ///
     /// # Errors
     /// The database cannot be reached, refuses, or does not hold the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
+        Ok(self.findings()?.iter().map(Finding::to_string).collect())
+    }
+
+    /// An error among them means that no event is sent.
+    pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
         let (database, max_failures) = (self.database.clone(), self.config.max_failures);
-        self.with_session(|ready| sentences(ready, &database, max_failures, Depth::Quick))
+        self.with_session(|ready| on_session(ready, &database, max_failures, Depth::Quick))
     }
 }
 
@@ -34,28 +39,30 @@ impl Outbox {
 /// As [`Outbox::advice`].
 #[doc(hidden)]
 pub fn advice(database: &Database) -> Result<Vec<String>> {
-    sentences(
-        &mut Ready::open(database, None, &mut Opening::default())?,
-        database,
-        USUAL_FAILURES,
-        Depth::Full,
-    )
+    let mut ready = Ready::open(database, None, &mut Opening::default())?;
+    Ok(on_session(&mut ready, database, USUAL_FAILURES, Depth::Full)?
+        .iter()
+        .map(Finding::to_string)
+        .collect())
 }
 
 /// How closely to look.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// For every run of `once` and `status`.
+    /// For `run`, `once` and `status`.
     Quick,
     /// For `init` and `check`.
     Full,
 }
 
-fn sentences(ready: &mut Ready, database: &Database, max_failures: u32, depth: Depth) -> Result<Vec<String>> {
+fn on_session(
+    ready: &mut Ready,
+    database: &Database,
+    max_failures: u32,
+    depth: Depth,
+) -> Result<Vec<Finding>> {
     let (begin, database) = (ready.session.begin(), database.clone());
-    let flaws =
-        ready.session.call(WHAT, move |client| flaws(client, &begin, &database, max_failures, depth))?;
-    Ok(flaws.iter().map(Finding::to_string).collect())
+    ready.session.call(WHAT, move |client| flaws(client, &begin, &database, max_failures, depth))
 }
 
 pub(crate) fn flaws(
@@ -74,9 +81,10 @@ pub(crate) fn flaws(
             flaws.extend(zoneless(client, &shape)?);
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
-            for mut flaw in trial::flaws(client, &shape, max_failures)? {
-                flaw.text.insert_str(0, &format!("table {table}: "));
-                flaws.push(flaw);
+            for flaw in trial::flaws(client, &shape, max_failures)? {
+                // A relay that has come this far still sends some events.
+                let state = if depth == Depth::Quick { State::Warning } else { flaw.state };
+                flaws.push(Finding { text: format!("table {table}: {}", flaw.text), state, ..flaw });
             }
         }
         if depth == Depth::Full {

@@ -30,9 +30,9 @@ pub(crate) fn hidden_from(
     let (role, fix): (&str, &str) = (policies.try_get("role")?, policies.try_get("fix")?);
     let hides_all = filled(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
     let text = |hides| format!("row security {hides} rows of table {table} from role {role}");
-    if !policies.try_get::<_, bool>("has_policy")?
-        || is_true(attempt(client, &hides_all, values![table = &quoted])?)
-    {
+    // A policy can fail, as on a setting that only the application's sessions have.
+    let finds_none = attempt(client, &hides_all, values![table = &quoted])?.ok().is_none_or(is_true);
+    if finds_none || !policies.try_get::<_, bool>("has_policy")? {
         return Ok(Some(
             Finding::error("grants", Kind::Denied(Server::Database), text("hides the")).with_remedy(fix),
         ));
@@ -47,10 +47,9 @@ fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> Queried<Opt
     };
     let passes =
         filled(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
-    Ok((!is_true(attempt(client, &passes, values![])?)).then_some(row))
+    Ok((!attempt(client, &passes, values![])?.is_ok_and(is_true)).then_some(row))
 }
 
-/// A policy can fail, as on a setting that only the application's sessions have.
-fn is_true(answer: Queried<Vec<Row>>) -> bool {
-    answer.unwrap_or_default().first().is_some_and(|row| row.try_get(0).unwrap_or(false))
+fn is_true(rows: Vec<Row>) -> bool {
+    rows.first().is_some_and(|row| row.try_get(0).unwrap_or(false))
 }

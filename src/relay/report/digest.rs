@@ -16,7 +16,7 @@ use super::summary::Summary;
 
 #[derive(Debug, Default)]
 pub(crate) struct Digest {
-    folds: Folds,
+    pub(super) folds: Folds,
     summary: Summary,
 }
 

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use log::Level;
 
 use super::line::Line;
+use crate::config::TableName;
+use crate::shell;
 
 /// How long repetitions are counted before the log says how many they were.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
@@ -51,7 +53,11 @@ pub(crate) struct Failure<'a> {
 
 /// The failures of the last minute.
 #[derive(Debug, Default)]
-pub(crate) struct Folds(Vec<Fold>);
+pub(crate) struct Folds {
+    all: Vec<Fold>,
+    /// For the command that shows the events.
+    pub(super) table: Option<TableName>,
+}
 
 #[derive(Debug)]
 struct Fold {
@@ -76,31 +82,31 @@ impl Folds {
                     event_type.as_deref() == failure.event_type && of == reason
                 })
         };
-        if let Some(fold) = self.0.iter_mut().find(is_it) {
+        if let Some(fold) = self.all.iter_mut().find(is_it) {
             return fold.add(failure.row, now);
         }
-        self.0.retain(|fold| fold.count > 0 || fold.since + WINDOW > now);
-        let of = if self.0.iter().filter(|fold| fold.of.is_some()).count() < FOLDS_MAX {
+        self.all.retain(|fold| fold.count > 0 || fold.since + WINDOW > now);
+        let of = if self.all.iter().filter(|fold| fold.of.is_some()).count() < FOLDS_MAX {
             Some((failure.event_type.map(Into::into), reason.into()))
         } else {
-            if let Some(fold) = self.0.iter_mut().find(|it| it.of.is_none() && it.sort == failure.sort) {
+            if let Some(fold) = self.all.iter_mut().find(|it| it.of.is_none() && it.sort == failure.sort) {
                 return fold.add(failure.row, now);
             }
             None
         };
-        self.0.push(Fold { sort: failure.sort, of, since: now, told: failure.row, count: 0, rows: None });
+        self.all.push(Fold { sort: failure.sort, of, since: now, told: failure.row, count: 0, rows: None });
         true
     }
 
     /// When there is something to tell, if there is.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.0.iter().filter(|fold| fold.count > 0).map(|fold| fold.since + WINDOW).min()
+        self.all.iter().filter(|fold| fold.count > 0).map(|fold| fold.since + WINDOW).min()
     }
 
     /// What has been counted for a whole window, or with `all` whatever was.
     pub(crate) fn lines(&mut self, now: Instant, all: bool) -> Vec<Line> {
-        let due = self.0.iter_mut().filter(|fold| fold.count > 0 && (all || fold.since + WINDOW <= now));
-        due.map(|fold| fold.line(now)).collect()
+        let due = self.all.iter_mut().filter(|fold| fold.count > 0 && (all || fold.since + WINDOW <= now));
+        due.map(|fold| fold.line(now, self.table.as_ref())).collect()
     }
 }
 
@@ -122,7 +128,7 @@ impl Fold {
         false
     }
 
-    fn line(&mut self, now: Instant) -> Line {
+    fn line(&mut self, now: Instant, table: Option<&TableName>) -> Line {
         let (event_type, reason) = match &self.of {
             Some((event_type, reason)) => (event_type.as_deref(), reason.as_str()),
             None => (None, "various, each of them rarer"),
@@ -134,7 +140,7 @@ impl Fold {
             .with("count", self.count)
             .with_some("first_id", first)
             .with_some("last_id", last)
-            .with_some("see", self.sort.command());
+            .with_some("see", self.sort.command().map(|it| shell::command(it, table)));
         (self.count, self.rows, self.since) = (0, None, now);
         line
     }
@@ -181,9 +187,9 @@ impl Sort {
     /// What shows them.
     fn command(self) -> Option<&'static str> {
         match self {
-            Self::Refused => Some("outboxd list --status failed,dead"),
-            Self::Dead => Some("outboxd list --status dead"),
-            Self::Expired => Some("outboxd list --status expired"),
+            Self::Refused => Some("list --status failed,dead"),
+            Self::Dead => Some("list --status dead"),
+            Self::Expired => Some("list --status expired"),
             Self::Lost | Self::Narrowed | Self::Unwritable | Self::Unsettled | Self::Together => None,
         }
     }
@@ -260,13 +266,13 @@ mod tests {
         let told = (0..10_000).filter(|n| folds.add(refused("t", &format!("reason {n}"), *n), start));
         // One more, the first of those that are counted together.
         assert_eq!(told.count(), FOLDS_MAX + 1);
-        assert_eq!(folds.0.len(), FOLDS_MAX + 1);
+        assert_eq!(folds.all.len(), FOLDS_MAX + 1);
         let lines = shown(&folds.lines(start + WINDOW, false));
         let expected = "events refused reason=\"various, each of them rarer\" count=9967 first_id=33 last_id=9999 \
                         see=\"outboxd list --status failed,dead\"";
         assert_eq!(lines, [expected]);
         // Once they are over they make room.
         assert!(folds.add(refused("t", "another", 1), start + WINDOW * 2));
-        assert_eq!(folds.0.len(), 1);
+        assert_eq!(folds.all.len(), 1);
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
+use crate::finding::Finding;
 use crate::policy::Settlement;
 use crate::problem::Condition;
 use crate::reason::Reason;
@@ -96,6 +97,13 @@ pub enum Happening<'a> {
     },
     /// That relay is not seen any more.
     OtherBrokerGone,
+    /// All that is wrong with one subject now. It replaces what was said of that subject before.
+    Findings {
+        /// `table` or `sources`.
+        about: &'static str,
+        /// Empty if all is well.
+        findings: &'a [Finding],
+    },
 }
 
 /// What became of the connection to a server.

@@ -10,13 +10,16 @@ mod outage_log;
 mod peers;
 mod summary;
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use log::Level;
 
 use crate::clock;
+use crate::config::TableName;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
+use crate::finding::Finding;
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 use crate::problem::Condition;
@@ -41,6 +44,8 @@ pub(super) struct Report {
     database: Condition,
     site: Option<Site>,
     split: Option<peers::Sighting>,
+    /// The latest, by their subject.
+    findings: BTreeMap<&'static str, Vec<Finding>>,
     /// Of the present tick.
     tally: Tally,
     /// How many of its unconfirmed events back off.
@@ -57,6 +62,23 @@ pub(super) enum Logs {
 }
 
 impl Report {
+    pub(super) fn of(table: &TableName) -> Self {
+        let mut report = Self::default();
+        report.digest.folds.table = Some(table.clone());
+        report
+    }
+
+    /// Takes in all that is wrong with a subject now, and logs what is new.
+    pub(super) fn found(&mut self, about: &'static str, findings: Vec<Finding>) {
+        self.tell(Happening::Findings { about, findings: &findings });
+        let known = self.findings.entry(about).or_default();
+        findings.iter().filter(|it| !known.contains(it)).for_each(Finding::log);
+        if findings.is_empty() && !known.is_empty() {
+            log::info!("nothing is wrong with the {about} any more");
+        }
+        *known = findings;
+    }
+
     pub(super) fn tell(&mut self, happening: Happening<'_>) {
         self.observers.iter_mut().for_each(|observer| observer(happening));
     }

@@ -2,6 +2,7 @@
 
 mod broker;
 mod database;
+mod drift;
 mod events;
 mod grants;
 mod preview;

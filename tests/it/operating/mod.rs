@@ -5,6 +5,7 @@ mod anywhere;
 mod filters;
 mod names;
 pub mod odd;
+mod printed;
 mod purge;
 mod republish;
 mod retention;

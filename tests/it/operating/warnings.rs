@@ -176,3 +176,19 @@ fn what_a_role_may_not_see_is_not_left_out() {
     let sql = format!("drop owned by {role}; drop role {role}");
     world.client.batch_execute(&sql).unwrap();
 }
+
+#[test]
+fn an_idle_writer_is_named_and_not_the_query_beside_it() {
+    // Snapshots depend on the transactions of all databases.
+    let server = crate::harness::Postgres::start(&Default::default());
+    let database = server.database_from("outbox", crate::world::init);
+    let (mut writer, mut reader) = (database.connect(), database.connect());
+    writer.batch_execute("create role watcher login").unwrap();
+    let pid: i32 = writer.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
+    writer.batch_execute("begin; create table stock ()").unwrap();
+    (0..20).for_each(|_| reader.batch_execute("select pg_current_xact_id()").unwrap());
+    reader.batch_execute("begin isolation level repeatable read; select 1").unwrap();
+    let mut watcher = outbox(&database.url.replace("postgres@", "watcher@"));
+    let old = watcher.old_snapshots(Duration::from_secs(300), 20).unwrap();
+    assert_eq!(old.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), [pid.to_string()]);
+}

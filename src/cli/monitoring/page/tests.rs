@@ -109,7 +109,7 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
         "outboxd retry --id row:7",
         "<p>refused</p><p>Nothing is lost. The relay goes on by itself",
         "skip --id row:7</code><span class=\"faint\">gives it up: the event is never sent",
-        "with this relay's <code>--config</code>",
+        "need the same variables",
         "12,345",
         "reconnects: 2",
     ] {
@@ -134,7 +134,8 @@ fn texts_of_rows_and_servers_are_only_text() {
         became: Became::Dead,
         reason: EVIL.into(),
     });
-    let page = html(&Deployment { table: EVIL.into(), ..deployment() }, &numbers);
+    let page =
+        html(&Deployment { table: TableName { schema: None, name: EVIL.into() }, ..deployment() }, &numbers);
     assert!(!page.contains("<script") && !page.contains('\u{202e}'), "{page}");
     assert!(page.matches("&lt;script&gt;").count() >= 8);
     assert!(page.contains("<code><b>it's  &lt;script"), "{page}");

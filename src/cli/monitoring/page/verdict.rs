@@ -7,7 +7,8 @@ use outboxd::problem::Problem;
 
 use super::words::{ago, count};
 use crate::cli::monitoring::numbers::{Became, Numbers, ServerRecord};
-use crate::text;
+use crate::config::TableName;
+use crate::{shell, text};
 
 /// From the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +41,12 @@ pub(super) struct Banner {
 }
 
 /// At least one verdict. `illness` says why the relay is not alive.
-pub(super) fn of(numbers: &Numbers, illness: Option<String>, at_table: &str, now: SystemTime) -> Vec<Banner> {
+pub(super) fn of(
+    numbers: &Numbers,
+    illness: Option<String>,
+    table: &TableName,
+    now: SystemTime,
+) -> Vec<Banner> {
     let plain =
         |level, text: &str, why| Banner { level, text: text.into(), why, advice: None, commands: Vec::new() };
     let mut verdicts = Vec::new();
@@ -51,7 +57,10 @@ pub(super) fn of(numbers: &Numbers, illness: Option<String>, at_table: &str, now
         true => plain(Severity::Bad, "Events are split between two brokers", Some(why)),
         false => plain(Severity::Attention, "Events may be split between two brokers", Some(why)),
     }));
-    verdicts.extend(numbers.problems().iter().filter_map(|it| in_words(it, numbers, at_table, now)));
+    verdicts.extend(numbers.problems().iter().filter_map(|it| in_words(it, numbers, table, now)));
+    verdicts.extend(numbers.findings.values().flatten().map(|it| {
+        plain(if it.is_error() { Severity::Bad } else { Severity::Attention }, &it.text, it.remedy.clone())
+    }));
     if numbers.not_gathered.is_some() && !numbers.database.is_down() {
         let why = numbers.not_gathered.clone();
         verdicts.push(plain(Severity::Attention, "A part of the backlog is not known", why));
@@ -63,10 +72,10 @@ pub(super) fn of(numbers: &Numbers, illness: Option<String>, at_table: &str, now
     verdicts
 }
 
-fn in_words(problem: &Problem, numbers: &Numbers, at_table: &str, now: SystemTime) -> Option<Banner> {
+fn in_words(problem: &Problem, numbers: &Numbers, table: &TableName, now: SystemTime) -> Option<Banner> {
     let lasts = |it: &ServerRecord| it.since.map_or(String::new(), |at| format!(" for {}", ago(at, now)));
     let counted = |number, one, many| format!("{} {}", count(number), if number == 1 { one } else { many });
-    let mut commands = vec![format!("outboxd {}{at_table}", problem.command())];
+    let mut commands = vec![shell::outboxd(problem.command(), table)];
     let (text, why) = match problem {
         Problem::Blocked(reason) => {
             commands = vec!["rabbitmq-diagnostics alarms".into()];
@@ -91,7 +100,7 @@ fn in_words(problem: &Problem, numbers: &Numbers, at_table: &str, now: SystemTim
             (counted(*events, one, many), numbers.not_marked.as_ref())
         }
         Problem::Dead(events) => {
-            commands.push(format!("outboxd retry --status dead{at_table}"));
+            commands.push(shell::outboxd("retry --status dead", table));
             (
                 counted(*events, "dead event waits", "dead events wait") + " for a person",
                 numbers.dead_cause.as_ref(),

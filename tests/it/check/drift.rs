@@ -1,0 +1,111 @@
+//! Changes to the table that raise no error: row security, dropped indexes, open grants, a cached sequence.
+
+use super::{Told, run};
+use crate::harness::{Proc, unique, wait_until};
+use crate::monitoring::{address, get};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+/// An outbox with one event and a tenant policy. Returns the URL of a role without a tenant.
+fn secured(world: &mut World) -> String {
+    let role = unique("relay").replace('-', "_");
+    world.insert(&world.queue(), "{}");
+    let sql = format!(
+        "create role {role} login password 'r'; grant select, update on event_outbox to {role};
+         alter table event_outbox add tenant text default 'north', enable row level security;
+         create policy own on event_outbox using (tenant = current_setting('app.tenant', true))"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    let mut url = url::Url::parse(&world.database.url).unwrap();
+    url.set_username(&role).and_then(|()| url.set_password(Some("r"))).unwrap();
+    url.into()
+}
+
+#[test]
+fn an_outbox_that_row_security_hides_does_not_pass_for_empty() {
+    let mut world = World::new();
+    let (url, amqp_url) = (secured(&mut world), world.amqp_url.clone());
+    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &amqp_url)];
+    let names_it = |command: &[&str]| {
+        let output = run(command, &environment);
+        assert!(format!("{output:?}").contains("row security"), "{output:?}");
+        output.code
+    };
+    for command in ["once", "status", "check"] {
+        assert_eq!(names_it(&[command]), Some(77), "{command}");
+    }
+    names_it(&["once", "--dry-run"]);
+    let flags = ["run", "--interval", "200ms", "--metrics-addr", "127.0.0.1:0"];
+    let mut relay = Proc::spawn(OUTBOXD, &flags, &environment);
+    let addr = address(&mut relay);
+    relay.wait_for_line("row security hides", DEADLINE);
+    wait_until("not ready", DEADLINE, || get(addr, "/readyz").body.contains("row security").then_some(()));
+    assert!(get(addr, "/").body.contains("ow security hides"));
+    assert!(get(addr, "/metrics").body.contains("outboxd_up{server=\"database\"} 0"));
+
+    // This one fails every statement, with an error that says nothing of policies.
+    let failing = "alter policy own on event_outbox using (tenant = current_setting('app.tenant'))";
+    world.client.batch_execute(failing).unwrap();
+    assert!(names_it(&["once"]) != Some(0) && names_it(&["status"]) != Some(0));
+
+    let fix = Told::by(&[], &environment).about("grants").pop().unwrap().2;
+    world.client.batch_execute(&fix).unwrap();
+    wait_until("ready", DEADLINE, || (get(addr, "/readyz").status == 200).then_some(()));
+    wait_until("published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    assert_eq!(run(&["once"], &environment).stderr, "");
+    assert_eq!(Told::by(&[], &environment).ends(0).document["warnings"], 0);
+}
+
+#[test]
+fn only_policies_that_pass_every_row_are_not_warned_of() {
+    let mut world = World::new();
+    let url = secured(&mut world);
+    for (policies, is_named) in [
+        ("using (current_user like 'relay%')", false),
+        ("using (tenant = 'south' or current_user like 'relay%')", false),
+        ("using (current_user = 'other')", true),
+        ("using (tenant = 'north')", true),
+        ("using (coalesce(tenant, 'north') = 'north')", true),
+        ("using (concat(tenant) <> 'south')", true),
+        ("for select using (true)", true),
+        ("using (true); create policy few on event_outbox as restrictive using (id < 9)", true),
+    ] {
+        let sql =
+            format!("drop policy if exists p on event_outbox; create policy p on event_outbox {policies}");
+        world.client.batch_execute(&sql).unwrap();
+        let output = run(&["status"], &[("DATABASE_URL", &url), ("AMQP_URL", &world.amqp_url)]);
+        assert_eq!(output.stdout.contains("row security"), is_named, "{policies}: {output:?}");
+    }
+}
+
+#[test]
+fn run_logs_a_dropped_index_once_also_if_it_is_dropped_later() {
+    let mut world = World::new();
+    world.client.batch_execute("drop index event_outbox_held").unwrap();
+    let mut relay = world.start(&["--interval", "100ms"]);
+    assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_held"));
+    world.client.batch_execute("drop index event_outbox_refused").unwrap();
+    assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_refused"));
+}
+
+#[test]
+fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
+    let mut world = World::new();
+    let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
+    world.client.batch_execute(role).unwrap();
+    for (sql, item, words) in [
+        ("grant insert on event_outbox to public", "grants", "public"),
+        ("grant select (payload) on event_outbox to web_anon", "grants", "open to web_anon:"),
+        ("alter sequence event_outbox_id_seq cache 20", "sequence", "cache of 20"),
+    ] {
+        world.client.batch_execute(sql).unwrap();
+        let (state, text, fix) = Told::of(&world, &[]).ends(0).about(item).pop().unwrap();
+        assert!(state == "warning" && text.contains(words), "{sql}: {text}");
+        world.client.batch_execute(&fix).unwrap();
+    }
+    let shut_out =
+        "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";
+    for sql in ["", shut_out] {
+        world.client.batch_execute(sql).unwrap();
+        assert_eq!(Told::of(&world, &[]).document["warnings"], 0);
+    }
+}

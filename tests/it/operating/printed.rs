@@ -1,0 +1,51 @@
+//! Printed commands are pasted into a shell, and payloads are printed to a terminal.
+
+use crate::harness::Proc;
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+/// Runs the first command in `text` that begins so, in a shell without settings.
+fn paste(text: &str, beginning: &str, end: &str) -> String {
+    let (_, rest) = text.split_once(&format!("outboxd {beginning}")).unwrap_or_else(|| panic!("{text}"));
+    let command = format!("cd / && {OUTBOXD} {beginning}{}", rest.split(end).next().unwrap());
+    let output = Proc::run("sh", &["-c", &command], &[], DEADLINE);
+    assert_eq!(output.code, Some(0), "{command}: {output:?}");
+    output.stdout
+}
+
+#[test]
+fn printed_commands_reach_the_same_table_from_another_shell() {
+    for table in ["my outbox", "event_outbox"] {
+        let world = World::new();
+        let (database, broker) = (&world.database.url, &world.amqp_url);
+        world.configure(&format!(
+            "database_url = '{database}'\namqp_url = '{broker}'\ntable = 'other'\nmin_age = '0s'"
+        ));
+        let run = |line: &[&str]| {
+            world.outboxd(&[line, &["--config", world.config_path(), "--table", table]].concat())
+        };
+        if table != "event_outbox" {
+            paste(&run(&["list"]).stderr, "init", "\n");
+        }
+        for key in ["a", "a", "b"] {
+            run(&["enqueue", "nowhere", "--ordering-key", key]);
+        }
+        assert!(paste(&run(&["once", "--max-failures", "1"]).stderr, "list", "\"").contains("DEAD"));
+        let status = paste(&run(&["once"]).stdout, "status", " names it");
+        assert!(paste(&status, "list", "\n").contains("DEAD"));
+        assert!(paste(&run(&["check"]).stdout, "list", "\n").contains("DEAD"));
+        assert!(paste(&run(&["show", "row:1"]).stdout, "skip", " to give").starts_with("skipped 1"));
+    }
+}
+
+#[test]
+fn a_payload_is_escaped_for_a_terminal_and_not_for_a_pipe() {
+    let mut world = World::new();
+    world.insert("t", "\u{1b}[31mred\n\t\u{9b}0m");
+    assert!(world.outboxd(&["show", "1", "--payload"]).stdout.ends_with("\u{1b}[31mred\n\t\u{9b}0m\n"));
+    for (flag, expected) in [("", "\\u{1b}[31mred\r\n\t\\u{9b}0m"), ("--json", "\\u009b0m")] {
+        let command = format!("{OUTBOXD} show 1 --payload {flag}");
+        let environment = [("DATABASE_URL", world.database.url.as_str())];
+        let shown = Proc::run("script", &["-qec", &command, "/dev/null"], &environment, DEADLINE).stdout;
+        assert!(shown.contains(expected) && !shown.contains(['\u{1b}', '\u{9b}']), "{shown:?}");
+    }
+}
