@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build test semver chaos chaos-cluster chaos-mutants fuzz demo servers page matrix bench plots size newest install deb clean
+.PHONY: help prepare build test semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench plots size newest install deb clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -43,6 +43,14 @@ chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also time
 
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
+
+interop: prepare ## run the recipes of docs/consumers.md against the real frameworks, which it installs
+	@sh tests/prerequisites.sh interop
+	python3 -m venv target/interop
+	target/interop/bin/pip install --quiet celery cloudevents 'faststream[rabbit]' pika
+	npm install --silent --prefix target/interop @nestjs/common @nestjs/core @nestjs/microservices \
+		amqp-connection-manager amqplib reflect-metadata rxjs
+	$(CARGO) test --locked --test interop
 
 fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"

@@ -112,6 +112,7 @@ mod reason;
 pub mod relay;
 pub mod replay;
 pub mod route;
+mod routing;
 mod row;
 mod secret;
 mod settings;

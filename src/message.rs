@@ -1,16 +1,18 @@
 //! From an event to the message that carries it. What cannot be sent is refused before it touches a channel. Pure.
 
+pub(crate) mod envelope;
 mod headers;
 mod limits;
 pub mod properties;
 
 use serde_json::{Map, Value};
 
-use crate::config::Routing;
+use crate::config;
 use crate::event::{Event, Outcome, Payload};
 use crate::last_error::may_be_duplicate;
 use crate::reason::Attempt;
 use crate::route;
+use crate::routing::{Route, Routing};
 use crate::row::Row;
 
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
@@ -45,7 +47,7 @@ pub struct Message {
     pub expiration_ms: Option<u32>,
     /// The event's headers, with their JSON types. Some are sent as [`properties`].
     pub headers: Map<String, Value>,
-    /// The payload's exact bytes.
+    /// The payload's exact bytes, within its route's `body` if there is one.
     pub body: Vec<u8>,
 }
 
@@ -53,13 +55,14 @@ impl Message {
     /// The message for an event, or why the event cannot be sent.
     pub(crate) fn of(event: &Row, payload: Payload, routing: &Routing) -> Result<Self, Attempt> {
         event.unreadable.clone().map_or(Ok(()), |why| Err(Attempt::invalid(why)))?;
-        let destination = route::find(&routing.routes, &routing.fallback, &event.event_type);
+        let route = routing.route(&event.event_type);
         limits::check_texts(event)?;
+        let (exchange, routing_key) = route.address(event)?;
         let mut message = Self {
-            exchange: event.exchange.as_ref().unwrap_or(&destination.exchange).clone(),
-            routing_key: limits::routing_key(event, &destination.routing_key)?,
-            mandatory: destination.unroutable == route::Unroutable::Fail,
-            content_type: destination.content_type.clone(),
+            exchange,
+            routing_key,
+            mandatory: route.unroutable == route::Unroutable::Fail,
+            content_type: route.content_type.clone(),
             message_id: event.event_id.clone(),
             event_type: event.event_type.clone(),
             timestamp: event.created_at,
@@ -67,6 +70,12 @@ impl Message {
             headers: headers::parse(&event.headers).map_err(Attempt::invalid)?,
             body: limits::body(payload, routing.payload_max)?,
         };
+        if !route.headers.is_empty() {
+            envelope::add_headers(&mut message.headers, &route.headers, event)?;
+        }
+        if let Some(template) = &route.body {
+            message.body = envelope::body(template, event, &message.body, routing.payload_max)?;
+        }
         if may_be_duplicate(event.last_error.as_deref()) {
             message.headers.insert(POSSIBLE_DUPLICATE.into(), Value::Bool(true));
         }
@@ -92,13 +101,21 @@ impl Message {
     }
 }
 
+impl Route {
+    /// The event's exchange and routing key. The row's own win.
+    pub(crate) fn address(&self, event: &Event) -> Result<(String, String), Attempt> {
+        let exchange = event.exchange.as_ref().unwrap_or(&self.exchange).clone();
+        Ok((exchange, limits::routing_key(event, &self.routing_key)?))
+    }
+}
+
 /// The message for an event.
 ///
 /// # Errors
 /// The event's outcome, when it cannot be sent: [`Outcome::Invalid`] when it never can, [`Outcome::Refused`] when
 /// the configuration decides so.
-pub fn encode(event: &Event, payload: Payload, routing: &Routing) -> Result<Message, Outcome> {
-    Message::of(&event.clone().into(), payload, routing).map_err(|attempt| attempt.outcome)
+pub fn encode(event: &Event, payload: Payload, routing: &config::Routing) -> Result<Message, Outcome> {
+    Message::of(&event.clone().into(), payload, &routing.clone().into()).map_err(|attempt| attempt.outcome)
 }
 
 #[cfg(test)]

@@ -30,6 +30,14 @@ impl Attempt {
         Self { outcome: Outcome::Invalid(text.into()), reason: Some(Reason::Invalid) }
     }
 
+    /// Why it did not end in a confirm.
+    pub(crate) fn into_text(self) -> String {
+        match self.outcome {
+            Outcome::Refused(why) | Outcome::Busy(why) | Outcome::Invalid(why) | Outcome::Unknown(why) => why,
+            Outcome::Confirmed(_) | Outcome::Unsent => String::new(),
+        }
+    }
+
     pub(crate) fn unknown(reason: Reason, text: impl Into<String>) -> Self {
         Self { outcome: Outcome::Unknown(text.into()), reason: Some(reason) }
     }
@@ -49,7 +57,7 @@ pub enum Reason {
     Nacked,
     /// More bytes than `payload_max`, or than the broker takes.
     TooLarge,
-    /// Its route makes no usable routing key of it.
+    /// Its route makes no usable routing key, headers or body of it.
     Route,
     /// It can never be sent over AMQP as it is.
     Invalid,
@@ -138,7 +146,8 @@ mod tests {
             (event(), Payload::TooLarge(11), Reason::TooLarge),
         ];
         for (event, payload, expected) in cases {
-            let attempt = Message::of(&event.clone().into(), payload.clone(), &config.routing).unwrap_err();
+            let attempt = Message::of(&event.clone().into(), payload.clone(), &config.routing.clone().into())
+                .unwrap_err();
             assert_eq!(attempt.reason, Some(expected), "{attempt:?}");
             let outcome = message::encode(&event, payload, &config.routing);
             let Err(Outcome::Invalid(reason) | Outcome::Refused(reason)) = outcome else {

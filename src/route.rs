@@ -1,6 +1,9 @@
 //! Where an event goes: the first route whose pattern matches its type.
 //!
-//! Pure. A route is valid by construction; what a row overrides is decided in `message.rs`.
+//! Pure. A route is valid by construction; a route with `headers` or a `body` is given to a
+//! [`Builder`](crate::config::Builder).
+
+pub(crate) mod placeholders;
 
 use std::fmt;
 
@@ -21,7 +24,7 @@ pub struct Route {
 pub struct Destination {
     /// Name of the exchange; empty is the default exchange, which delivers to the queue named by the routing key.
     pub exchange: String,
-    /// The routing key, with `{event_type}` and `{ordering_key}` filled in per event.
+    /// The routing key, with its placeholders filled in per event.
     pub routing_key: Template,
     /// The message's content type. Default: `application/json`.
     pub content_type: String,
@@ -62,24 +65,9 @@ pub fn find<'a>(routes: &'a [Route], fallback: &'a Destination, event_type: &str
         .map_or(fallback, |route| &route.destination)
 }
 
-/// A warning and its remedy for each route that uses `#` as a RabbitMQ binding would. Here it is an ordinary character.
-pub(crate) fn false_wildcards(routes: &[Route]) -> impl Iterator<Item = (String, String)> {
-    routes.iter().zip(1..).filter_map(|(route, number)| {
-        let pattern = &route.event_type.0;
-        let words: Vec<_> = pattern.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
-        let meant = words.join(".");
-        (meant != *pattern).then(|| {
-            (
-                format!("route {number}, {pattern}, matches only event types with a literal #"),
-                format!("write {meant}; the wildcard of routes is *, and it matches dots too"),
-            )
-        })
-    })
-}
-
 /// An exact event type, or one with `*` for any run of characters, the empty one and dots included.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pattern(String);
+pub struct Pattern(pub(crate) String);
 
 impl Pattern {
     /// Reads a pattern.
@@ -120,18 +108,9 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// Text with the placeholders `{event_type}` and `{ordering_key}`.
+/// A routing key with the placeholders `{event_type}`, `{ordering_key}` and `{event_id}`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Template {
-    pieces: Vec<Piece>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Piece {
-    Text(String),
-    EventType,
-    OrderingKey,
-}
+pub struct Template(String);
 
 impl Template {
     /// Reads a template.
@@ -139,45 +118,35 @@ impl Template {
     /// # Errors
     /// What is wrong, when a brace is unpaired or a placeholder unknown.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
-        let mut rest = text;
-        while let Some((before, after)) = rest.split_once('{') {
-            pieces.push(Piece::Text(before.into()));
-            let (name, after) = after.split_once('}').ok_or("a { without its }")?;
-            pieces.push(match name {
-                "event_type" => Piece::EventType,
-                "ordering_key" => Piece::OrderingKey,
-                _ => {
-                    return Err(format!(
-                        "unknown placeholder {{{}}}: expected {{event_type}} or {{ordering_key}}",
-                        name.escape_debug()
-                    ));
-                }
-            });
-            rest = after;
+        let fixed = placeholders::sample(text, &["event_type", "ordering_key", "event_id"], |_| "")?;
+        match (fixed.contains('{'), fixed.contains('}')) {
+            (true, true) => Err("braces that hold no placeholder".into()),
+            (true, false) => Err("a { without its }".into()),
+            (false, true) => Err("a } without its {".into()),
+            (false, false) => Ok(Self(text.into())),
         }
-        pieces.push(Piece::Text(rest.into()));
-        if pieces.iter().any(|piece| matches!(piece, Piece::Text(text) if text.contains('}'))) {
-            return Err("a } without its {".into());
-        }
-        pieces.retain(|piece| !matches!(piece, Piece::Text(text) if text.is_empty()));
-        Ok(Self { pieces })
     }
 
     /// Fills the placeholders in.
     ///
     /// # Errors
-    /// The placeholder's name, when the event has no value for it.
+    /// The name of a placeholder without a value, which `{event_id}` always is here.
     pub fn fill(&self, event_type: &str, ordering_key: Option<&str>) -> Result<String, &'static str> {
-        let mut text = String::new();
-        for piece in &self.pieces {
-            text.push_str(match piece {
-                Piece::Text(literal) => literal,
-                Piece::EventType => event_type,
-                Piece::OrderingKey => ordering_key.ok_or("ordering_key")?,
-            });
-        }
-        Ok(text)
+        self.fill_all(event_type, ordering_key, None)
+    }
+
+    pub(crate) fn fill_all(
+        &self,
+        event_type: &str,
+        key: Option<&str>,
+        id: Option<&str>,
+    ) -> Result<String, &'static str> {
+        let value = |name| match name {
+            "event_type" => Ok(event_type.into()),
+            "event_id" => id.map(Into::into).ok_or("event_id"),
+            _ => key.map(Into::into).ok_or("ordering_key"),
+        };
+        Ok(placeholders::expand(&self.0, value)?.concat())
     }
 }
 

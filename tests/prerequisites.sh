@@ -46,6 +46,13 @@ has openssl || need "the openssl program" openssl
 has setpriv || need "setpriv" util-linux
 [ "${1:-}" != page ] || has chromium || need "the Chromium browser" "chromium fonts-dejavu-core"
 [ "${1:-}" != matrix ] || has mmdebstrap || need "mmdebstrap" mmdebstrap
+if [ "${1:-}" = interop ]; then
+    python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3-venv
+    has npm || need "Node.js" npm
+    for package in cli xml amqp symfony-amqp-messenger symfony-serializer symfony-property-access; do
+        dpkg -s "php-$package" >/dev/null 2>&1 || need "a part of PHP or Symfony" "php-$package"
+    done
+fi
 has promtool || need "promtool" prometheus
 has systemd-analyze || need "systemd-analyze" systemd
 has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"

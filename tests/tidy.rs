@@ -56,6 +56,8 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         "message.rs",
         "policy.rs",
         "route.rs",
+        "route/",
+        "routing.rs",
         "config/",
         "settings/",
         "message/",

@@ -12,6 +12,7 @@ mod table;
 
 use crate::config::Parts;
 use crate::outbox::Inspector;
+use crate::routing::Routing;
 
 pub use crate::finding::{Finding, State};
 pub use routing::{Routed, Seen};
@@ -27,7 +28,12 @@ pub struct Report {
 
 /// Checks everything that the configuration names. Waits `open_timeout` at most for a session, and 20 s for an answer.
 pub fn check(parts: &Parts) -> Report {
-    let mut findings = parts.routing.as_ref().map(routing::unreachable).unwrap_or_default();
+    check_routed(parts, parts.routing.clone().map(Routing::from).as_ref())
+}
+
+/// With routes that may have `headers` and a `body`.
+pub(crate) fn check_routed(parts: &Parts, routing: Option<&Routing>) -> Report {
+    let mut findings = routing.map(routing::unreachable).unwrap_or_default();
     findings.extend(broker::short_claim(parts));
     let (mut kinds, mut at_table) = (None, None);
     if let (Some(database), Some(claim)) = (&parts.database, &parts.claim) {
@@ -39,7 +45,7 @@ pub fn check(parts: &Parts) -> Report {
             Some(role) => {
                 let (seen, found) = table::look(&database.table, parts.retention, &mut inspector, &role);
                 findings.extend(seen);
-                if let (Some(routing), Some(_)) = (&parts.routing, &found) {
+                if let (Some(routing), Some(_)) = (routing, &found) {
                     // Only a hint. What makes this fail is among the findings already.
                     let delayed = inspector.delayed_kinds(table::KINDS_MAX).unwrap_or_default();
                     findings.extend(routing::delayed(routing, &delayed));
@@ -53,9 +59,9 @@ pub fn check(parts: &Parts) -> Report {
         }
     }
     let known = kinds.as_deref().unwrap_or_default();
-    let mut routes = parts.routing.as_ref().map(|it| routing::routes(it, known)).unwrap_or_default();
+    let mut routes = routing.map(|it| routing::routes(it, known)).unwrap_or_default();
     if let Some(broker) = &parts.broker {
-        let without_default = routing::without_default(parts.routing.as_ref(), &routes);
+        let without_default = routing::without_default(routing, &routes);
         findings.extend(broker::look(broker, &mut routes, without_default, at_table));
     }
     findings.extend(routes.iter().filter_map(Routed::finding));

@@ -1,17 +1,22 @@
 //! Where each type of event would go, by which route, and which routes no event comes to. Pure.
 
-use crate::config::Routing;
 use crate::error::{Kind, Server};
-use crate::event::{Event, Outcome, Payload};
-use crate::message::encode;
+use crate::event::{Event, Payload};
+use crate::message::Message;
 use crate::outbox::EventKind;
-use crate::route::{Destination, Route, Unroutable, false_wildcards};
+use crate::reason::Attempt;
+use crate::route::Unroutable;
+use crate::routing::{Route, Routing, false_wildcards};
 
 use super::{Finding, State};
 
-/// Placeholders that are shown where the ordering key or the type is not known.
+/// Placeholders that are shown where the ordering key, the type or the id is not known.
 const KEY: &str = "{ordering_key}";
 const TYPE: &str = "{event_type}";
+const ID: &str = "{event_id}";
+
+/// The id of the events that stand in for real ones. `{event_uuid}` needs a ULID.
+const SAMPLE_ID: &str = "7ZZZZZZZZZZZZZZZZZZZZZZZZZ";
 
 /// The pattern of all types.
 const ANY: &str = "*";
@@ -58,10 +63,12 @@ pub struct Routed {
 /// The destinations of the types in the table, of each route, and of types without a route.
 pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
     let of_table = kinds.iter().map(|it| of_kind(routing, it));
-    let of_routes = routing.routes.iter().zip(1..).map(|(route, number)| {
-        named(routing, &route.event_type.to_string(), &route.destination, Some(name(route, number)))
-    });
-    let rest = named(routing, ANY, &routing.fallback, None);
+    let of_routes = routing
+        .routes
+        .iter()
+        .zip(1..)
+        .map(|(route, number)| named(routing, route, Some(name(route, number))));
+    let rest = named(routing, &routing.fallback, None);
     // The fallback is left out if its queue's name depends on the event.
     let rest = (rest.queue().is_some() || !routing.fallback.exchange.is_empty()).then_some(rest);
     let mut all: Vec<Routed> = of_table.collect();
@@ -91,7 +98,7 @@ pub(super) fn without_default(routing: Option<&Routing>, routes: &[Routed]) -> S
 fn of_kind(routing: &Routing, kind: &EventKind) -> Routed {
     let found = routing.routes.iter().zip(1..).find(|(route, _)| route.event_type.matches(&kind.event_type));
     let by = found.map(|(route, number)| name(route, number));
-    let destination = found.map_or(&routing.fallback, |(route, _)| &route.destination);
+    let route = routing.route(&kind.event_type);
     let goes = |key: Option<&str>| {
         let event = event(&kind.event_type, key, kind.exchange.as_deref(), kind.routing_key.as_deref());
         way(&event, routing)
@@ -104,23 +111,23 @@ fn of_kind(routing: &Routing, kind: &EventKind) -> Routed {
         by,
         to: goes(if all_lack { None } else { Some(KEY) }),
         there: There::NotKnown,
-        accepts_unroutable: destination.unroutable == Unroutable::Accept,
+        accepts_unroutable: route.unroutable == Unroutable::Accept,
         without_key: if needs_key && !all_lack { kind.keyless } else { 0 },
     }
 }
 
 /// Where events of a pattern go.
-fn named(routing: &Routing, pattern: &str, destination: &Destination, by: Option<String>) -> Routed {
-    let event_type = if pattern.contains(ANY) { TYPE } else { pattern };
-    let key = destination.routing_key.fill(event_type, Some(KEY));
-    let event = event(event_type, Some(KEY), Some(&destination.exchange), key.as_deref().ok());
+fn named(routing: &Routing, route: &Route, by: Option<String>) -> Routed {
+    let pattern = route.event_type.to_string();
+    let event = event(if pattern.contains(ANY) { TYPE } else { &pattern }, Some(KEY), None, None);
+    let alone = Routing { routes: Vec::new(), fallback: route.clone(), ..*routing };
     Routed {
-        event_type: pattern.into(),
+        event_type: pattern,
         seen: Seen::Route,
         by,
-        to: way(&event, routing),
+        to: way(&event, &alone),
         there: There::NotKnown,
-        accepts_unroutable: destination.unroutable == Unroutable::Accept,
+        accepts_unroutable: route.unroutable == Unroutable::Accept,
         without_key: 0,
     }
 }
@@ -134,16 +141,15 @@ fn event(event_type: &str, key: Option<&str>, exchange: Option<&str>, routing_ke
         ordering_key: key.map(Into::into),
         exchange: exchange.map(Into::into),
         routing_key: routing_key.map(Into::into),
-        ..Event::new(0, "-", event_type)
+        created_at: Some(0),
+        ..Event::new(0, SAMPLE_ID, event_type)
     }
 }
 
 fn way(event: &Event, routing: &Routing) -> std::result::Result<(String, String), String> {
-    match encode(event, Payload::Stored(Vec::new()), routing) {
-        Ok(message) => Ok((message.exchange, message.routing_key)),
-        Err(Outcome::Invalid(reason) | Outcome::Refused(reason)) => Err(reason),
-        Err(_) => Err("it cannot be sent".into()),
-    }
+    let message = Message::of(&event.clone().into(), Payload::Stored("0".into()), routing)
+        .map_err(Attempt::into_text)?;
+    Ok((message.exchange, message.routing_key.replace(SAMPLE_ID, ID)))
 }
 
 impl Routed {
@@ -159,7 +165,7 @@ impl Routed {
 
     /// The queue that it goes to by the default exchange, where the name is known in full.
     pub(super) fn queue(&self) -> Option<&str> {
-        let known = |key: &&str| !key.contains(KEY) && !key.contains(TYPE);
+        let known = |key: &&str| ![KEY, TYPE, ID].iter().any(|it| key.contains(it));
         self.to().filter(|(exchange, _)| exchange.is_empty()).map(|(_, key)| key).filter(known)
     }
 
@@ -189,11 +195,11 @@ impl Routed {
             _ if self.without_key > 0 => Some(Finding::warning(
                 "route",
                 format!(
-                    "{} events of type {event_type:?} have no ordering key, and the routing key of {by} needs it: they are \
+                    "{} events of type {event_type:?} have no ordering key, and {by} needs it: they are \
                      refused",
                     self.without_key
                 ),
-                "write them with one, or take {ordering_key} out of the routing key",
+                "write them with one, or take {ordering_key} out of the route",
             )),
             // The exchange's own finding has the remedy.
             (Ok((exchange, _)), There::No) if !exchange.is_empty() => {
@@ -255,18 +261,17 @@ pub(super) fn unreachable(routing: &Routing) -> Vec<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::route::{CONTENT_TYPE, Pattern, Template};
+    use crate::route::{Pattern, Template};
 
     fn routing(routes: &[(&str, &str, &str)]) -> Routing {
-        let to = |exchange: &str, key: &str| Destination {
+        let to = |exchange: &str, key: &str| Route {
             exchange: exchange.into(),
             routing_key: Template::parse(key).unwrap(),
-            content_type: CONTENT_TYPE.into(),
-            unroutable: Unroutable::Fail,
+            ..Route::default()
         };
         let route = |(pattern, exchange, key): &(&str, &str, &str)| Route {
             event_type: Pattern::parse(pattern).unwrap(),
-            destination: to(exchange, key),
+            ..to(exchange, key)
         };
         Routing {
             routes: routes.iter().map(route).collect(),

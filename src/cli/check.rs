@@ -20,7 +20,8 @@ pub(super) fn command() -> Command {
 
 /// Checks and prints. The worst error decides the exit code.
 pub(crate) fn check(checked: Checked, as_json: bool) -> Exit {
-    let mut report = check::check(&checked.parts);
+    let mut report =
+        check::check_routed(&checked.parts, checked.parts.routing.as_ref().and(Some(&checked.routing)));
     report.findings.splice(0..0, configuration(&checked));
     if as_json {
         print::line(document(&report));

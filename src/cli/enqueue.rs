@@ -4,12 +4,13 @@ mod payload;
 
 use std::time::Duration;
 
+use crate::routing::Routing;
 use crate::settings::{Input, part};
 use clap::{Arg, ArgMatches, Command, value_parser};
-use outboxd::config::{Database, Problems, Routing, parse_duration};
+use outboxd::config::{Database, Problems, parse_duration};
 use outboxd::event::NewEvent;
 use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
-use outboxd::{outbox, route};
+use outboxd::outbox;
 use serde_json::{Value, json};
 
 use super::args::{examples, settings, switch};
@@ -178,10 +179,7 @@ fn event(asked: Enqueue, target: &Target) -> Result<(NewEvent, Option<String>), 
         }
     }
     let payload = Payload::read(asked.payload, target.payload_max)?;
-    let routed = target
-        .routing
-        .as_ref()
-        .map(|it| route::find(&it.routes, &it.fallback, &asked.event_type).content_type.as_str());
+    let routed = target.routing.as_ref().map(|it| it.route(&asked.event_type).content_type.as_str());
     let warning = if asked.raw { None } else { payload.check(headers.as_ref(), routed)? };
 
     let mut event = payload.put_into(NewEvent::new(asked.event_type));

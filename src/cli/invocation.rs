@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 
 use crate::config::{SETTINGS, Setting};
+use crate::connection_string::may_be_secret;
 use crate::shell::{Invocation, word};
-use crate::text::may_be_secret;
 
 /// Besides the table and the servers, these change what a command finds or writes.
 const REPEATED: [&str; 2] = ["time_zone", "on_dead"];

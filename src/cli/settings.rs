@@ -39,6 +39,7 @@ pub(crate) fn log_format(environment: impl IntoIterator<Item = (OsString, OsStri
 pub(crate) struct Checked {
     /// As much of the configuration as is right.
     pub(crate) parts: Parts,
+    pub(crate) routing: crate::routing::Routing,
     /// What is wrong with it.
     pub(crate) problems: Vec<Problem>,
     /// Where the values come from that are not defaults.
@@ -60,6 +61,7 @@ pub(crate) fn checked(
     Checked {
         parts: if gathered.is_half_read { parts.half_read(given) } else { parts },
         problems: gathered.finish(gathered.input.for_relay()).err().map_or_else(Vec::new, |it| it.0),
+        routing: gathered.input.read().settings.routing,
         origins: origins(given),
         exposed: exposed_flags(given),
         routes: routes.len(),

@@ -1,7 +1,10 @@
 //! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
 
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
-use crate::settings::{Builder, Given, GivenRoute, Input, Origin, Problems, Reading, Settings, part};
+use crate::routing::{Route, Routing};
+use crate::settings::{
+    Builder, Given, GivenRoute, Input, Origin, Problem, Problems, Reading, Settings, part,
+};
 
 /// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
 macro_rules! released {
@@ -59,7 +62,12 @@ impl Config {
     /// # Errors
     /// All problems at once.
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
-        read(given, routes).all().map(Self::of)
+        let settings = read(given, routes).all()?;
+        if settings.routing.routes.iter().any(Route::has_envelope) {
+            let why = "a Config cannot hold headers or a body; give the route to Config::builder().toml()";
+            return Err(Problems(vec![Problem::new("route", why)]));
+        }
+        Ok(Self::of(settings))
     }
 
     /// Goes on from this configuration to the options that it has no field for.
@@ -75,7 +83,7 @@ impl Config {
             database,
             claim,
             broker,
-            routing,
+            routing: routing.into(),
             retry,
             interval,
             grace,
@@ -89,7 +97,7 @@ impl Config {
 
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
-        let Config { database, mut routing, interval, grace, listen, listen_url, retention, .. } = config;
+        let Config { database, routing, interval, grace, listen, listen_url, retention, .. } = config;
         let (mut claim, defaults) = (config.claim, Self::defaults());
         // Two settings have a copy in the claim. It counts only while the other is at its default.
         if config.retry.max_failures != defaults.max_failures {
@@ -98,7 +106,7 @@ impl From<Config> for Settings {
         if routing.payload_max != defaults.payload_max {
             claim.payload_max = routing.payload_max;
         }
-        routing.payload_max = claim.payload_max;
+        let routing = Routing { payload_max: claim.payload_max, ..routing.into() };
         let settings = Self { database, routing, interval, grace, listen, listen_url, retention, ..defaults };
         claim.over(config.retry.over(config.broker.over(config.metrics.over(settings))))
     }

@@ -31,12 +31,15 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
         }
         Headers::Json(text) => serde_json::from_str(text).map_err(|_| "headers are not readable as JSON")?,
     };
-    let headers = match json {
-        Value::Object(headers) => headers,
-        Value::Null => return Ok(Map::new()),
-        _ => return Err("headers are not a JSON object".into()),
-    };
-    let count = count_table(&headers)?;
+    match json {
+        Value::Object(headers) => check(&headers).map(|()| headers),
+        Value::Null => Ok(Map::new()),
+        _ => Err("headers are not a JSON object".into()),
+    }
+}
+
+pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
+    let count = count_table(headers)?;
     if count > VALUES_MAX {
         return Err(format!("headers hold {count} values, at most {VALUES_MAX} can be sent"));
     }
@@ -48,8 +51,7 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
             return Err(format!("header {name} is not an array of routing keys"));
         }
     }
-    properties::check(&headers)?;
-    Ok(headers)
+    properties::check(headers)
 }
 
 /// Counts a table's values at all depths, and checks the names on the way.

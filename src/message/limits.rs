@@ -36,7 +36,8 @@ pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, 
     if let Some(key) = &event.routing_key {
         return Ok(key.clone());
     }
-    let why = match template.fill(&event.event_type, event.ordering_key.as_deref()) {
+    let why = match template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id))
+    {
         Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),
         Ok(key) => {
             format!("its route makes a routing key of {} bytes, AMQP allows {SHORT_STRING_MAX}", key.len())

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::headers::VALUES_MAX;
 use super::*;
+use crate::config::Routing;
 use crate::event::Headers;
 use crate::route::{CONTENT_TYPE, Destination, Pattern, Route, Template, Unroutable};
 

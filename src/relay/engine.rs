@@ -42,7 +42,7 @@ pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
 
 impl Engine {
     pub(super) fn new(config: Settings) -> Self {
-        for (what, remedy) in crate::route::false_wildcards(&config.routing.routes) {
+        for (what, remedy) in crate::routing::false_wildcards(&config.routing.routes) {
             log::warn!("{what}: {remedy}");
         }
         Self::on(Outbox::with(&config), Rabbit, config)

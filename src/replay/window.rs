@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Replay;
 use crate::config::OnDead;
-use crate::event::{Event, Outcome};
+use crate::event::Event;
 use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 use crate::row::Row;
 use crate::settings::Settings;
@@ -92,10 +92,7 @@ fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Re
     };
     // Today's route may have no routing key for an old event, and a replay needs none.
     let made = of(event.routing_key.clone()).or_else(|_| of(Some(String::new())));
-    let mut message = made.map_err(|it| match it.outcome {
-        Outcome::Refused(why) | Outcome::Invalid(why) => Fate::Refused(why),
-        other => Fate::Refused(format!("{other:?}")),
-    })?;
+    let mut message = made.map_err(|it| Fate::Refused(it.into_text()))?;
     let origin = [take(&mut message.exchange), replace(&mut message.routing_key, replay.queue.clone())];
     message.headers.extend(ORIGIN.map(String::from).into_iter().zip(origin.map(Into::into)));
     if check_frame(&message, FRAME_MAX).is_err() {

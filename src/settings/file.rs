@@ -88,6 +88,28 @@ fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     }
 }
 
+/// A value as JSON text. `inf`, `nan` and integers beyond 64 bits make it invalid, which its reader reports.
+fn json(value: &DeValue<'_>) -> String {
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    match value {
+        DeValue::String(text) => quoted(text),
+        DeValue::Datetime(time) => quoted(&time.to_string()),
+        DeValue::Integer(it) => {
+            i64::from_str_radix(it.as_str(), it.radix()).map_or("inf".into(), |it| it.to_string())
+        }
+        DeValue::Float(number) => number.as_str().trim_start_matches('+').into(),
+        DeValue::Boolean(truth) => truth.to_string(),
+        DeValue::Array(items) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(|it| json(it.get_ref()))).join(", "))
+        }
+        DeValue::Table(table) => {
+            let entries =
+                table.iter().map(|(key, it)| format!("{}: {}", quoted(key.get_ref()), json(it.get_ref())));
+            format!("{{{}}}", Vec::from_iter(entries).join(", "))
+        }
+    }
+}
+
 type Key<'d> = Spanned<DeString<'d>>;
 type Value<'d> = Spanned<DeValue<'d>>;
 
@@ -159,6 +181,13 @@ impl<'d> File<'d> {
                 let why = format!("in TOML this line belongs to route {index}; {ABOVE}");
                 self.problems.push(Problem::new(self.origin(&key.span()).place(key.get_ref()), why));
                 return None;
+            }
+            if let ("headers", table @ DeValue::Table(_)) = (&**key.get_ref(), value.get_ref()) {
+                return Some(Given {
+                    name: "headers".into(),
+                    value: json(table),
+                    origin: self.origin(&key.span()),
+                });
             }
             self.entry(key, value, known, |name| format!("{name} of route {index}"))
         });

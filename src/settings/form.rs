@@ -5,9 +5,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use serde_json::{Map, Value};
+
 use super::pasted::{around, bare, lookalike};
 use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
-use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX};
+use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX, envelope};
 use crate::route::{Pattern, Template, Unroutable};
 use crate::{outbox, publisher};
 
@@ -146,9 +148,20 @@ pub(super) const EXCHANGE: Form<String> =
         bare(text, |text| (text.len() <= EXCHANGE_MAX).then(|| text.into()))
     });
 
-pub(super) const ROUTING_KEY: Form<Template> =
-    Form::new("KEY", "text in which {event_type} and {ordering_key} stand for the event's own", |text, _| {
-        routing_key(text)
+pub(super) const ROUTING_KEY: Form<Template> = Form::new(
+    "KEY",
+    "text in which {event_type}, {ordering_key} and {event_id} stand for the event's own",
+    |text, _| routing_key(text),
+);
+
+pub(super) const HEADERS: Form<Map<String, Value>> =
+    Form::new("TABLE", r#"a table, such as { type = "{event_type}" }"#, |text, _| {
+        Ok(envelope::parse_headers(text)?)
+    });
+
+pub(super) const BODY: Form<Option<String>> =
+    Form::new("JSON", r#"none, or JSON with placeholders, such as '{"data": {payload}}'"#, |text, _| {
+        or_none(text, |text| Ok(envelope::parse_body(text)?))
     });
 
 pub(super) const PATTERN: Form<Pattern> =
@@ -271,7 +284,7 @@ fn time_zone(text: &str) -> Option<String> {
 /// A template whose fixed text alone is too long would make every event invalid, so it is refused here.
 fn routing_key(text: &str) -> Parsed<Template> {
     let template = Template::parse(text)?;
-    match template.fill("", Some("")) {
+    match template.fill_all("", Some(""), Some("")) {
         Ok(fixed) if fixed.len() > SHORT_STRING_MAX => {
             Err(Some(format!("more than {SHORT_STRING_MAX} bytes before anything is filled in")))
         }

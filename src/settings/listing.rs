@@ -65,7 +65,13 @@ impl InEffect {
     /// Every key of a route.
     pub fn route(route: &GivenRoute) -> Vec<Self> {
         let entry = |name| route.entries.iter().rfind(|it| it.name == name);
-        ROUTE_KEYS.iter().map(|key| Self::new(key.name, entry(key.name), key.default, false, &[])).collect()
+        let rows = ROUTE_KEYS.iter().map(|key| {
+            let row = Self::new(key.name, entry(key.name), key.default, false, &[]);
+            // Headers and bodies often name a URL, which alone is no reason to hide them.
+            let is_plain = |text: &String| key.is_json() && !may_be_secret(&text.replace("://", "/"));
+            Self { value: entry(key.name).map(|it| it.value.clone()).filter(is_plain).or(row.value), ..row }
+        });
+        rows.collect()
     }
 
     /// The keys that a source has.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::file;
-use super::form::{EXCHANGE, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
+use super::form::{BODY, EXCHANGE, HEADERS, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
 use super::given::{
     Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
     is_service_link, setting_of,
@@ -18,7 +18,7 @@ use super::table::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
 use crate::config::{Fallback, Secret};
 use crate::connection_string::may_be_secret;
 use crate::outbox;
-use crate::route::{Destination, Route};
+use crate::routing::Route;
 use crate::text::cut;
 
 /// What was given by flags, environment, file or code, as text.
@@ -227,13 +227,17 @@ fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<Route> 
     let routing_key = read_key(route, "routing_key", ROUTING_KEY.parse, problems);
     let content_type = read_key(route, "content_type", MEDIA_TYPE.parse, problems);
     let unroutable = read_key(route, "unroutable", UNROUTABLE.parse, problems);
-    let destination = Destination {
+    let headers = read_key(route, "headers", HEADERS.parse, problems);
+    let body = read_key(route, "body", BODY.parse, problems);
+    Some(Route {
+        event_type: event_type?,
         exchange: exchange?,
         routing_key: routing_key?,
         content_type: content_type?,
         unroutable: unroutable?,
-    };
-    Some(Route { event_type: event_type?, destination })
+        headers: headers?,
+        body: body?,
+    })
 }
 
 fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut Vec<Problem>) -> Option<T> {
@@ -244,7 +248,10 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
         problems.push(Problem::missing(place, format!("missing; expected {}", key.form)));
         return None;
     };
-    let parsed = parse(text, &[]).and_then(|value| without_login(text, value));
+    // In JSON, a URL ends with its string.
+    let mut strings = text.split(|c| c == '"' && key.is_json());
+    let parsed =
+        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
     parsed.map_err(|why| problems.push(malformed(format!("{place} {}", shown(text)), why, key.form))).ok()
 }
 

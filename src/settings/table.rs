@@ -20,8 +20,9 @@ use std::time::Duration;
 use super::form::*;
 use super::read::Reader;
 use super::setting::{Group, RouteKey, Setting, settings};
-use crate::config::{Database, LogFormat, OnDead, Routing, Secret, TableName};
-use crate::route::{CONTENT_TYPE, Destination, Template, Unroutable};
+use crate::config::{Database, LogFormat, OnDead, Secret, TableName};
+use crate::route::CONTENT_TYPE;
+use crate::routing::{Route, Routing};
 
 settings! {
     // Fields that no single row fills, and how they begin.
@@ -34,16 +35,7 @@ settings! {
             claim_max_idle: Duration::ZERO,
             time_zone: None,
         },
-        routing: Routing = Routing {
-            routes: Vec::new(),
-            fallback: Destination {
-                exchange: String::new(),
-                routing_key: Template::default(),
-                content_type: CONTENT_TYPE.into(),
-                unroutable: Unroutable::default(),
-            },
-            payload_max: 0,
-        },
+        routing: Routing = Routing { routes: Vec::new(), fallback: Route::default(), payload_max: 0 },
         sources: Vec<super::Source> = Vec::new(),
     ]
     Servers {
@@ -164,6 +156,8 @@ pub const ROUTE_KEYS: &[RouteKey] = &[
     RouteKey { name: "routing_key", default: Some("{event_type}"), form: ROUTING_KEY.expected },
     RouteKey { name: "content_type", default: Some(CONTENT_TYPE), form: MEDIA_TYPE.expected },
     RouteKey { name: "unroutable", default: Some("fail"), form: UNROUTABLE.expected },
+    RouteKey { name: "headers", default: Some("{}"), form: HEADERS.expected },
+    RouteKey { name: "body", default: Some("none"), form: BODY.expected },
 ];
 
 impl Setting {
@@ -173,6 +167,10 @@ impl Setting {
 }
 
 impl RouteKey {
+    pub(super) fn is_json(&self) -> bool {
+        matches!(self.name, "headers" | "body")
+    }
+
     pub(super) fn named(name: &str) -> Option<&'static Self> {
         ROUTE_KEYS.iter().find(|key| key.name == name)
     }

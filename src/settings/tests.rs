@@ -130,7 +130,8 @@ fn the_nearest_origin_wins_and_only_it_is_read() {
 #[test]
 fn problems_name_the_place_the_value_and_the_form() {
     let rows = "expected a whole number from 1 to 10000";
-    let template = "(accepted: text in which {event_type} and {ordering_key} stand for the event's own)";
+    let template =
+        "(accepted: text in which {event_type}, {ordering_key} and {event_id} stand for the event's own)";
     let cases = [
         (Origin::Flag, "--batch-rows", "0", format!("--batch-rows \"0\": {rows}")),
         (Origin::Environment, "OUTBOXD_BATCH_ROWS", "", format!("OUTBOXD_BATCH_ROWS \"\": {rows}")),
@@ -329,8 +330,8 @@ fn problems_of_routes_name_the_route() {
     let expected = "event_typ of route 2 in o.toml line 9: unknown; did you mean event_type?\n\
         event_type of route 2 in o.toml line 5 \"\": expected an event type, where * stands for any run of characters\n\
         exchange of route 2 in o.toml line 4: missing; expected the name of an exchange, at most 200 bytes\n\
-        routing_key of route 2 in o.toml line 6 \"{key}\": unknown placeholder {key}: expected {event_type} or \
-        {ordering_key} (accepted: text in which {event_type} and {ordering_key} stand for the event's own)\n\
+        routing_key of route 2 in o.toml line 6 \"{key}\": unknown placeholder {key}: expected one of {event_type}, \
+        {ordering_key}, {event_id} (accepted: text in which {event_type}, {ordering_key} and {event_id} stand for the event's own)\n\
         content_type of route 2 in o.toml line 7 \"\": expected a media type of 1 to 255 bytes, such as application/json\n\
         unroutable of route 2 in o.toml line 8 \"true\": expected fail or accept\n\
         event_type of route 3 in o.toml line 10: missing; expected an event type, where * stands for any run of characters\n\

@@ -144,7 +144,7 @@ pub fn template(template: &str, event_type: &str, ordering_key: Option<&str>) {
     let (types, keys) = ("{event_type}", "{ordering_key}");
     let (typed, keyed) = (template.matches(types).count(), template.matches(keys).count());
     let Ok(filled) = parsed.fill(event_type, ordering_key) else {
-        assert!(keyed > 0 && ordering_key.is_none());
+        assert!((keyed > 0 && ordering_key.is_none()) || template.contains("{event_id}"));
         return;
     };
     let key = ordering_key.unwrap_or_default();

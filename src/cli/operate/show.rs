@@ -3,10 +3,9 @@
 use std::io::{IsTerminal, stdout};
 
 use clap::{Arg, ArgMatches, Command};
-use outboxd::config::Routing;
 use outboxd::error::Error;
 use outboxd::event::Headers;
-use outboxd::outbox::{self, Outbox, Reference, Shown, Way};
+use outboxd::outbox::{self, Outbox, Reference, Shown};
 use outboxd::shell;
 use serde_json::{Value, json};
 
@@ -15,6 +14,8 @@ use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
 use crate::cli::logging::is_hidden;
 use crate::cli::print;
+use crate::message::Message;
+use crate::routing::Routing;
 use crate::text;
 
 pub(super) fn command() -> Command {
@@ -58,12 +59,21 @@ pub(super) fn show(outbox: &mut Outbox, routing: &Routing, asked: &ArgMatches) -
         return Ok(Exit::Missing);
     };
     let unreadable = outbox.unreadable(shown.listed.id)?;
+    let route = routing.route(&shown.listed.event_type);
+    // Whether it can be sent in a body depends on the payload.
+    let fits = shown.payload_length.is_some_and(|length| length <= routing.payload_max as u64);
+    let whole = outbox::Show { event: Reference::Row(shown.listed.id), payload: true };
+    let whole = if route.body.is_some() && fits && !payload { outbox.show(&whole)? } else { None };
     let way = match unreadable.iter().find(|(column, _)| *column != "last_error") {
         Some((column, _)) => Err(format!("its {column} cannot be read")),
-        None => shown.way(routing),
+        None => whole.as_ref().unwrap_or(&shown).message(routing),
     };
+    let message = way.as_ref().ok().filter(|_| route.has_envelope()).map(|it| {
+        let body = payload.then(|| String::from_utf8_lossy(&it.body));
+        json!({ "headers": it.headers, "body_bytes": it.body.len(), "body": body })
+    });
     let why = shown.standing.sentence(&shell::flags("retry", Some(outbox.table())));
-    let details = Details { shown, rows, unreadable, way, why };
+    let details = Details { shown, rows, unreadable, way, message, why };
     if asked.get_flag("json") {
         print::line(for_output(&document(details, payload).to_string(), |c| {
             format!("\\u{:04x}", u32::from(c))
@@ -80,12 +90,14 @@ struct Details {
     rows: Vec<i64>,
     /// Columns, each with the reason.
     unreadable: Vec<(&'static str, &'static str)>,
-    way: Result<Way, String>,
+    way: Result<Message, String>,
+    /// What the route's `headers` and `body` make of it, if it has any.
+    message: Option<Value>,
     /// Why it is or is not due.
     why: String,
 }
 
-fn document(Details { shown, rows, unreadable, way, why }: Details, payload: bool) -> Value {
+fn document(Details { shown, rows, unreadable, way, message, why }: Details, payload: bool) -> Value {
     let way = match way {
         Ok(way) => json!({
             "exchange": way.exchange,
@@ -109,6 +121,7 @@ fn document(Details { shown, rows, unreadable, way, why }: Details, payload: boo
         "routing_key": shown.routing_key,
         "payload_bytes": shown.payload_length,
         "route": way,
+        "message": message,
         "due": { "state": shown.standing.name(), "why": why },
         "rows": rows,
         "unreadable": unreadable.into_iter().collect::<Value>(),
@@ -118,7 +131,7 @@ fn document(Details { shown, rows, unreadable, way, why }: Details, payload: boo
     report::merged(report::merged(report::event(&shown.listed), further), payload.unwrap_or_default())
 }
 
-fn print(Details { shown, rows, unreadable, way, why }: Details) {
+fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
     let listed = &shown.listed;
     let or_none = |text: &Option<String>| text.as_deref().map_or("-".into(), print::one_line);
     let headers = match &shown.headers {
@@ -161,7 +174,9 @@ fn print(Details { shown, rows, unreadable, way, why }: Details) {
         ("payload", shown.payload_length.map_or("null".into(), |length| format!("{length} bytes"))),
         ("route", way),
     ];
-    for (name, value) in lines {
+    for (name, value) in
+        lines.into_iter().chain(message.map(|it| ("message", print::one_line(&it.to_string()))))
+    {
         match unreadable.iter().find(|(column, _)| *column == name) {
             Some((_, reason)) => print::line(format_args!("{name:<16} cannot be read: {reason}")),
             None => print::line(format_args!("{name:<16} {value}")),

@@ -10,12 +10,12 @@ use super::filter::{Filter, Reference};
 use super::list::text;
 use super::published::Span;
 use super::query::{Fields, Query, read_rows};
-use crate::config::{Database, Routing};
+use crate::config::Database;
 use crate::error::{Error, Kind, Result};
-use crate::event::{Event, Payload};
-use crate::message::Message;
+use crate::event::Event;
 use crate::outbox::sql::{self, seconds, values};
 use crate::outbox::{Outbox, row_security};
+use crate::routing::Routing;
 use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
 use reader::{InboxReader, report_hidden};
 
@@ -272,8 +272,7 @@ fn read(row: &Fields, routing: &Routing) -> Result<(Missing, Publication)> {
     let (event_type, ordering_key) = (missing.event_type.clone(), missing.ordering_key.clone());
     // No binding depends on an event id, so all events get the same one here.
     let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
-    let message = Message::of(&event, Payload::Stored("0".into()), routing);
-    let destination = message.map(|it| (it.exchange, it.routing_key)).unwrap_or_default();
+    let destination = routing.route(&event_type).address(&event).unwrap_or_default();
     let is_routed_by_type = event.exchange.or(event.routing_key).is_none()
         && event.ordering_key.is_none_or(|key| !destination.1.replace(&event_type, "").contains(&key));
     let published =

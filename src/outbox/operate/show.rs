@@ -4,13 +4,16 @@ use super::filter::{Reference, Status};
 use super::list::{Listed, text};
 use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
-use crate::config::{OnDead, Routing};
+use crate::config::{self, OnDead};
 use crate::error::Result;
-use crate::event::{Event, Headers, Outcome, Payload};
-use crate::message;
+use crate::event::{Event, Headers, Payload};
+use crate::message::Message;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::sql::{self, quoted_table, values};
+use crate::reason::Attempt;
+use crate::routing::Routing;
+use crate::row::Row;
 
 /// Which event to show.
 #[derive(Debug, Clone)]
@@ -62,8 +65,16 @@ impl Shown {
     ///
     /// # Errors
     /// Why it cannot be sent.
-    pub fn way(&self, routing: &Routing) -> std::result::Result<Way, String> {
+    pub fn way(&self, routing: &config::Routing) -> std::result::Result<Way, String> {
+        let Message { exchange, routing_key, mandatory, .. } = self.message(&routing.clone().into())?;
+        Ok(Way { exchange, routing_key, mandatory })
+    }
+
+    /// Its message. If the route has a `body`, the payload must have been fetched.
+    pub(crate) fn message(&self, routing: &Routing) -> std::result::Result<Message, String> {
         let listed = &self.listed;
+        let created_at =
+            listed.created_at.as_ref().and_then(|it| chrono::DateTime::parse_from_rfc3339(it).ok());
         let event = Event {
             ordering_key: listed.ordering_key.clone(),
             headers: self.headers.clone(),
@@ -78,17 +89,10 @@ impl Shown {
         let payload = match length {
             None => Payload::Missing,
             Some(length) if length > routing.payload_max => Payload::TooLarge(length),
-            Some(_) => Payload::Stored(Vec::new()),
+            Some(_) => Payload::Stored(self.payload.clone().unwrap_or_default()),
         };
-        match message::encode(&event, payload, routing) {
-            Ok(message) => Ok(Way {
-                exchange: message.exchange,
-                routing_key: message.routing_key,
-                mandatory: message.mandatory,
-            }),
-            Err(Outcome::Refused(reason) | Outcome::Invalid(reason)) => Err(reason),
-            Err(_) => Err("not known".into()),
-        }
+        let row = Row { created_at_us: created_at.map(|it| it.timestamp_micros()), ..event.into() };
+        Message::of(&row, payload, routing).map_err(Attempt::into_text)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod append;
 mod clocks;
+mod consumers;
 mod due;
 mod order;
 mod payload;

@@ -1,0 +1,154 @@
+//! A route's `headers` and `body`, which give a message the form that its consumer's framework expects. Pure.
+//!
+//! No event can change the structure of a body: `{payload}` stands for exactly one JSON value, and the other
+//! placeholders stand within strings and are escaped.
+
+use std::borrow::Cow;
+
+use chrono::{DateTime, SecondsFormat};
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
+use ulid::Ulid;
+
+use crate::event::Headers;
+use crate::reason::{Attempt, Reason};
+use crate::route::placeholders::{expand, sample};
+use crate::row::Row;
+
+use super::{FRAME_MAX, Message, SHORT_STRING_MAX, check_frame, headers};
+
+const PLACEHOLDERS: [&str; 5] = ["event_id", "event_uuid", "event_type", "ordering_key", "created_at"];
+const PAYLOAD: &str = "payload";
+
+/// Reads a route's `headers` from JSON text.
+pub(crate) fn parse_headers(json: &str) -> Result<Map<String, Value>, String> {
+    let headers = headers::parse(&Headers::Json(json.into()))?;
+    map_strings(&headers.clone().into(), &|text| sample(text, &PLACEHOLDERS, |_| ""))?;
+    let message = Message { headers, ..Message::probe() };
+    check_frame(&message, FRAME_MAX).map_err(Attempt::into_text)?;
+    Ok(message.headers)
+}
+
+/// Checks a route's `body`.
+pub(crate) fn parse_body(text: &str) -> Result<String, String> {
+    let known = [&PLACEHOLDERS[..], &[PAYLOAD]].concat();
+    // The first stand-in is valid only where a value belongs, the second only within a string.
+    if !is_json(&sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?) {
+        return Err(
+            "it is not JSON; write {payload} without quotes, and other placeholders within quotes".into()
+        );
+    }
+    Ok(text.into())
+}
+
+/// Adds those of a route's headers that the row does not set.
+pub(super) fn add_headers(
+    own: &mut Map<String, Value>,
+    route: &Map<String, Value>,
+    event: &Row,
+) -> Result<(), Attempt> {
+    let fill = |text: &str| Ok(expand(text, |name| value(name, event))?.concat());
+    for (name, template) in route {
+        if !own.contains_key(name) {
+            own.insert(name.clone(), map_strings(template, &fill)?);
+        }
+    }
+    headers::check(own).map_err(|why| refused(format!("with its route's headers, {why}")))
+}
+
+/// A route's body for this event, if it has at most `max` bytes.
+pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> Result<Vec<u8>, Attempt> {
+    let parts = expand(template, |name| {
+        if name == PAYLOAD {
+            let json = std::str::from_utf8(payload).ok().filter(|it| is_json(it)).map(Cow::from);
+            return json.ok_or_else(|| refused("its route's body needs a payload that is one JSON value"));
+        }
+        let quoted = Value::from(value(name, event)?).to_string();
+        Ok(quoted.get(1..quoted.len() - 1).unwrap_or_default().to_owned().into())
+    })?;
+    let length: usize = parts.iter().map(|it| it.len()).sum();
+    if length > max {
+        let why = format!("its route makes a body of {length} bytes, payload_max is {max}");
+        return Err(Attempt::refused(Reason::TooLarge, why));
+    }
+    Ok(parts.concat().into_bytes())
+}
+
+/// What one of the [`PLACEHOLDERS`] stands for.
+fn value<'a>(name: &str, event: &'a Row) -> Result<Cow<'a, str>, Attempt> {
+    let value = match name {
+        "event_id" => Ok(event.event_id.as_str().into()),
+        "event_uuid" => uuid(&event.event_id).ok_or("the event id is neither a ULID nor a UUID"),
+        "event_type" => Ok(event.event_type.as_str().into()),
+        "ordering_key" => match event.ordering_key.as_deref() {
+            // The claim fetches only the beginning of a longer key.
+            Some(key) if key.len() > SHORT_STRING_MAX => Err("the key has over 255 bytes"),
+            key => key.map(Cow::from).ok_or("the event has none"),
+        },
+        _ => (event.created_at_us.and_then(DateTime::from_timestamp_micros))
+            .map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true).into())
+            .ok_or("the event has none"),
+    };
+    value.map_err(|why| refused(format!("its route needs {{{name}}} and {why}")))
+}
+
+fn uuid(id: &str) -> Option<Cow<'_, str>> {
+    if id.chars().all(|c| c == '-' || c.is_ascii_hexdigit()) && id.replace('-', "").len() == 32 {
+        return Some(id.into());
+    }
+    // From 8 on, 26 characters have more than 128 bits.
+    let mut text = format!("{:032x}", u128::from(Ulid::from_string(id).ok().filter(|_| id < "8")?));
+    [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
+    Some(text.into())
+}
+
+fn map_strings<E>(value: &Value, map: &impl Fn(&str) -> Result<String, E>) -> Result<Value, E> {
+    match value {
+        Value::String(text) => map(text).map(Value::from),
+        Value::Array(items) => items.iter().map(|it| map_strings(it, map)).collect(),
+        Value::Object(table) => table.iter().map(|(name, it)| Ok((name, map_strings(it, map)?))).collect(),
+        other => Ok(other.clone()),
+    }
+}
+
+fn is_json(text: &str) -> bool {
+    serde_json::from_str::<IgnoredAny>(text).is_ok()
+}
+
+fn refused(why: impl Into<String>) -> Attempt {
+    Attempt::refused(Reason::Route, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_that_an_event_could_restructure_is_refused() {
+        for bad in
+            [r#""{payload}""#, "[{event_type}]", "{{payload}: 1}", r#""\{event_id}""#, "[1{payload}]", ""]
+        {
+            assert!(parse_body(bad).unwrap_err().contains("not JSON"), "{bad}");
+        }
+        for good in
+            ["{payload}", "[[{payload}], {}, {}]", r#"{"{event_type}":{"a":{payload}}}"#, r#""{0} {a b}""#]
+        {
+            assert_eq!(parse_body(good).as_deref(), Ok(good));
+        }
+    }
+
+    #[test]
+    fn a_mistyped_placeholder_is_refused_at_any_depth() {
+        for bad in ["{eventId}", "{event-id}", "{ event_id }", "{event_id", "{payload}", "{payload.id}"] {
+            assert!(parse_headers(&format!(r#"{{"a": [{{"b": "{bad}"}}]}}"#)).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn only_ulids_and_uuids_have_a_uuid() {
+        let upper = "01563E3A-B5D3-D676-4C61-EFB99302BD5B";
+        assert_eq!(uuid("01ARZ3NDEKTSV4RRFFQ69G5FAV").unwrap(), upper.to_lowercase());
+        assert_eq!(uuid(upper).unwrap(), upper);
+        assert_eq!(["17", "81ARZ3NDEKTSV4RRFFQ69G5FAV", &"é".repeat(13)].map(uuid), [None, None, None]);
+    }
+}

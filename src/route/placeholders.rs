@@ -1,0 +1,40 @@
+//! Text with placeholders such as `{event_type}`. Braces around anything but a word are text. Pure.
+
+use std::borrow::Cow;
+
+/// The parts of the text, with a value for each placeholder. Values are not searched for placeholders.
+pub(crate) fn expand<'a, E>(
+    text: &'a str,
+    value: impl Fn(&'a str) -> Result<Cow<'a, str>, E>,
+) -> Result<Vec<Cow<'a, str>>, E> {
+    let mut pieces = text.split('{');
+    let mut parts = Vec::from_iter(pieces.next().map(Cow::from));
+    for piece in pieces {
+        parts.extend(match piece.split_once('}').filter(|(name, _)| is_word(name.trim())) {
+            Some((name, rest)) => [value(name)?, rest.into()],
+            None => ["{".into(), piece.into()],
+        });
+    }
+    Ok(parts)
+}
+
+fn is_word(text: &str) -> bool {
+    text.contains(char::is_alphabetic) && text.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c))
+}
+
+/// The text with a stand-in for each placeholder, or which one is mistyped.
+pub(crate) fn sample(text: &str, known: &[&str], stand_in: fn(&str) -> &str) -> Result<String, String> {
+    let value = |name| match known.contains(&name) {
+        true => Ok(stand_in(name).into()),
+        false => Err(format!(
+            "unknown placeholder {{{}}}: expected one of {{{}}}",
+            name.escape_debug(),
+            known.join("}, {")
+        )),
+    };
+    let sample = expand(text, value)?.concat();
+    match known.iter().find(|name| sample.contains(&format!("{{{name}"))) {
+        Some(name) => Err(format!("a {{ without its }} at {name}")),
+        None => Ok(sample),
+    }
+}

@@ -1,0 +1,152 @@
+//! A route's `headers` and `body` (`docs/consumers.md`). `make interop` tries them on real frameworks.
+
+use outboxd::config::{Config, Given, Origin, parse_toml};
+use outboxd::relay::Stage1;
+use serde_json::{Value, json};
+
+use crate::harness::AmqpValue;
+use crate::world::{DEADLINE, World};
+
+const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
+
+const OPTIONS: &str = r#"
+body = '{"key": "{ordering_key}", "at": "{created_at}", "data": [{payload}, {}]}'
+[route.headers]
+ids = ["{event_uuid}"]
+key = "{ordering_key}"
+own = "the route's"
+source = "https://shop.example"
+retries = 0x10
+x-outboxd-correlation-id = "{event_id}"
+"#;
+
+fn route(queue: &str, options: &str) -> String {
+    format!("[[route]]\nevent_type = '*'\nexchange = ''\nrouting_key = '{queue}'\n{options}")
+}
+
+fn printed(world: &World, command: &[&str], code: i32) -> String {
+    let output = world.outboxd(&[command, &["--config", world.config_path()]].concat());
+    assert_eq!(output.code, Some(code), "{output:?}");
+    output.stdout + &output.stderr
+}
+
+#[test]
+fn relay_stage_1_replay_and_show_make_the_same_message() {
+    let mut world = World::new();
+    let (queue, key) = (world.queue(), "\", \"x\": \"{payload}\\\n");
+    let routes = route(&queue, OPTIONS);
+    world.configure(&routes);
+    let insert = r#"insert into event_outbox (event_id, event_type, payload, ordering_key, headers, created_at)
+        values ($1, 't', '"{event_id}"', $2, '{"own": true}', '2020-01-02 03:04:05.2509+01')"#;
+    world.client.execute(insert, &[&ID, &key]).unwrap();
+    let body = json!({ "key": key, "at": "2020-01-02T02:04:05.250Z", "data": ["{event_id}", {}] });
+    let arrives = |world: &World| {
+        let message = world.broker.drain(&queue, 1, DEADLINE).remove(0);
+        let text = |text: &str| AmqpValue::LongString(text.into());
+        assert_eq!(message.text().parse::<Value>().unwrap(), body);
+        assert_eq!(message.correlation_id.as_deref(), Some(ID));
+        let ids = AmqpValue::FieldArray(vec![text("01563e3a-b5d3-d676-4c61-efb99302bd5b")]);
+        let expected = [ids, text(key), AmqpValue::Boolean(true), AmqpValue::LongLongInt(16)];
+        assert_eq!(["ids", "key", "own", "retries"].map(|it| message.headers[it].clone()), expected);
+    };
+
+    assert!(printed(&world, &["config"], 0).contains("https://shop.example"));
+    printed(&world, &["check"], 0);
+    let shown: Value = printed(&world, &["show", ID, "--json", "--payload"], 0).parse().unwrap();
+    assert_eq!(shown["message"]["body"].as_str().unwrap().parse::<Value>().unwrap(), body);
+    let shown = printed(&world, &["show", ID], 0);
+    assert!(shown.contains("01563e3a") && !shown.contains("{event_id}"), "{shown}");
+
+    world.once(&[], 0);
+    arrives(&world);
+    printed(&world, &["replay", "--to", &queue, "--type", "t"], 0);
+    arrives(&world);
+
+    world.client.batch_execute("delete from event_outbox").unwrap();
+    world.client.execute(insert, &[&ID, &key]).unwrap();
+    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    let stage1 = Stage1::start_with(config.builder().toml(&routes).unwrap().build().unwrap()).unwrap();
+    stage1.publish_now(&[ID], DEADLINE);
+    arrives(&world);
+}
+
+#[test]
+fn an_event_that_does_not_fit_its_route_is_refused_and_others_are_sent() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.configure(&format!("payload_max = '1KiB'\n{}", route(&queue, OPTIONS)));
+    let cases = [
+        (r#"1], "admin": [true"#, "'a'", "one JSON value"),
+        ("", "'b'", "one JSON value"),
+        ("{} {}", "'c'", "one JSON value"),
+        (&"1".repeat(1000), "'d'", "payload_max is 1024"),
+        ("{}", "null", "needs {ordering_key}"),
+        ("{}", "repeat('k', 300)", "over 255 bytes"),
+    ];
+    let mut insert = |payload, key| {
+        world.insert_with("t", payload, "created_at, ordering_key", &format!("'2020-01-01', {key}"))
+    };
+    let refused = cases.map(|(payload, key, why)| (insert(payload, key), why));
+    let good = insert("null", "'e'");
+    assert!(printed(&world, &["check"], 0).contains("have no ordering key"));
+    let planned = printed(&world, &["once", "--dry-run"], 0);
+    for (id, why) in refused {
+        assert!(
+            planned.contains(why) && printed(&world, &["show", &id.to_string()], 0).contains(why),
+            "{why}"
+        );
+    }
+    world.once(&[], 75);
+    for (row, why) in refused.map(|(id, why)| (world.row(id), why)) {
+        assert!(row.status == "FAILED" && row.last_error.as_ref().unwrap().contains(why), "{row:?}");
+    }
+    assert_eq!(world.arrivals(&queue), [world.row(good).event_id]);
+}
+
+#[test]
+fn a_routing_key_can_hold_the_event_id() {
+    let mut world = World::new();
+    let id = world.insert_with("t", "{}", "status", "'WAITING'");
+    let queue = format!("to.{}", world.row(id).event_id);
+    world.broker.declare_queue(&queue, &[]);
+    world.configure(&route("to.{event_id}", ""));
+    assert!(printed(&world, &["check"], 0).contains("to.{event_id}"));
+    world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.arrivals(&queue).len(), 1);
+}
+
+#[test]
+fn a_wrong_option_is_an_error_at_the_start() {
+    let world = World::new();
+    let cases = [
+        ("headers = { a = '{eventid}' }", "unknown placeholder {eventid}"),
+        ("headers = { x-outboxd-priority = 'high' }", "from 0 to 255"),
+        ("headers = { a = nan }", "headers of route 1"),
+        ("body = '[{paylod}]'", "unknown placeholder {paylod}"),
+        ("body = '[{event_type}]'", "within quotes"),
+    ];
+    for (option, why) in cases {
+        world.configure(&route("q", option));
+        let error = printed(&world, &["once"], 78);
+        assert!(error.contains(why) && error.contains("line 5"), "{error}");
+    }
+}
+
+#[test]
+fn a_config_refuses_the_options_that_it_would_lose() {
+    let urls = [("database_url", "postgres://h/d"), ("amqp_url", "amqp://h")].map(|(name, value)| Given {
+        name: name.into(),
+        value: value.into(),
+        origin: Origin::Code,
+    });
+    let (_, routes) = parse_toml(&route("q", OPTIONS), "o.toml").unwrap();
+    assert!(Config::from_given(&urls, &routes).unwrap_err().to_string().contains("builder"));
+}
+
+#[test]
+fn every_recipe_of_the_manual_loads() {
+    for block in include_str!("../../../docs/consumers.md").split("```toml").skip(1) {
+        let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
+        builder.toml(block.split("```").next().unwrap()).unwrap().build().unwrap();
+    }
+}
