@@ -49,6 +49,11 @@ impl Finding {
         Self { remedy: error.remedy().map(Into::into), ..Self::error(item, error.kind(), error.what()) }
     }
 
+    /// Ok with this text, or the error.
+    pub(crate) fn tried(item: &'static str, text: Result<impl Into<String>, Error>) -> Self {
+        text.map_or_else(|error| Self::of(item, &error), |text| Self::ok(item, text))
+    }
+
     /// Adds what to do.
     #[must_use]
     pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {

@@ -86,8 +86,6 @@
 extern crate self as outboxd;
 
 #[doc(hidden)]
-pub mod check;
-#[doc(hidden)]
 pub mod cli;
 mod clock;
 mod compat;
@@ -95,6 +93,7 @@ pub mod config;
 #[doc(hidden)]
 pub mod confirm;
 mod connection_string;
+mod diagnosis;
 pub mod error;
 pub mod event;
 mod finding;
@@ -104,8 +103,6 @@ pub mod message;
 mod new_event;
 pub mod outbox;
 pub mod policy;
-#[doc(hidden)]
-pub mod problem;
 #[doc(hidden)]
 pub mod publisher;
 mod reason;
@@ -125,6 +122,8 @@ mod text;
 #[cfg(feature = "tls")]
 mod tls;
 
+#[doc(hidden)]
+pub use compat::{check, problem};
 pub use event::NewEvent;
 pub use outbox::{Writer, append, append_all, inbox, postgres};
 #[doc(hidden)]

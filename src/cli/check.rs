@@ -1,14 +1,14 @@
 //! `outboxd check`: prints the library's findings as text or JSON.
 
 use clap::{Arg, ArgAction, Command};
-use outboxd::check::{self, Finding, Report, Routed, Seen, State};
-use outboxd::error::Kind;
 use serde_json::{Value, json};
 
 use super::args::{all, examples, settings};
 use super::exit::Exit;
 use super::print;
 use super::settings::{Checked, exposed, hiding};
+use crate::diagnosis::{self, Report, Routed, Seen};
+use crate::finding::{Finding, State};
 
 /// Its command line.
 pub(super) fn command() -> Command {
@@ -20,8 +20,7 @@ pub(super) fn command() -> Command {
 
 /// Checks and prints. The worst error decides the exit code.
 pub(crate) fn check(checked: Checked, as_json: bool) -> Exit {
-    let mut report =
-        check::check_routed(&checked.parts, checked.parts.routing.as_ref().and(Some(&checked.routing)));
+    let mut report = diagnosis::check(&checked.subject);
     report.findings.splice(0..0, configuration(&checked));
     if as_json {
         print::line(document(&report));
@@ -32,11 +31,7 @@ pub(crate) fn check(checked: Checked, as_json: bool) -> Exit {
 }
 
 fn configuration(checked: &Checked) -> Vec<Finding> {
-    let mut findings: Vec<_> = checked
-        .problems
-        .iter()
-        .map(|it| Finding::error("configuration", Kind::Configuration, it.to_string()))
-        .collect();
+    let mut findings: Vec<_> = checked.problems.iter().map(|it| it.finding.clone()).collect();
     if findings.is_empty() {
         let routes = match checked.routes {
             0 => String::new(),
@@ -115,18 +110,14 @@ fn document(report: &Report) -> Value {
 
 /// What a person has to fix comes before what may pass by itself.
 fn worst(findings: &[Finding]) -> Exit {
-    let of = |finding: &Finding| match finding.state {
-        State::Error(kind) => Some(Exit::from(kind)),
-        State::Ok | State::Warning => None,
-    };
     let order = [Exit::Internal, Exit::Configuration, Exit::Denied, Exit::Unavailable];
-    let codes: Vec<_> = findings.iter().filter_map(of).collect();
+    let codes: Vec<_> = findings.iter().filter_map(|it| Some(Exit::from(it.to_error()?.kind()))).collect();
     order.into_iter().find(|it| codes.contains(it)).unwrap_or(Exit::Done)
 }
 
 #[cfg(test)]
 mod tests {
-    use outboxd::error::Server;
+    use crate::error::{Kind, Server};
 
     use super::*;
 

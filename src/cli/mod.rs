@@ -21,7 +21,6 @@ mod settings;
 mod signals;
 mod status;
 mod systemd;
-mod trouble;
 
 use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};

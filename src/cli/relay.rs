@@ -25,7 +25,7 @@ pub(crate) fn run(config: Settings, manager: Manager) -> Exit {
         interval:% = humantime::format_duration(config.interval);
         "started"
     );
-    warn_of_short_claims(&config);
+    crate::diagnosis::broker::short_claim(&config).inspect(|it| it.log());
     let mut relay = match monitoring::start(&config, Relay::with(config.clone())) {
         Ok(relay) => relay,
         Err(exit) => return exit,
@@ -76,22 +76,5 @@ pub(super) fn stop_on_signals(
             print::error(format_args!("listening for signals failed: {error}"));
             None
         }
-    }
-}
-
-/// A frozen relay loses its claim after `claim_max_idle`. The broker must have closed its connection by then, or the
-/// relay sends its buffered messages when it wakes up.
-fn warn_of_short_claims(config: &Settings) {
-    let idle = config.database.claim_max_idle;
-    match publisher::cut_off(config.amqp_url.expose()) {
-        Some(cut_off) if idle >= cut_off => {}
-        Some(cut_off) => log::warn!(
-            "claim_max_idle {idle:?} is below {cut_off:?}, after which the broker closes a silent connection: a relay that \
-             was frozen may send events twice; raise it, or lower heartbeat in AMQP_URL"
-        ),
-        None => log::warn!(
-            "heartbeat=0 in AMQP_URL: the broker never closes a silent connection, and a relay that was frozen may \
-             send events twice"
-        ),
     }
 }

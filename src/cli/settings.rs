@@ -5,14 +5,15 @@ use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use outboxd::config::{
-    Given, LogFormat, Origin, Parts, Problem, Problems, SETTINGS, Setting, exposed_flags,
-    is_ignored_variable, is_libpq_variable, origins, read_text,
+    Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
+    is_libpq_variable, origins, read_text,
 };
 
 use super::installed::{self, Access};
 use super::logging;
 use super::secrets::{self, Secrets, why};
 use crate::connection_string::may_be_secret;
+use crate::diagnosis::Subject;
 use crate::settings::{Input, Settings};
 
 /// Collects the given values, and has `build` read them.
@@ -38,8 +39,7 @@ pub(crate) fn log_format(environment: impl IntoIterator<Item = (OsString, OsStri
 /// What `check` looks at.
 pub(crate) struct Checked {
     /// As much of the configuration as is right.
-    pub(crate) parts: Parts,
-    pub(crate) routing: crate::routing::Routing,
+    pub(crate) subject: Subject,
     /// What is wrong with it.
     pub(crate) problems: Vec<Problem>,
     /// Where the values come from that are not defaults.
@@ -57,11 +57,9 @@ pub(crate) fn checked(
 ) -> Checked {
     let gathered = gather(matches, environment);
     let Input { given, routes, .. } = &gathered.input;
-    let parts = Parts::from_given(given, routes);
     Checked {
-        parts: if gathered.is_half_read { parts.half_read(given) } else { parts },
+        subject: Subject::of(&gathered.input, gathered.is_half_read),
         problems: gathered.finish(gathered.input.for_relay()).err().map_or_else(Vec::new, |it| it.0),
-        routing: gathered.input.read().settings.routing,
         origins: origins(given),
         exposed: exposed_flags(given),
         routes: routes.len(),

@@ -1,16 +1,17 @@
 //! `outboxd status`: what the table holds, and whether both servers are there.
 
+mod keys;
+
 use outboxd::config::TableName;
 use outboxd::error::{Error, Result};
-use outboxd::outbox::{self, Backlog, Outbox, ServerInfo, StatusCount};
-use outboxd::problem::{Condition, Observed, Problem};
+use outboxd::outbox::{self, Backlog, BlockedKeys, OldSnapshot, Outbox, ServerInfo, StatusCount};
 use outboxd::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use outboxd::shell;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
 use super::print;
-use super::trouble::{self, Warnings};
+use crate::diagnosis::events;
 use crate::finding::Finding;
 use crate::settings::Settings;
 use crate::text;
@@ -37,13 +38,15 @@ struct DatabaseView {
     /// An error when the table is too large to be counted in time.
     counts: Result<Vec<StatusCount>>,
     backlog: Backlog,
-    trouble: Warnings,
+    blocked: Result<BlockedKeys>,
+    snapshots: Result<Vec<OldSnapshot>>,
+    findings: Result<Vec<Finding>>,
 }
 
 /// Prints the status; the exit code is that of the first server in trouble.
 pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
-    let status = look(config);
+    let status = look(&config);
     if as_json {
         print::line(status.json());
     } else {
@@ -55,50 +58,41 @@ pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
     broken.into_iter().flatten().next().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn look(config: Settings) -> Overview {
-    let table = config.database.table.clone();
-    let database = outbox::describe(&config.database);
-    let broker = publisher::describe_url(config.amqp_url.expose());
-    let interval = config.interval;
-    let mut outbox = Outbox::with(&config);
-    let look = |outbox: &mut Outbox| {
-        let findings = outbox.server().map(|_| outbox.findings())?;
-        // Counts of a table that row security hides would be false.
-        findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
-        let (server, counts, backlog) = (outbox.server()?, outbox.counts(), outbox.backlog()?);
-        Ok(DatabaseView { server, counts, backlog, trouble: trouble::look(outbox, findings) })
-    };
-    let seen = Session::with(&config).map(|mut session| {
+fn look(config: &Settings) -> Overview {
+    let broker = Session::with(config).map(|mut session| {
         let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen
     });
-    let looked = look(&mut outbox).map(|mut it| {
-        let observed = Observed {
-            broker: match &seen {
-                Ok(broker) => Condition::of_broker(&broker.alarms),
-                Err(error) => Condition::Unusable(error.to_string()),
-            },
-            database: match it.server.read_only {
-                true => Condition::Unusable("it takes no writes".into()),
-                false => Condition::Usable,
-            },
-            backlog: Some(&it.backlog),
-            interval: Some(interval),
-            ..Observed::default()
-        };
-        // Every other problem has a line of its own in the output.
-        if let Some(problem) = observed.problems().iter().find(|it| matches!(it, Problem::Unattended { .. }))
-        {
-            let send = shell::outboxd(problem.command(), &table);
-            it.trouble.warn(&format!(
-                "events have been due for several beats, and both servers are well: \
-                 is a relay running? See systemctl status outboxd, or send them now with {send}"
-            ));
-        }
-        it
-    });
-    Overview { table, database: (database, looked), broker: (broker, seen) }
+    let database = look_at_database(config, broker.as_ref().is_ok_and(|it| it.alarms.is_ok()));
+    Overview {
+        table: config.database.table.clone(),
+        database: (outbox::describe(&config.database), database),
+        broker: (publisher::describe_url(config.amqp_url.expose()), broker),
+    }
+}
+
+fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<DatabaseView> {
+    let mut outbox = Outbox::with(config);
+    let (server, mut findings) = (outbox.server()?, outbox.findings());
+    // Counts of a table that row security hides would be false.
+    findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
+    let (counts, backlog, blocked) = (outbox.counts(), outbox.backlog()?, outbox.blocked_keys());
+    if let Ok(findings) = &mut findings {
+        findings
+            .extend(events::unattended(&backlog, config).filter(|_| is_broker_usable && !server.read_only));
+    }
+    let snapshots = outbox.old_snapshots(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
+    Ok(DatabaseView { server, counts, backlog, blocked, snapshots, findings })
+}
+
+/// Prints a part, or why it could not be read.
+fn print_part<T>(name: &str, part: &Result<T>, print: impl Fn(&T)) {
+    part.as_ref().map_or_else(|error| print::line(format_args!("\n{name} not looked at: {error}")), print);
+}
+
+fn warn(finding: &Finding) {
+    print::line(format_args!("\nwarning: {}", print::one_line(&finding.to_string())));
 }
 
 impl Overview {
@@ -126,7 +120,9 @@ impl Overview {
         }
         print::line("");
         print_backlog(&seen.backlog, min_age);
-        seen.trouble.print();
+        print_part("blocked keys", &seen.blocked, keys::print);
+        print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
+        print_part("table", &seen.findings, |all| all.iter().for_each(warn));
     }
 
     /// The hint behind a status's count.
@@ -186,7 +182,7 @@ impl Overview {
             ordered(counts).into_iter().map(|(status, count)| (status, json!(count))).collect::<Map<_, _>>()
         });
         let backlog = seen.map(|it| &it.backlog);
-        let document = json!({
+        json!({
             "table": self.table.to_string(),
             "database": database,
             "broker": broker,
@@ -197,9 +193,16 @@ impl Overview {
             "scheduled": backlog.map(|it| it.scheduled),
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
-        });
-        super::operate::merged(document, seen.map(|it| it.trouble.json()).unwrap_or_default())
+            "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(keys::json),
+            "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
+            "warnings": seen.and_then(|it| list(&it.findings, |it| it.to_string().into())),
+        })
     }
+}
+
+/// None for a part that could not be read.
+fn list<T>(part: &Result<Vec<T>>, each: fn(&T) -> Value) -> Option<Value> {
+    Some(part.as_ref().ok()?.iter().map(each).collect())
 }
 
 fn print_backlog(backlog: &Backlog, min_age: &str) {
@@ -221,4 +224,15 @@ fn ordered(counts: &[StatusCount]) -> Vec<(String, u64)> {
         .map(|status| ((*status).to_string(), count(status)))
         .chain(others.map(|it| (it.status.clone(), it.count)))
         .collect()
+}
+
+fn snapshot(it: &OldSnapshot) -> Value {
+    json!({
+        "kind": it.kind,
+        "name": it.name,
+        "application": it.application,
+        "age_seconds": it.age.map(|age| age.as_secs_f64()),
+        "transactions": it.transactions,
+        "state": it.state,
+    })
 }

@@ -117,34 +117,3 @@ impl Outbox {
         }
     }
 }
-
-/// One thing that might be better.
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Suggestion {
-    /// The item of `check`, such as `time_zone`, `status` or `indexes`.
-    pub about: &'static str,
-    /// What is found.
-    pub what: String,
-    /// What to do.
-    pub remedy: String,
-}
-
-impl std::fmt::Display for Suggestion {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.what, self.remedy)
-    }
-}
-
-impl crate::outbox::Inspector {
-    /// As [`advice`](crate::outbox::advice), in parts.
-    ///
-    /// # Errors
-    /// The database cannot be reached, or refuses.
-    pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
-        let findings = self.flaws()?.into_iter();
-        Ok(findings
-            .map(|it| Suggestion { about: it.item, what: it.text, remedy: it.remedy.unwrap_or_default() })
-            .collect())
-    }
-}

@@ -45,7 +45,8 @@ pub use table::schema::{Initialised, init, init_notify, notify_sql, schema_sql};
 // Public for the binary and the benchmark. They are released, and stay.
 #[doc(hidden)]
 pub use {
-    crate::compat::event::{Claimed, Look, LostClaim, Scope, Suggestion},
+    crate::compat::check::Suggestion,
+    crate::compat::event::{Claimed, Look, LostClaim, Scope},
     append::enqueue,
     claim::batch::Left,
     claim::lease::Claim,

@@ -5,9 +5,9 @@ mod link;
 use std::time::Duration;
 
 use crate::clock;
+use crate::diagnosis::split;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::problem::split;
 use crate::publisher::{CLOSE_MAX, Heard, State};
 use crate::settings::Settings;
 

@@ -6,6 +6,8 @@ use super::setting::Setting;
 use super::table::SETTINGS;
 use crate::config::is_libpq_variable;
 use crate::connection_string::names_password;
+use crate::error::Kind;
+use crate::finding::Finding;
 use crate::text::cut;
 
 /// Most characters of a name or a value that a problem shows.
@@ -87,7 +89,7 @@ pub struct GivenRoute {
 /// One thing that is wrong with the configuration, in one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
-    text: String,
+    pub(crate) finding: Finding,
     missing: bool,
 }
 
@@ -95,7 +97,10 @@ impl Problem {
     /// `subject` is where the problem is, as its author knows it; `why` is what is wrong there. Neither may
     /// hold a secret.
     pub fn new(subject: impl fmt::Display, why: impl fmt::Display) -> Self {
-        Self { text: format!("{subject}: {why}"), missing: false }
+        Self {
+            finding: Finding::error("configuration", Kind::Configuration, format!("{subject}: {why}")),
+            missing: false,
+        }
     }
 
     pub(super) fn missing(subject: impl fmt::Display, why: impl fmt::Display) -> Self {
@@ -110,7 +115,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
+        self.finding.fmt(f)
     }
 }
 

@@ -1,10 +1,12 @@
-//! Whether the relay is alive, and whether it is ready. Pure: reads the numbers, knows no clock.
+//! Whether the relay is alive, whether it is ready, and what is wrong. Pure: reads the numbers, knows no clock.
 
 use std::time::{Duration, Instant};
 
-use outboxd::problem::Problem;
-
-use super::numbers::Numbers;
+use super::numbers::{Became, Numbers};
+use crate::config::TableName;
+use crate::diagnosis::events;
+use crate::error::Server;
+use crate::finding::Finding;
 
 /// The longest silence apart from opening sessions. Several database calls in a row may each time out after 20 s.
 const SILENCE: Duration = Duration::from_secs(150);
@@ -26,20 +28,51 @@ pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) ->
 }
 
 /// Why the relay is not ready to publish, if it is not.
-pub(super) fn unreadiness(numbers: &Numbers) -> Option<String> {
-    match numbers.problems().into_iter().next() {
-        Some(Problem::Blocked(reason)) => Some(format!("the broker blocks publishers ({reason})")),
-        Some(Problem::Unusable(_, reason) | Problem::TickFailed(reason)) => Some(reason),
-        _ if numbers.last_tick.is_none() => Some("the first tick has not ended".into()),
-        _ => numbers.errors("table").chain(numbers.errors("sources")).next().map(ToString::to_string),
+pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String> {
+    let errors = numbers.errors("table").chain(numbers.errors("sources")).map(Finding::to_string);
+    let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
+    reason.or_else(|| numbers.last_tick.is_none().then(|| "the first tick has not ended".into()))
+}
+
+/// A server that is not usable explains a failed poll.
+fn outages(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
+    let mut all = Vec::from_iter(numbers.broker.condition.finding(Server::Broker, table));
+    all.extend(numbers.database.condition.finding(Server::Database, table));
+    let failed = numbers.trouble.as_ref().filter(|_| all.is_empty());
+    all.extend(
+        failed.map(|why| events::see(format!("the last poll failed: {why}"), "check", table).fatal_if(true)),
+    );
+    all
+}
+
+/// All that is wrong with a relay that is alive, in the order in which to look at it.
+pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
+    let because = |finding: Option<Finding>, cause: Option<&String>| match cause {
+        Some(cause) => finding.map(|it| Finding { text: format!("{}: {cause}", it.text), ..it }),
+        None => finding,
+    };
+    let mut all = outages(numbers, table);
+    all.extend(numbers.findings.values().flatten().cloned());
+    all.extend(because(events::unmarked(numbers.unmarked, table), numbers.not_marked.as_ref()));
+    if let Some(figures) = numbers.figures.as_ref().filter(|it| !it.is_stale()) {
+        let backlog = figures.backlog.clone().unwrap_or_default();
+        let refusal = numbers.failures.iter().find(|it| it.became == Became::Failed).map(|it| &it.reason);
+        all.extend(events::overdue(&backlog, table));
+        all.extend(because(events::refused(&backlog, table), refusal));
+        all.extend(because(events::dead(figures.unfinished.dead, table), numbers.dead_cause.as_ref()));
+        all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it.count, table)));
     }
+    if let Some(why) = numbers.not_gathered.as_ref().filter(|_| !numbers.database.is_down()) {
+        all.push(events::see(format!("a part of the backlog is not known: {why}"), "status", table));
+    }
+    all
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::SystemTime;
 
-    use outboxd::problem::Condition;
+    use crate::diagnosis::Condition;
 
     use super::*;
 
@@ -60,13 +93,14 @@ mod tests {
     #[test]
     fn readiness_needs_a_tick_and_both_servers() {
         let mut numbers = Numbers::new();
+        let unreadiness = |it: &Numbers| unreadiness(it, &TableName::parse("t").unwrap());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the first tick has not ended"));
         numbers.last_tick = Some(SystemTime::now());
         assert_eq!(unreadiness(&numbers), None);
         numbers.trouble = Some("the table is missing".into());
-        assert_eq!(unreadiness(&numbers).as_deref(), Some("the table is missing"));
+        assert_eq!(unreadiness(&numbers).as_deref(), Some("the last poll failed: the table is missing"));
         numbers.database.condition = Condition::Unusable("no database".into());
-        assert_eq!(unreadiness(&numbers).as_deref(), Some("no database"));
+        assert_eq!(unreadiness(&numbers).as_deref(), Some("the database is not usable: no database"));
         numbers.broker.condition = Condition::Blocked("low on memory".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the broker blocks publishers (low on memory)"));
     }

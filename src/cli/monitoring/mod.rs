@@ -120,7 +120,7 @@ fn reply(path: &str, deployment: &Deployment, numbers: &Numbers) -> Reply {
             body: text::of_run(numbers, &process::read(numbers.started)),
         },
         "/healthz" => verdict(health::illness(numbers, deployment.silence_max, Instant::now())),
-        "/readyz" => verdict(health::unreadiness(numbers)),
+        "/readyz" => verdict(health::unreadiness(numbers, &deployment.table)),
         _ => Reply::plain(404, "there are /, /metrics, /healthz and /readyz"),
     }
 }

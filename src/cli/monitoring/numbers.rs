@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::diagnosis::Condition;
 use outboxd::error::{Error, Server};
 use outboxd::event::{Event, Tally};
 use outboxd::policy::Settlement;
-use outboxd::problem::{Condition, Observed, Problem};
 use outboxd::relay::{Contact, Happening, Reason};
 
 use super::gather::Figures;
@@ -96,8 +96,6 @@ pub(super) struct Numbers {
     pub(super) broker: ServerRecord,
     /// The node that the last session was on, if the broker has several.
     pub(super) node: Option<String>,
-    /// Of a relay on this table with another broker: whether that is certain, and the words for it.
-    pub(super) split: Option<(bool, String)>,
     pub(super) database: ServerRecord,
     /// What the relay has found, by subject.
     pub(super) findings: BTreeMap<&'static str, Vec<Finding>>,
@@ -141,7 +139,6 @@ impl Numbers {
             broker: ServerRecord::default(),
             database: ServerRecord::default(),
             node: None,
-            split: None,
             findings: BTreeMap::new(),
             wakeups: 0,
             last_success: None,
@@ -189,8 +186,13 @@ impl Numbers {
             Happening::Contact { server: Server::Broker, contact } => self.broker.update(contact),
             Happening::Contact { server: Server::Database, contact } => self.database.update(contact),
             Happening::BrokerNode(node) => self.node = Some(node.into()),
-            Happening::OtherBroker { is_certain, reason } => self.split = Some((is_certain, reason.into())),
-            Happening::OtherBrokerGone => self.split = None,
+            Happening::OtherBroker { is_certain, reason } => {
+                let text =
+                    format!("events {} split between two brokers", if is_certain { "are" } else { "may be" });
+                self.findings
+                    .insert("relays", vec![Finding::warning("relays", text, reason).fatal_if(is_certain)]);
+            }
+            Happening::OtherBrokerGone => drop(self.findings.remove("relays")),
             Happening::Findings { about, findings } => drop(self.findings.insert(about, findings.into())),
             Happening::Woken => self.wakeups += 1,
             _ => {}
@@ -200,22 +202,6 @@ impl Numbers {
     /// The findings on this subject that keep events from being sent.
     pub(super) fn errors(&self, about: &str) -> impl Iterator<Item = &Finding> + use<'_> {
         self.findings.get(about).into_iter().flatten().filter(|it| it.is_error())
-    }
-
-    /// What is wrong now.
-    pub(super) fn problems(&self) -> Vec<Problem> {
-        let figures = self.figures.as_ref().filter(|it| !it.is_stale());
-        let observed = Observed {
-            broker: self.broker.condition.clone(),
-            database: self.database.condition.clone(),
-            tick_error: self.trouble.as_deref(),
-            backlog: figures.and_then(|it| it.backlog.as_ref()),
-            unmarked: self.unmarked,
-            dead: figures.map_or(0, |it| it.unfinished.dead),
-            blocked_keys: figures.and_then(|it| it.blocked.as_ref()).map_or(0, |it| it.count),
-            interval: None,
-        };
-        observed.problems()
     }
 
     /// Keeps a sample of how things stand, for the plots.

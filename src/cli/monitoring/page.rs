@@ -2,15 +2,15 @@
 //!
 //! `html!` escapes every value.
 
+mod banners;
 mod plot;
-mod verdict;
 mod words;
 
 use std::time::{Duration, Instant, SystemTime};
 
+use crate::diagnosis::Condition;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use outboxd::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
-use outboxd::problem::Condition;
 use outboxd::publisher;
 use outboxd::shell;
 
@@ -18,10 +18,10 @@ use super::health;
 use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
 use crate::config::TableName;
+use crate::finding::{Finding, State};
 use crate::settings::Settings;
 use crate::text;
 use plot::Plot;
-use verdict::{Banner, Severity};
 use words::{ago, clock, count, rate};
 
 const STYLE: &str = include_str!("page/style.css");
@@ -35,7 +35,7 @@ const OLD: Duration = Duration::from_secs(90);
 /// What does not change while the relay runs.
 #[derive(Debug, Clone)]
 pub(super) struct Deployment {
-    table: TableName,
+    pub(super) table: TableName,
     database: String,
     broker: String,
     /// How long the relay may be silent.
@@ -62,9 +62,18 @@ impl Deployment {
 pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     let illness = health::illness(numbers, deployment.silence_max, Instant::now());
     let now = SystemTime::now();
-    let verdicts = verdict::of(numbers, illness, &deployment.table, now);
+    let stuck =
+        |why| Finding::warning("relay", format!("the relay is stuck: {why}"), "restart it; nothing is lost");
+    let mut findings = Vec::from_iter(illness.map(|why| stuck(why).fatal_if(true)));
+    findings.extend(health::findings(numbers, &deployment.table));
+    if findings.is_empty() {
+        findings.push(Finding::ok(
+            "relay",
+            numbers.last_tick.map_or("the first tick has not ended yet", |_| "all is well"),
+        ));
+    }
     // Control characters show as their escapes, which hold nothing that HTML reads.
-    let main = print::one_line(&Page { deployment, numbers, now }.main(&verdicts).into_string());
+    let main = print::one_line(&Page { deployment, numbers, now }.main(&findings).into_string());
     String::from(html! { (DOCTYPE) html lang="en" {
         head {
             meta charset="utf-8";
@@ -72,7 +81,7 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
             meta http-equiv="refresh" content=(REFRESH_S);
             meta name="robots" content="noindex";
             link rel="icon" href="data:,";
-            title { (verdict::title(&verdicts)) }
+            title { (banners::title(&findings)) }
             style { (PreEscaped(STYLE)) }
         }
         body { (PreEscaped(main)) }
@@ -86,7 +95,7 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    fn main(&self, verdicts: &[Banner]) -> Markup {
+    fn main(&self, findings: &[Finding]) -> Markup {
         let Deployment { table, database, broker, .. } = self.deployment;
         html! { main {
             header {
@@ -95,7 +104,10 @@ impl Page<'_> {
                 span { "version " (env!("CARGO_PKG_VERSION")) }
                 span.now { (clock(self.now, self.now)) " UTC, every " (REFRESH_S) "s" }
             }
-            (banners(verdicts))
+            @for finding in findings { (banners::banner(finding)) }
+            @if findings.iter().any(|it| it.state != State::Ok) { p.faint.note {
+                "If this relay has its URLs from the environment, the commands need the same variables."
+            } }
             div.cards {
                 (self.server("Broker", broker, self.numbers.node.as_deref(), &self.numbers.broker))
                 (self.server("Database", database, None, &self.numbers.database))
@@ -263,19 +275,6 @@ impl Page<'_> {
                 (self.deployment.command("list --status failed,dead"))
             }
         }
-    }
-}
-
-fn banners(verdicts: &[Banner]) -> Markup {
-    html! {
-        @for it in verdicts { section.verdict.(it.level.class()) {
-            b { (it.text) }
-            @for text in it.why.as_deref().into_iter().chain(it.advice) { p { (text) } }
-            div.commands { @for line in &it.commands { code.command { (line) } } }
-        } }
-        @if verdicts.iter().any(|it| it.level != Severity::Good) { p.faint.note {
-            "If this relay has its URLs from the environment, the commands need the same variables."
-        } }
     }
 }
 

@@ -6,8 +6,8 @@
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
+use crate::diagnosis::Condition;
 use outboxd::event::Tally;
-use outboxd::problem::Condition;
 
 use super::gather::Figures;
 use super::histogram::Histogram;

@@ -36,9 +36,13 @@ pub struct Inspector {
 impl Inspector {
     /// Opens no session yet.
     pub fn new(database: &Database, claim: &Claim) -> Self {
+        Self::with(&claim.over(Settings { database: database.clone(), ..Settings::defaults() }))
+    }
+
+    pub(crate) fn with(settings: &Settings) -> Self {
         Self {
-            database: database.clone(),
-            config: claim.over(Settings::defaults()),
+            database: settings.database.clone(),
+            config: settings.clone(),
             opening: Opening::default(),
             session: None,
             fit: Fit::default(),

@@ -5,6 +5,7 @@
 
 mod audit;
 pub(super) mod backlog;
+mod blocked;
 mod bookmark;
 mod change;
 mod filter;
@@ -14,19 +15,18 @@ mod published;
 mod query;
 mod refetch;
 mod show;
+mod snapshots;
 mod standing;
-mod trouble;
 mod walk;
 
 pub use audit::{Audit, Audited, Missing};
+pub use blocked::{BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX};
 pub(crate) use bookmark::{Bookmark, QueueLock, ReplayName};
 pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
 pub(crate) use published::Span;
 pub use show::{Show, Shown, Way};
+pub(super) use snapshots::read_old_snapshots;
+pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 pub use standing::{Moment, Standing};
-pub(super) use trouble::read_old_snapshots;
-pub use trouble::{
-    BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS,
-};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::diagnosis::Condition;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
 use crate::finding::Finding;
 use crate::policy::Settlement;
-use crate::problem::Condition;
 use crate::reason::Reason;
 
 /// Something that a host may want to count or to log. It holds no payload, no URL and no password.

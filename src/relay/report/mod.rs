@@ -17,12 +17,12 @@ use log::Level;
 
 use crate::clock;
 use crate::config::TableName;
+use crate::diagnosis::Condition;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
 use crate::finding::Finding;
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
-use crate::problem::Condition;
 use crate::publisher::{Site, State};
 use crate::reason::Reason;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use log::Level;
 
 use crate::clock;
-use crate::problem::split;
+use crate::diagnosis::split;
 
 use super::Report;
 use super::happening::Happening;
@@ -33,8 +33,7 @@ impl Report {
             }
             return;
         };
-        let (is_certain, reason, seen) =
-            (split.is_certain, format!("{}: {}", split.text, split.remedy), clock::now());
+        let (is_certain, reason, seen) = (split.is_error(), split.to_string(), clock::now());
         let known = self.split.filter(|it| it.is_certain == is_certain && clock::since(it.logged) < REPEAT);
         if known.is_none() {
             let line = match is_certain {

@@ -56,7 +56,7 @@ fn people_read_counts_the_backlog_and_both_servers() {
         "too young 1 (min_age 30s)",
         "back-off 1",
         "scheduled 1",
-        "warning: events have been due for several beats, and both servers are well: is a relay running? See \
+        "warning: events have been due for several polls, and both servers are usable: is a relay running? See \
          systemctl status outboxd, or send them now with outboxd once",
     ] {
         assert!(lines.iter().any(|line| line == expected), "{expected:?} in {output:?}");

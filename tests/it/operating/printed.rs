@@ -32,7 +32,7 @@ fn printed_commands_reach_the_same_table_from_another_shell() {
         assert!(paste(&run(&["once", "--max-failures", "1"]).stderr, "list", "\"").contains("DEAD"));
         let status = paste(&run(&["once"]).stdout, "status", " names it");
         assert!(paste(&status, "list", "\n").contains("DEAD"));
-        assert!(paste(&run(&["check"]).stdout, "list", "\n").contains("DEAD"));
+        assert!(paste(&run(&["check"]).stdout, "list", ";").contains("DEAD"));
         assert!(paste(&run(&["show", "row:1"]).stdout, "skip", " to give").starts_with("skipped 1"));
     }
 }

@@ -94,20 +94,21 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
     let page = html(&deployment(), &numbers);
     for text in [
         "<title>outboxd: trouble</title>",
-        "The broker has blocked publishers",
+        "The broker blocks publishers",
         "rabbitmq-diagnostics alarms",
-        "The database has not been usable",
+        "The database is not usable",
         "The oldest due event has been due for 6m 40s",
         "Events were refused and are tried again, the oldest is 25m old",
         "outboxd list --status failed<",
-        "2 events are confirmed, and the table refuses to have them marked</b><p>a trigger refuses",
+        "The table refuses to mark 2 confirmed events</b><p>a trigger refuses",
         "1 dead event waits for a person",
         "outboxd list --status dead",
         "3 keys are blocked",
         "And 2 more.",
         "more than 1,000 wait",
         "outboxd retry --id row:7",
-        "<p>refused</p><p>Nothing is lost. The relay goes on by itself",
+        "<p>refused</p>",
+        "nothing is lost",
         "skip --id row:7</code><span class=\"faint\">gives it up: the event is never sent",
         "need the same variables",
         "12,345",
@@ -123,7 +124,7 @@ fn texts_of_rows_and_servers_are_only_text() {
     numbers.figures = Some(figures());
     numbers.not_gathered = Some(EVIL.into());
     (numbers.node, numbers.dead_cause) = (Some(EVIL.into()), Some(EVIL.into()));
-    numbers.split = Some((true, EVIL.into()));
+    numbers.record(Happening::OtherBroker { is_certain: true, reason: EVIL });
     numbers.trouble = Some(EVIL.into());
     numbers.broker.condition = Condition::Blocked(EVIL.into());
     numbers.failures.push_front(FailureGroup {

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::config::{Database, Secret};
 use crate::outbox::Listener;
+use crate::settings::Settings;
 use crate::shell;
 use crate::text;
 
-use super::Finding;
+use crate::finding::Finding;
 
 /// How long a message may take.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
@@ -15,11 +15,8 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 /// The payload of the test notification.
 const TEST: &str = "outboxd check";
 
-pub(super) fn look(database: &Database, listen: Option<&Option<Secret>>) -> Vec<Finding> {
-    let Some(url) = listen else {
-        return Vec::new();
-    };
-    let mut listener = Listener::new(database, url.as_ref());
+pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Finding> {
+    let mut listener = Listener::new(database, listen_url.as_ref());
     let told = match listener.open() {
         Ok(told) => told,
         Err(error) => return vec![Finding::of("notify", &error)],
@@ -28,7 +25,7 @@ pub(super) fn look(database: &Database, listen: Option<&Option<Secret>>) -> Vec<
         true => Finding::ok("trigger", "tells of each statement that writes events"),
         false => Finding::warning(
             "trigger",
-            "the table has no trigger that tells of commits: events wait for the next beat, unless their writer tells",
+            "the table has no trigger that tells of commits: events wait for the next poll, unless their writer tells",
             format!("make it with: {}", shell::outboxd("init --notify", &database.table)),
         ),
     };
@@ -58,7 +55,7 @@ fn hear(listener: &mut Listener) -> Finding {
     Finding::warning(
         "notify",
         format!(
-            "a message on {} was not heard within {HEARD_WITHIN:?}: events wait for the next beat",
+            "a message on {} was not heard within {HEARD_WITHIN:?}: events wait for the next poll",
             listener.channel()
         ),
         "is a transaction pooler in between? set listen_url to an address that leads to the server directly",

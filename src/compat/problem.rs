@@ -1,31 +1,12 @@
-//! Judges what is wrong with the servers and the backlog. Pure.
-//!
-//! `status`, `check`, the status page and `/readyz` say what they have observed, and put the result into their own words.
-
-pub(crate) mod split;
+//! The released form of what `diagnosis` finds about the servers and the backlog. The program does not use it.
 
 use std::time::Duration;
 
+pub use crate::diagnosis::Condition;
+use crate::diagnosis::events::AGE_MAX;
 use crate::error::{Result, Server};
 use crate::outbox::Backlog;
-use crate::publisher::{Alarms, State};
-
-/// An event that has been due or refused for longer than this is urgent. `packaging/alerts.yml` has the same limit.
-const AGE_MAX: Duration = Duration::from_secs(300);
-
-/// Whether a server can be used.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Condition {
-    /// Nobody has tried.
-    #[default]
-    Unknown,
-    /// It takes work.
-    Usable,
-    /// The broker is connected and takes no messages, for this reason.
-    Blocked(String),
-    /// It cannot be used, for this reason.
-    Unusable(String),
-}
+use crate::publisher::Alarms;
 
 impl Condition {
     /// From the result of a probe on an open session.
@@ -38,16 +19,6 @@ impl Condition {
             Self::Unknown | Self::Usable => None,
             Self::Blocked(reason) => Some(Problem::Blocked(reason.clone())),
             Self::Unusable(reason) => Some(Problem::Unusable(server, reason.clone())),
-        }
-    }
-}
-
-impl From<&State> for Condition {
-    fn from(state: &State) -> Self {
-        match state {
-            State::Open => Self::Usable,
-            State::Blocked { reason, .. } => Self::Blocked(reason.clone()),
-            State::Lost(reason) => Self::Unusable(reason.clone()),
         }
     }
 }

@@ -1,57 +1,15 @@
-//! What `status` warns of: keys that are blocked, and snapshots that hold vacuum back. Reads only.
+//! Transactions and replication slots that hold vacuum back. Reads only.
 
 use std::fmt;
 use std::time::Duration;
 
 use postgres::{Client, Row};
 
-use super::query::Query;
+use super::blocked::age;
 use crate::error::Result;
+use crate::finding::Finding;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, bigint, integer, seconds, values};
-
-/// The search for blocked keys looks at this many keys, and at this many refused events.
-pub const KEYS_MAX: u64 = 5_000;
-
-/// Most blocked keys that are described.
-const DESCRIBED: i64 = 20;
-
-/// Most events that are counted behind one.
-pub const DEPTH_MAX: u64 = 1_000;
-
-/// Keys whose first unfinished event cannot be sent now.
-#[derive(Debug, Clone, PartialEq)]
-pub struct BlockedKeys {
-    /// How many were found within the limit of [`KEYS_MAX`].
-    pub count: u64,
-    /// Whether there may be more than were looked at.
-    pub more: bool,
-    /// The first twenty: those of refused events before those of scheduled ones, the longest blocked first.
-    pub heads: Vec<BlockedKey>,
-}
-
-/// A blocked key, and the event that blocks it.
-#[derive(Debug, Clone, PartialEq)]
-pub struct BlockedKey {
-    /// The ordering key.
-    pub key: String,
-    /// The event's row.
-    pub id: i64,
-    /// Its event id.
-    pub event_id: String,
-    /// Its type.
-    pub event_type: String,
-    /// DEAD, FAILED (it backs off) or WAITING (it is scheduled).
-    pub status: String,
-    /// Its last error; none when it was never tried.
-    pub last_error: Option<String>,
-    /// Its due time in UTC, unless it is DEAD.
-    pub due_at: Option<String>,
-    /// How long ago its last attempt was, or its creation when there was none.
-    pub age: Option<Duration>,
-    /// Unfinished events behind it, counted up to [`DEPTH_MAX`] + 1.
-    pub depth: u64,
-}
+use crate::outbox::sql::{self, Run, bigint, seconds, values};
 
 /// Something that keeps vacuum from removing dead rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,37 +29,6 @@ pub struct OldSnapshot {
 }
 
 impl Outbox {
-    /// Which keys are blocked, by DEAD events too where `on_dead` says so.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn blocked_keys(&mut self) -> Result<BlockedKeys> {
-        let parameters =
-            values![keys_max = integer(KEYS_MAX), heads_max = DESCRIBED, depth_max = bigint(DEPTH_MAX + 1)];
-        let query = Query::new("looking for blocked keys", sql::status::BLOCKED_KEYS, parameters);
-        let rows = query.by_index().rows(self)?;
-        let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
-        let heads = self.listed(&ids.collect::<Result<Vec<_>>>()?)?;
-        let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
-        for row in rows {
-            (keys.count, keys.more) = (row.count("blocked")?, row.get("more")?);
-            let id: Option<i64> = row.get("id")?;
-            let Some(head) = heads.iter().find(|it| Some(it.id) == id).cloned() else { continue };
-            keys.heads.push(BlockedKey {
-                key: head.ordering_key.unwrap_or_default(),
-                id: head.id,
-                event_id: head.event_id,
-                event_type: head.event_type,
-                due_at: head.available_at.filter(|_| head.status != "DEAD"),
-                status: head.status,
-                last_error: head.last_error,
-                age: age(row.get("age")?),
-                depth: row.count("depth")?,
-            });
-        }
-        Ok(keys)
-    }
-
     /// What has kept vacuum from removing dead rows for at least `age`. Where no time is visible (replication slots, or
     /// other roles' sessions without `pg_read_all_stats`), the limit is `transactions`.
     ///
@@ -135,6 +62,10 @@ pub const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
 const SESSION: &str = "session";
 
 impl OldSnapshot {
+    pub(crate) fn finding(&self) -> Finding {
+        Finding::warning("snapshots", self.to_string(), self.remedy())
+    }
+
     /// What ends it.
     pub fn remedy(&self) -> String {
         let name = self.name.replace('\'', "''");
@@ -154,7 +85,7 @@ impl fmt::Display for OldSnapshot {
         let state = self.state.as_ref().map(|state| format!(", {state}")).unwrap_or_default();
         let age = match self.age {
             Some(age) => {
-                format!("for {}", humantime::format_duration(Duration::from_secs(age.as_secs())))
+                format!("for {}", crate::text::age(age))
             }
             None if kind == SESSION => "its age is not visible: grant pg_read_all_stats to the role".into(),
             None => "its age is not known".into(),
@@ -176,8 +107,4 @@ fn old_snapshot(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> 
         transactions: u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0),
         state: row.try_get("state")?,
     })
-}
-
-fn age(seconds: Option<f64>) -> Option<Duration> {
-    seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds.max(0.0)).ok())
 }

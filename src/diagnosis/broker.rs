@@ -3,58 +3,52 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::config::{Broker, Parts};
+use crate::diagnosis::split;
 use crate::error::{Kind, Result};
 use crate::outbox::Inspector;
-use crate::problem::split;
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
+use crate::settings::Settings;
 use crate::shell;
 use crate::text;
 
 use super::routing::{Routed, There};
-use super::{Finding, State};
+use crate::finding::{Finding, State};
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "3.10, 4.0 and 4.3";
 
 /// Warns if a frozen relay can lose its claim and still keep its connection to the broker.
-pub(super) fn short_claim(parts: &Parts) -> Option<Finding> {
-    let (broker, idle) = (parts.broker.as_ref()?, parts.database.as_ref()?.claim_max_idle);
-    Some(match publisher::cut_off(broker.url.expose()) {
+pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
+    let idle = settings.database.claim_max_idle;
+    let (cause, remedy) = match publisher::cut_off(settings.amqp_url.expose()) {
         Some(cut_off) if idle >= cut_off => return None,
-        Some(cut_off) => Finding::warning(
-            "claim_max_idle",
-            format!(
-                "claim_max_idle {idle:?} is below {cut_off:?}, after which the broker closes a silent connection: a relay \
-                 that was frozen may send events twice"
-            ),
+        Some(cut_off) => (
+            format!("claim_max_idle {idle:?} is below {cut_off:?}, after which the broker closes"),
             "raise it, or lower heartbeat in AMQP_URL",
         ),
-        None => Finding::warning(
-            "claim_max_idle",
-            "the broker never closes a silent connection (heartbeat=0): a relay that was frozen may send events twice",
-            "take heartbeat=0 out of AMQP_URL",
-        ),
-    })
+        None => ("with heartbeat=0 the broker never closes".into(), "take heartbeat=0 out of AMQP_URL"),
+    };
+    let text = format!("{cause} a silent connection: a relay that was frozen may send events twice");
+    Some(Finding::warning("claim_max_idle", text, remedy))
 }
 
 /// Returns the findings, and sets `there` in each route. `without_default` is how bad it is if the user may not publish
 /// to the default exchange.
 pub(super) fn look(
-    config: &Broker,
+    settings: &Settings,
     routes: &mut [Routed],
     without_default: State,
-    table: Option<Inspector>,
+    has_table: bool,
 ) -> Vec<Finding> {
-    let (asked, url) = (Instant::now(), config.url.expose());
+    let (asked, url) = (Instant::now(), settings.amqp_url.expose());
     // With all workers, so that a channel limit shows.
-    let survey = match Session::survey(&config.over(crate::settings::Settings::defaults())) {
+    let survey = match Session::survey(settings) {
         Ok(survey) => survey,
         Err(error) => return vec![Finding::of("broker", &error)],
     };
     let mut findings = vec![reached(url, asked.elapsed())];
     findings.extend(nodes(&survey));
-    findings.extend(table.map(|it| relays(it, &survey.session.site)));
+    findings.extend(has_table.then(|| relays(Inspector::with(settings), &survey.session.site)));
     let mut session = survey.session;
     findings.push(version(&session.broker()));
     // Before the probe: during an alarm the broker stops answering a connection that has published.
@@ -101,15 +95,8 @@ fn relays(mut table: Inspector, site: &Site) -> Finding {
         Ok(peers) => peers,
         Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),
     };
-    match split::find(site, &peers) {
-        None => {
-            Finding::ok("relays", "none with another broker is seen; those behind a pooler cannot be seen")
-        }
-        Some(it) if it.is_certain => {
-            Finding::error("relays", Kind::Configuration, it.text).with_remedy(it.remedy)
-        }
-        Some(it) => Finding::warning("relays", it.text, it.remedy),
-    }
+    let none = "none with another broker is seen; those behind a pooler cannot be seen";
+    split::find(site, &peers).unwrap_or_else(|| Finding::ok("relays", none))
 }
 
 /// The user may not publish to the default exchange.

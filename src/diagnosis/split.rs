@@ -5,15 +5,8 @@
 
 use std::net::IpAddr;
 
+use crate::finding::Finding;
 use crate::publisher::Site;
-
-/// Another relay's broker is not ours, or may not be.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Split {
-    pub(crate) is_certain: bool,
-    pub(crate) text: String,
-    pub(crate) remedy: &'static str,
-}
 
 /// Whether someone has named the cluster.
 pub(crate) fn is_named(site: &Site) -> bool {
@@ -34,8 +27,8 @@ pub(crate) fn facts(site: &Site, relay: &str) -> Vec<String> {
     vec![relay.into(), site.vhost.clone(), site.cluster.clone(), is_named(site).to_string(), hosts]
 }
 
-/// The worst difference. Each peer comes with which of the [`facts`] it shares.
-pub(crate) fn find(site: &Site, peers: &[(String, Vec<bool>)]) -> Option<Split> {
+/// The worst difference: an error if it is certain. Each peer comes with which of the [`facts`] it shares.
+pub(crate) fn find(site: &Site, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
     let judge = |(who, same): &(String, Vec<bool>)| {
         let [same_relay, same_vhost, same_cluster, same_naming, same_hosts] = same[..] else { return None };
         let (is_certain, what, ours) = if same_relay {
@@ -54,9 +47,12 @@ pub(crate) fn find(site: &Site, peers: &[(String, Vec<bool>)]) -> Option<Split> 
             "another relay on this table (database {who}) {publishes} to a {what} other than {ours:?}, so each {gets} \
              only a part of the events"
         );
-        Some(Split { is_certain, text, remedy: if is_certain { ONE_BROKER } else { NAME_IT } })
+        Some(
+            Finding::warning("relays", text, if is_certain { ONE_BROKER } else { NAME_IT })
+                .fatal_if(is_certain),
+        )
     };
-    peers.iter().filter_map(judge).max_by_key(|it| it.is_certain)
+    peers.iter().filter_map(judge).max_by_key(Finding::is_error)
 }
 
 const ONE_BROKER: &str = "give all relays of a table one broker; to reach two, see docs/clusters.md";
@@ -84,7 +80,7 @@ mod tests {
                 [ours, theirs].map(|(url, cluster)| Site::of(&format!("amqp://{url}"), cluster));
             let found = |relay| {
                 let same = facts(&ours, "we").into_iter().zip(facts(&theirs, relay)).map(|(a, b)| a == b);
-                find(&ours, &[(String::new(), same.collect())]).map(|it| it.is_certain)
+                find(&ours, &[(String::new(), same.collect())]).map(|it| it.is_error())
             };
             assert_eq!((found("they"), found("we")), (expected, None), "{ours:?} {theirs:?}");
         }

@@ -1,10 +1,10 @@
 //! Findings about the database server.
 
 use crate::config::Database;
-use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts};
+use crate::outbox::{self, Inspector, OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts};
 use crate::text;
 
-use super::Finding;
+use crate::finding::Finding;
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "15, 17 and 18";
@@ -15,45 +15,31 @@ const OLDEST: i32 = 14;
 /// The largest harmless difference between the two clocks.
 const CLOCK_MAX_S: f64 = 5.0;
 
-/// Returns the findings, and the session's role if the database can be reached.
-pub(super) fn look(database: &Database, inspector: &mut Inspector) -> (Vec<Finding>, Option<String>) {
-    let server = match inspector.server() {
-        Ok(server) => server,
-        Err(error) => return (vec![Finding::of("database", &error)], None),
-    };
-    let address = outbox::describe(database);
-    let mut findings = vec![reached(&address, &server), version(&server)];
-    findings.push(match inspector.try_writing() {
-        Ok(()) => Finding::ok("writable", "takes writes"),
-        Err(error) => Finding::of("writable", &error),
-    });
+/// Returns the session's role, if the database can be reached.
+pub(super) fn look(
+    database: &Database,
+    inspector: &mut Inspector,
+    findings: &mut Vec<Finding>,
+) -> Option<String> {
+    let server = inspector.server().map_err(|error| findings.push(Finding::of("database", &error))).ok()?;
+    findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
+    findings.push(Finding::tried("writable", inspector.try_writing().map(|()| "takes writes")));
     findings.push(clock(&server));
-    findings.push(match inspector.zone() {
-        Ok((zone, offset)) if database.time_zone.is_some() => Finding::ok(
-            "time_zone",
-            format!("times without a zone are read as those of {zone} (time_zone), now UTC{offset}"),
-        ),
-        Ok((zone, offset)) => {
-            Finding::ok("time_zone", format!("the session's zone is {zone}, now UTC{offset}"))
-        }
-        Err(error) => Finding::of("time_zone", &error),
+    let zone = inspector.zone().map(|(zone, offset)| match database.time_zone {
+        Some(_) => format!("times without a zone are read as those of {zone} (time_zone), now UTC{offset}"),
+        None => format!("the session's zone is {zone}, now UTC{offset}"),
     });
-    findings.push(match inspector.is_direct() {
-        Ok(true) => Finding::ok("pooler", "none: sessions are the server's own"),
-        Ok(false) => Finding::ok(
-            "pooler",
-            "one is in between, and only check --listen tells whether it lends sessions or transactions; outboxd init needs an address that leads to the server directly",
-        ),
-        Err(error) => Finding::of("pooler", &error),
+    let pooler = inspector.is_direct().map(|is_direct| match is_direct {
+        true => "none: sessions are the server's own",
+        false => "one is in between; check --listen tells its mode. In transaction mode, use init --print",
     });
+    findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
     match inspector.old_snapshots(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
         Ok(old) if old.is_empty() => findings.push(Finding::ok("snapshots", "none keeps vacuum waiting")),
-        Ok(old) => {
-            findings.extend(old.iter().map(|it| Finding::warning("snapshots", it.to_string(), it.remedy())));
-        }
+        Ok(old) => findings.extend(old.iter().map(OldSnapshot::finding)),
         Err(error) => findings.push(Finding::of("snapshots", &error)),
     }
-    (findings, Some(server.role))
+    Some(server.role)
 }
 
 fn reached(address: &str, server: &ServerFacts) -> Finding {
@@ -97,7 +83,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::check::State;
+    use crate::finding::State;
 
     fn server(major: i32, clock_ahead_s: f64, round_trip_ms: u64) -> ServerFacts {
         ServerFacts {

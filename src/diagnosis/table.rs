@@ -1,13 +1,12 @@
 //! Findings about the table: rights, columns, constraints, indexes, the claim's plan, and unreadable rows.
 
-use std::time::Duration;
-
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
+use crate::settings::Settings;
 use crate::shell;
 
-use super::{Finding, State};
+use crate::finding::{Finding, State};
 
 /// Up to this many bytes, the plan does not matter.
 const SMALL: u64 = 8 << 20;
@@ -18,31 +17,26 @@ pub(super) const KINDS_MAX: usize = 50;
 /// The most unreadable rows that are named.
 const NAMED_MAX: usize = 20;
 
-/// Returns the findings, and the kinds of unfinished events if they could be read.
+/// Returns the kinds of unfinished events, if they could be read.
 pub(super) fn look(
-    table: &TableName,
-    retention: Option<Duration>,
+    settings: &Settings,
     inspector: &mut Inspector,
     role: &str,
-) -> (Vec<Finding>, Option<Vec<EventKind>>) {
-    let mut findings = Vec::new();
-    let grants = match inspector.rights(role) {
-        Ok(found) => found,
-        Err(error) => {
-            findings.push(Finding::of("grants", &error));
-            Vec::new()
-        }
-    };
+    findings: &mut Vec<Finding>,
+) -> Option<Vec<EventKind>> {
+    let table = &settings.database.table;
+    let grants =
+        inspector.rights(role).map_err(|it| findings.push(Finding::of("grants", &it))).unwrap_or_default();
     let (mut may_look, mut bytes) = (true, 0);
     match grants.iter().find(|(it, _)| it.is_meant) {
         Some((it, names)) => {
             (may_look, bytes) = (it.missing.is_empty() && !matches!(it.sees, Sees::None(_)), it.bytes);
-            findings.extend(rights(it, names, role, retention.is_some()));
+            findings.extend(rights(it, names, role, settings.retention.is_some()));
         }
         None if grants.is_empty() => {}
         None => {
             findings.push(elsewhere(table, role, &grants));
-            return (findings, None);
+            return None;
         }
     }
     match inspector.payload_type() {
@@ -52,13 +46,13 @@ pub(super) fn look(
             if may_look || error.kind() != Kind::Denied(Server::Database) {
                 findings.push(Finding::of("table", &error));
             }
-            return (findings, None);
+            return None;
         }
     }
     findings.extend(or_failure("indexes", flaws(inspector)));
     findings.extend(or_failure("settle", settle(inspector)));
     if !may_look {
-        return (findings, None);
+        return None;
     }
     findings.extend(or_failure("sequence", sequence(table, role, inspector)));
     findings.extend(or_failure("plan", inspector.plan().map(|plan| vec![planned(table, &plan, bytes)])));
@@ -69,7 +63,7 @@ pub(super) fn look(
         Ok(kinds) => kinds,
         Err(error) if are_readable => {
             findings.push(Finding::of("routes", &error));
-            return (findings, None);
+            return None;
         }
         // There are more unreadable rows than the search has found.
         Err(error) => {
@@ -83,7 +77,7 @@ pub(super) fn look(
             format!("there are more types of unfinished events than the {KINDS_MAX} that were looked at");
         findings.push(Finding::ok("routes", text));
     }
-    (findings, Some(kinds))
+    Some(kinds)
 }
 
 fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
@@ -209,23 +203,16 @@ fn settle(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     if found.is_empty() {
         return Ok(vec![Finding::ok("settle", "no trigger, rule or policy sees what the relay writes")]);
     }
-    let sent_again = "if it refuses one, that event is sent again";
-    let warnings = found.iter().map(|it| match it {
-        Onlooker::Trigger(name) => Finding::warning(
-            "settle",
-            format!("trigger {name} runs at each settle; {sent_again}"),
-            "nothing, where it refuses none; else fix it, or have it run for the application's own columns only (update of ...)",
-        ),
-        Onlooker::Rule(name) => Finding::warning(
-            "settle",
-            format!("rule {name} changes each settle; {sent_again}"),
-            "nothing, where it keeps the relay's update; else fix or drop it",
-        ),
-        Onlooker::Policy(name) => Finding::warning(
-            "settle",
-            format!("policy {name} decides about each settle; {sent_again}"),
-            "nothing, where it lets the relay's role update all rows; else change it, or give the role bypassrls",
-        ),
+    let warnings = found.iter().map(|it| {
+        let (what, fix) = match it {
+            Onlooker::Trigger(name) => {
+                (format!("trigger {name} runs at"), "limit it with: update of COLUMNS")
+            }
+            Onlooker::Rule(name) => (format!("rule {name} changes"), "drop it"),
+            Onlooker::Policy(name) => (format!("policy {name} decides about"), "give the role bypassrls"),
+        };
+        let text = format!("{what} each settle; if it refuses one, that event is sent again");
+        Finding::warning("settle", text, format!("nothing, where it refuses none; else fix it, or {fix}"))
     });
     Ok(warnings.collect())
 }

@@ -1,0 +1,61 @@
+//! The released way to what `outboxd check` finds.
+
+use crate::config::Parts;
+use crate::diagnosis::{self, Subject};
+pub use crate::diagnosis::{Report, Routed, Seen};
+use crate::error::Result;
+pub use crate::finding::{Finding, State};
+use crate::settings::Settings;
+
+/// Checks the parts that are there.
+pub fn check(parts: &Parts) -> Report {
+    let settings = parts.claim.iter().fold(Settings::defaults(), |settings, it| it.over(settings));
+    let settings = parts.broker.iter().fold(settings, |settings, it| it.over(settings));
+    diagnosis::check(&Subject {
+        has_database: parts.database.is_some() && parts.claim.is_some(),
+        has_table: parts.is_table_known,
+        has_broker: parts.broker.is_some(),
+        has_routing: parts.routing.is_some(),
+        has_interval: parts.interval.is_some(),
+        settings: Settings {
+            database: parts.database.clone().unwrap_or(settings.database),
+            routing: parts.routing.clone().map_or(settings.routing, Into::into),
+            interval: parts.interval.unwrap_or_default(),
+            retention: parts.retention,
+            listen: parts.listen.is_some(),
+            listen_url: parts.listen.clone().flatten(),
+            ..settings
+        },
+    })
+}
+
+/// One thing that might be better.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Suggestion {
+    /// The item of `check`, such as `time_zone`, `status` or `indexes`.
+    pub about: &'static str,
+    /// What is found.
+    pub what: String,
+    /// What to do.
+    pub remedy: String,
+}
+
+impl std::fmt::Display for Suggestion {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.what, self.remedy)
+    }
+}
+
+impl crate::outbox::Inspector {
+    /// As [`advice`](crate::outbox::advice), in parts.
+    ///
+    /// # Errors
+    /// The database cannot be reached, or refuses.
+    pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
+        let findings = self.flaws()?.into_iter();
+        Ok(findings
+            .map(|it| Suggestion { about: it.item, what: it.text, remedy: it.remedy.unwrap_or_default() })
+            .collect())
+    }
+}

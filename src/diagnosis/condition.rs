@@ -1,0 +1,48 @@
+//! What a running relay knows of a server. Pure.
+
+use crate::config::TableName;
+use crate::error::{Kind, Server};
+use crate::finding::Finding;
+use crate::publisher::State;
+use crate::shell;
+
+/// Whether a server can be used.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Condition {
+    /// Nobody has tried.
+    #[default]
+    Unknown,
+    /// It takes work.
+    Usable,
+    /// The broker is connected and takes no messages, for this reason.
+    Blocked(String),
+    /// It cannot be used, for this reason.
+    Unusable(String),
+}
+
+impl From<&State> for Condition {
+    fn from(state: &State) -> Self {
+        match state {
+            State::Open => Self::Usable,
+            State::Blocked { reason, .. } => Self::Blocked(reason.clone()),
+            State::Lost(reason) => Self::Unusable(reason.clone()),
+        }
+    }
+}
+
+impl Condition {
+    /// The outage, if it is one.
+    pub(crate) fn finding(&self, server: Server, table: &TableName) -> Option<Finding> {
+        let (text, see) = match self {
+            Self::Unknown | Self::Usable => return None,
+            Self::Blocked(reason) => {
+                (format!("the broker blocks publishers ({reason})"), "rabbitmq-diagnostics alarms".into())
+            }
+            Self::Unusable(reason) => {
+                (format!("the {server} is not usable: {reason}"), shell::outboxd("status", table))
+            }
+        };
+        let remedy = format!("nothing is lost, and the relay resumes by itself; see: {see}");
+        Some(Finding::error("server", Kind::Unavailable(server), text).with_remedy(remedy))
+    }
+}

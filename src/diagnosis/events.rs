@@ -1,0 +1,114 @@
+//! Findings about the events: which need an operator, and whether a relay sends those that are due.
+
+use std::time::Duration;
+
+use crate::config::TableName;
+use crate::error::Result;
+use crate::finding::{Finding, State};
+use crate::outbox::{Backlog, Outbox};
+use crate::settings::Settings;
+use crate::{shell, text};
+
+const ITEM: &str = "events";
+
+/// An event that has been due or refused for longer than this is urgent. `packaging/alerts.yml` has the same limit.
+pub(crate) const AGE_MAX: Duration = Duration::from_secs(300);
+
+/// For `check`. All are warnings: none of this keeps a relay from sending.
+pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
+    let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
+    let warning = |finding| Finding { state: State::Warning, ..finding };
+    let counted = outbox.backlog().and_then(|backlog| {
+        let mut findings = Vec::from_iter(dead(outbox.unfinished()?.dead, table));
+        findings.extend(refused(&backlog, table).map(warning));
+        findings.extend(blocked(outbox.blocked_keys()?.count, table));
+        if findings.is_empty() {
+            findings.push(Finding::ok(ITEM, "none is dead, backs off or is blocked"));
+        }
+        findings.extend(unattended(&backlog, settings).filter(|_| could_send));
+        Ok(findings)
+    });
+    let failed = |error| vec![warning(Finding::of(ITEM, &error))];
+    [counted, strays(table, &mut outbox)].into_iter().flat_map(|it| it.unwrap_or_else(failed)).collect()
+}
+
+/// A warning, with the command that tells more.
+pub(crate) fn see(text: String, arguments: &str, table: &TableName) -> Finding {
+    Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(arguments, table)))
+}
+
+fn counted(count: u64, one: &str, many: &str) -> Option<String> {
+    (count > 0).then(|| format!("{count} {}", if count == 1 { one } else { many }))
+}
+
+pub(crate) fn dead(count: u64, table: &TableName) -> Option<Finding> {
+    let text = counted(count, "dead event waits", "dead events wait")? + " for a person";
+    let [list, retry] = ["list --status dead", "retry --status dead"].map(|it| shell::outboxd(it, table));
+    Some(Finding::warning(ITEM, text, format!("see: {list}; fix the cause, then run: {retry}")))
+}
+
+pub(crate) fn blocked(keys: u64, table: &TableName) -> Option<Finding> {
+    let text = counted(keys, "key is blocked by its", "keys are blocked by their")? + " first event";
+    Some(see(text, "status", table))
+}
+
+pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
+    let events = counted(count, "confirmed event", "confirmed events")?;
+    Some(see(format!("the table refuses to mark {events}"), "check", table))
+}
+
+/// A full queue shows only here: nothing stays due.
+pub(crate) fn refused(backlog: &Backlog, table: &TableName) -> Option<Finding> {
+    let text = match backlog.oldest_refused.map(text::age) {
+        Some(age) => format!("events were refused and are tried again, the oldest is {age} old"),
+        None => counted(backlog.backing_off, "event backs off", "events back off")?,
+    };
+    Some(see(text, "list --status failed", table).fatal_if(backlog.oldest_refused > Some(AGE_MAX)))
+}
+
+/// For a relay that runs.
+pub(crate) fn overdue(backlog: &Backlog, table: &TableName) -> Option<Finding> {
+    let age = text::age(backlog.oldest_due.filter(|age| *age > AGE_MAX)?);
+    Some(see(format!("the oldest due event has been due for {age}"), "status", table).fatal_if(true))
+}
+
+/// For a command that has found both servers usable, and does not know whether a relay runs.
+pub(crate) fn unattended(backlog: &Backlog, settings: &Settings) -> Option<Finding> {
+    let once = shell::outboxd("once", &settings.database.table);
+    let text = "events have been due for several polls, and both servers are usable";
+    let remedy = format!("is a relay running? See systemctl status outboxd, or send them now with {once}");
+    backlog.is_left_lying(settings.interval).then(|| Finding::warning(ITEM, text, remedy))
+}
+
+fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
+    let strays = outbox.strays()?;
+    let warning = |((count, first), what, remedy): ((i64, Option<i64>), &str, &str)| {
+        let show = shell::outboxd(&format!("show row:{}", first?), table);
+        Some(Finding::warning(ITEM, format!("{what}: {count}"), format!("{remedy}; see: {show}")))
+    };
+    let kinds = [
+        (
+            strays.without_status,
+            "never sent, because their status is null or unknown",
+            "set it to WAITING if they are to be sent",
+        ),
+        (strays.future, "dated in the future", "check the writer's clock, the database's, and time_zone"),
+    ];
+    Ok(kinds.into_iter().filter_map(warning).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_that_are_due_for_several_polls_ask_for_a_relay() {
+        let asks = |seconds, interval| {
+            let backlog =
+                Backlog { due: 1, oldest_due: Some(Duration::from_secs(seconds)), ..Backlog::default() };
+            unattended(&backlog, &Settings { interval, ..Settings::defaults() }).is_some()
+        };
+        assert_eq!([149, 151].map(|it| asks(it, Duration::from_secs(30))), [false, true]);
+        assert_eq!([59, 61].map(|it| asks(it, Duration::from_millis(10))), [false, true]);
+    }
+}

@@ -1,0 +1,95 @@
+//! What is wrong with the configuration, the servers, the table and its events, as [`Finding`]s.
+//!
+//! `outbox` and `publisher` ask the servers; the files here say what the answers mean. `check` prints all findings.
+//! `status`, the log, `/readyz` and the status page take those that they have the facts for. Changes nothing.
+
+pub(crate) mod broker;
+mod condition;
+mod database;
+pub(crate) mod events;
+mod listen;
+mod routing;
+pub(crate) mod split;
+mod table;
+
+use crate::finding::{Finding, State};
+use crate::outbox::Inspector;
+use crate::settings::{Input, Settings, part};
+
+pub use condition::Condition;
+pub use routing::{Routed, Seen};
+
+/// The settings to check, and which of them are valid. An invalid part does not hide the others.
+pub(crate) struct Subject {
+    pub(crate) settings: Settings,
+    pub(crate) has_database: bool,
+    pub(crate) has_table: bool,
+    pub(crate) has_broker: bool,
+    pub(crate) has_routing: bool,
+    pub(crate) has_interval: bool,
+}
+
+impl Subject {
+    /// A file that could not be read may hold routes and the table's name, so their defaults are not trusted then.
+    pub(crate) fn of(input: &Input, is_half_read: bool) -> Self {
+        let mut reading = input.read();
+        reading.settings.listen &= reading.is_valid(part::LISTEN);
+        Self {
+            has_database: reading.is_valid(part::DATABASE),
+            has_table: !is_half_read || input.has("table"),
+            has_broker: reading.is_valid(part::BROKER),
+            has_routing: !is_half_read && reading.is_valid(part::ROUTING),
+            has_interval: reading.is_valid(&["interval"]),
+            settings: reading.settings,
+        }
+    }
+}
+
+/// Everything that was found.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Report {
+    /// In the order of the checks.
+    pub findings: Vec<Finding>,
+    /// Where each type of event would go. A type that cannot be sent is also a finding.
+    pub routes: Vec<Routed>,
+}
+
+/// Checks everything that the settings name. Waits `open_timeout` at most for a connection, and 20 s for an answer.
+pub(crate) fn check(subject: &Subject) -> Report {
+    let Subject { settings, has_database, has_broker, .. } = subject;
+    let routing = subject.has_routing.then_some(&settings.routing);
+    let mut findings = routing.map(routing::unreachable).unwrap_or_default();
+    findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
+    let mut kinds = None;
+    if *has_database {
+        let mut inspector = Inspector::with(settings);
+        match database::look(&settings.database, &mut inspector, &mut findings) {
+            Some(_) if !subject.has_table => findings.push(table::unknown(&settings.database.table)),
+            Some(role) => {
+                kinds = table::look(settings, &mut inspector, &role, &mut findings);
+                if let (Some(routing), Some(_)) = (routing, &kinds) {
+                    // Only a hint. What makes this fail is among the findings already.
+                    let delayed = inspector.delayed_kinds(table::KINDS_MAX).unwrap_or_default();
+                    findings.extend(routing::delayed(routing, &delayed));
+                }
+                if settings.listen {
+                    findings.extend(listen::look(settings));
+                }
+            }
+            None => {}
+        }
+    }
+    let mut routes =
+        routing.map(|it| routing::routes(it, kinds.as_deref().unwrap_or_default())).unwrap_or_default();
+    if *has_broker {
+        let without_default = routing::without_default(routing, &routes);
+        findings.extend(broker::look(settings, &mut routes, without_default, kinds.is_some()));
+    }
+    findings.extend(routes.iter().filter_map(Routed::finding));
+    if kinds.is_some() {
+        // An error already explains why events wait.
+        let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
+        findings.extend(events::look(settings, could_send));
+    }
+    Report { findings, routes }
+}
