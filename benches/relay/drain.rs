@@ -134,6 +134,10 @@ fn expect(ground: &Ground, what: &str) {
 }
 
 pub fn drain(ground: &Ground, database_url: &str) -> Drain {
+    drain_with(ground, database_url, &[])
+}
+
+pub fn drain_with(ground: &Ground, database_url: &str, arguments: &[&str]) -> Drain {
     let opened = Account::open(ground);
     let before = cpu::of_ended_children();
     let started = Instant::now();
@@ -141,6 +145,7 @@ pub fn drain(ground: &Ground, database_url: &str) -> Drain {
         // What says where the servers' programs are is no setting of the relay.
         .env_clear()
         .args(["once", "--min-age", "0s"])
+        .args(arguments)
         .env("DATABASE_URL", database_url)
         .env("AMQP_URL", ground.servers.amqp_url())
         .env("RUST_LOG", "warn")

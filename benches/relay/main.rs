@@ -2,8 +2,8 @@
 //!
 //! Rates depend on the machine, so each figure stands beside one that was measured in the same run. The run ends with one
 //! table of them all, which is in `benches/FIGURES.md` then. Words after `cargo bench --bench relay --` choose groups of
-//! figures: `versus`, `drain`, `backlog`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `writers`, `curves`;
-//! `plots` measures nothing and
+//! figures: `versus`, `drain`, `backlog`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `writers`, `sources`,
+//! `curves`; `plots` measures nothing and
 //! draws the curves that were measured last. With `OUTBOXD_BENCH_FULL=1` the slow link carries all of its 1,000 events, which takes 100 s instead of
 //! 20 s, and the table holds 7 million rows instead of 700,000, which takes some minutes and 5 GB.
 
@@ -35,6 +35,7 @@ mod ground;
 mod network;
 mod order;
 mod restart;
+mod sources;
 mod table;
 mod versus;
 mod writers;
@@ -45,7 +46,7 @@ use page::Page;
 /// Measures one group of figures, and puts them onto the page.
 type Measure = fn(&Ground, &mut Page);
 
-const GROUPS: [(&str, Measure); 11] = [
+const GROUPS: [(&str, Measure); 12] = [
     ("versus", versus::measure),
     ("drain", drain::measure),
     ("backlog", backlog::measure),
@@ -56,6 +57,7 @@ const GROUPS: [(&str, Measure); 11] = [
     ("network", network::measure),
     ("embedded", embedded::measure),
     ("writers", writers::measure),
+    ("sources", sources::measure),
     ("curves", curves::measure),
 ];
 

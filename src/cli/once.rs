@@ -150,7 +150,7 @@ impl Once {
 impl Run {
     /// Whether events were refused or are still due.
     fn leaves_work(&self) -> bool {
-        self.stopped || (self.at_bound && !self.drained) || self.tally.leaves_work()
+        self.stopped || (self.at_bound && !self.drained) || self.has_stuck_rows || self.tally.leaves_work()
     }
 
     /// The error to print, and the exit code.

@@ -27,7 +27,7 @@ pub(super) fn is_asked_for(matches: &ArgMatches) -> bool {
 
 /// Prints what would be done with the first events that are due.
 pub(crate) fn preview(config: &Settings) -> Exit {
-    let seen = match preview_with(config, SHOWN_MAX) {
+    let (seen, findings) = match preview_with(config, SHOWN_MAX) {
         Ok(seen) => seen,
         Err(error) => {
             print::error(&error);
@@ -46,7 +46,8 @@ pub(crate) fn preview(config: &Settings) -> Exit {
     };
     let separator = if types.is_empty() { "" } else { ": " };
     print::line(print::one_line(&format!("{of}{separator}{types}; nothing was sent or changed")));
-    Exit::Done
+    findings.iter().for_each(Finding::log);
+    findings.iter().find_map(Finding::to_error).map_or(Exit::Done, |it| it.kind().into())
 }
 
 /// `publish 4711 01JD... order.paid key "order-7" to exchange "orders", routing key "order.paid"`

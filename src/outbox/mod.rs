@@ -26,6 +26,7 @@ mod listen;
 mod operate;
 mod pool;
 mod settle;
+pub(crate) mod source;
 mod sql;
 mod table;
 

@@ -91,6 +91,18 @@ impl Outbox {
         tries.take_while(|result| result.is_some() || !gives_up()).flatten().next()
     }
 
+    /// A second outbox with one of the sessions at rest, if that leaves another.
+    pub(crate) fn split_off(&mut self) -> Option<Self> {
+        let has_two = self.has_session() && self.pool.resting.len() > 1;
+        let resting = vec![has_two.then(|| self.pool.resting.remove(0))?];
+        let (members, facts) = (Arc::clone(&self.pool.members), self.pool.facts.clone());
+        Some(Self { pool: Pool { resting, members, facts, ..Pool::default() }, ..Self::with(&self.config) })
+    }
+
+    pub(crate) fn rejoin(&mut self, other: Self) {
+        self.pool.resting.splice(..0, other.pool.resting);
+    }
+
     /// Does `work` on a session, which then goes back to rest.
     pub(super) fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
         let (ready, done) = self.take_session(work)?;

@@ -41,6 +41,10 @@ pub(super) struct Budget {
     until: Option<Instant>,
     /// How many events may still be claimed.
     events: Option<u64>,
+    /// How many rows of sources may still be moved.
+    moves: Option<u64>,
+    /// Whether one of the sessions is moving them now.
+    pub(super) lends_session: bool,
     in_flight: usize,
     /// Outcomes that the table has taken from this relay.
     written: usize,
@@ -57,7 +61,21 @@ impl Budget {
 
     /// Sets the bounds of a run.
     pub(super) fn bound(&mut self, until: Option<Instant>, events: Option<u64>) {
-        (self.until, self.events) = (until, events);
+        (self.until, self.events, self.moves) = (until, events, events);
+    }
+
+    pub(super) fn movable(&self) -> usize {
+        let left = self.events.min(self.moves).and_then(|left| usize::try_from(left).ok());
+        if self.is_spent() { 0 } else { left.unwrap_or(usize::MAX) }
+    }
+
+    pub(super) fn moved(&mut self, rows: u64) {
+        self.moves = self.moves.map(|left| left.saturating_sub(rows));
+    }
+
+    /// Nothing is due, so there will be no more events than rows are moved.
+    pub(super) fn drained(&mut self) {
+        self.events = self.events.min(self.moves);
     }
 
     pub(super) fn is_spent(&self) -> bool {

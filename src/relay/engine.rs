@@ -79,8 +79,18 @@ impl<T: Table, B: Broker> Engine<T, B> {
 
     /// One drain, and another on a new connection if the broker's was lost under way.
     pub(super) fn tick(&mut self, cursor: &mut dyn Cursor, stop: &Stop) -> Tick {
+        self.tick_with(cursor, stop, |engine, cursor| drain(engine, cursor, stop))
+    }
+
+    /// The same, with `first` in place of the first drain.
+    pub(super) fn tick_with(
+        &mut self,
+        cursor: &mut dyn Cursor,
+        stop: &Stop,
+        first: impl FnOnce(&mut Self, &mut dyn Cursor) -> Result<End>,
+    ) -> Tick {
         let began = clock::now();
-        let mut end = drain(self, cursor, stop);
+        let mut end = first(self, cursor);
         for _ in 0..RECONNECTS {
             match self.link.connection.as_mut().map(Connection::state) {
                 Some(State::Lost(reason)) if end.is_err() && !stop.requested() => {

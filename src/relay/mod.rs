@@ -42,6 +42,7 @@ mod owed;
 mod phase;
 mod report;
 mod servers;
+mod sources;
 mod walk;
 
 // Other ways in, and the way out.
@@ -54,6 +55,7 @@ use crate::clock;
 use crate::config::Config;
 use crate::event::Tally;
 use crate::outbox::Outbox;
+use crate::outbox::source::Mover;
 use crate::settings::Settings;
 
 pub use crate::finding::Finding;
@@ -71,6 +73,7 @@ pub use stop::Stop;
 use engine::Engine;
 use host::retention::Retention;
 use report::Logs;
+use sources::Sources;
 use walk::Walk;
 
 /// How long a server in trouble is left alone, however often someone nudges.
@@ -104,6 +107,7 @@ pub struct Tick {
 pub struct Relay {
     engine: Engine,
     walk: Walk,
+    sources: Sources,
     retention: Retention,
     /// When `run` last looked for flaws of the table.
     inspected: Option<Instant>,
@@ -126,6 +130,7 @@ impl Relay {
         Self {
             engine: Engine::new(config),
             walk: Walk::new(),
+            sources: Sources::default(),
             retention: Retention::default(),
             inspected: None,
         }
@@ -134,6 +139,11 @@ impl Relay {
     /// The table, for looking at it, and for what an operator does by hand.
     pub fn outbox(&mut self) -> &mut Outbox {
         &mut self.engine.leases.table
+    }
+
+    /// What it knows of its sources; none if it has none.
+    pub(crate) fn mover(&self) -> Option<&Mover> {
+        Some(&self.sources.mover).filter(|_| !self.engine.config.sources.is_empty())
     }
 
     /// Has `watch` told what happens, on the thread that the relay works on. Default: nobody.
@@ -185,7 +195,7 @@ impl Relay {
         self.engine.report.logs = Logs::Summaries;
         self.engine.leases.budget.bound(None, None);
         while !stop.requested() {
-            let tick = self.engine.tick(&mut self.walk, stop);
+            let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
             tell(&tick);
             self.inspect(&tick, stop);
@@ -300,7 +310,7 @@ impl Relay {
         self.engine.leases.owed.begin_run();
         let mut total = Tally::default();
         loop {
-            let tick = self.engine.tick(&mut self.walk, stop);
+            let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
             if !again(&tick, &self.engine) {
                 return Tick { tally: self.engine.leases.owed.end_run(total), ..tick };

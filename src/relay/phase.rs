@@ -92,7 +92,8 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
         let awaits_commit =
             !self.settling.is_empty() && (self.leases.budget.on_request || !self.leases.table.has_session());
         let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
-        let has_room = self.open_claims() < flights_max
+        let has_room = self.open_claims()
+            < flights_max.min(FLIGHTS_MAX - usize::from(self.leases.budget.lends_session))
             && !awaits_commit
             && !self.broker.needs_renewal()
             && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX

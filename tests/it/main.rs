@@ -25,4 +25,5 @@ mod operating;
 mod relay;
 mod released;
 mod rust;
+mod sources;
 mod table;

@@ -14,6 +14,7 @@ use super::Once;
 use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
 use crate::finding::Finding;
+use crate::outbox::source::Mover;
 use crate::settings::Settings;
 
 /// What is known of a run so far.
@@ -29,6 +30,8 @@ pub(super) struct Run {
     pub(super) at_bound: bool,
     /// Whether it found, at such a bound, that nothing more is due.
     pub(super) drained: bool,
+    /// Whether rows of a source cannot be moved.
+    pub(super) has_stuck_rows: bool,
     pub(super) took: Duration,
     pub(super) trouble: Option<Trouble>,
     /// Why no event is sent although no statement fails.
@@ -101,6 +104,7 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
     let began = Instant::now();
     let tick = relay.tick_within(stop, asked.max_duration, asked.max_events);
     let (mut trouble, mut backlog) = (tick.trouble.clone(), None);
+    let of_sources = Vec::from_iter(relay.mover().into_iter().flat_map(Mover::findings).cloned());
     *lock(run) = Run {
         tally: tick.tally,
         ended: true,
@@ -108,11 +112,13 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
         at_bound: tick.more,
         took: began.elapsed(),
         trouble: tick.trouble,
+        unusable: of_sources.iter().find_map(Finding::to_error),
+        has_stuck_rows: of_sources.iter().any(|it| it.item == "source"),
         ..Run::default()
     };
     if trouble.is_none() && tick.more {
         match relay.outbox().has_due() {
-            Ok(has_due) => lock(run).drained = !has_due,
+            Ok(has_due) => lock(run).drained = !has_due && !relay.mover().is_some_and(Mover::has_more),
             Err(error) => log::warn!("cannot tell whether more is due: {error}"),
         }
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
@@ -126,7 +132,7 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
             Ok(findings) => {
                 // An error is printed last, unless the tick has one of its own.
                 findings.iter().filter(|it| trouble.is_some() || !it.is_error()).for_each(Finding::log);
-                lock(run).unusable = findings.iter().find_map(Finding::to_error);
+                lock(run).unusable = findings.iter().chain(&of_sources).find_map(Finding::to_error);
             }
             Err(error) => log::debug!("{error}"),
         }

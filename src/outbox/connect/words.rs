@@ -88,7 +88,7 @@ fn of(said: ServerError<'_>) -> Cow<'_, str> {
 }
 
 /// What is wrong with a value, by its SQLSTATE.
-fn value(code: &str) -> &'static str {
+pub(crate) fn value(code: &str) -> &'static str {
     match code {
         "22001" => "a value is too long for its type",
         "22003" => "a number is out of range",

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use crate::config::Config;
 use crate::error::Result;
 use crate::event::Event;
+use crate::finding::Finding;
 use crate::message::Message;
-use crate::outbox::{Area, Claim, Outbox, Wanted};
+use crate::outbox::{Area, Claim, Outbox, Wanted, source};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::row::Row;
 use crate::settings::Settings;
@@ -76,23 +77,25 @@ impl Preview {
 /// # Errors
 /// The database cannot be reached, refuses, or does not hold the table.
 pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
-    preview_with(&config.clone().into(), limit)
+    preview_with(&config.clone().into(), limit).map(|(seen, _)| seen)
 }
 
-pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<Preview> {
+/// Pending rows of sources follow, with the id 0. Also returns what is wrong with the sources.
+pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
     let mut outbox = Outbox::with(&config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let (mut after, mut barred) = (START, Vec::new());
+    let previewed = |mut row: Row| {
+        let plan = plan(&mut row, config);
+        let Event { id, event_id, event_type, ordering_key, .. } = row.event;
+        Previewed { id, event_id, event_type, ordering_key, plan }
+    };
     for look in 0..LOOKS_MAX {
         let area = Area::Walk { after, fresh: look == 0, barred: barred.clone() };
         let (claim, batch) = outbox.claim_batch(Wanted::new(area, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;
         barred.extend(batch.barred);
-        for mut row in batch.events {
-            let plan = plan(&mut row, config);
-            let Event { id, event_id, event_type, ordering_key, .. } = row.event;
-            seen.events.push(Previewed { id, event_id, event_type, ordering_key, plan });
-        }
+        seen.events.extend(batch.events.into_iter().map(previewed));
         match batch.more_after {
             Some(last) if seen.events.len() < limit => after = last,
             more => {
@@ -101,11 +104,15 @@ pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<Preview> {
             }
         }
     }
+    let room = limit.saturating_add(1).saturating_sub(seen.events.len());
+    let sources =
+        source::preview(&mut outbox, &config.sources, room, |row| seen.events.push(previewed(row)))?;
+    seen.more |= seen.events.len() > limit;
     seen.events.truncate(limit);
     if seen.more {
-        seen.due = outbox.backlog().ok().map(|it| it.due);
+        seen.due = outbox.backlog().ok().map(|it| it.due + sources.iter().map(|it| it.pending).sum::<u64>());
     }
-    Ok(seen)
+    Ok((seen, sources.into_iter().flat_map(|it| it.findings).collect()))
 }
 
 fn plan(event: &mut Row, config: &Settings) -> Plan {

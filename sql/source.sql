@@ -1,0 +1,410 @@
+-- Moving rows of an application's table into the outbox. {source} is that table, and {pending}, {payload} and so on are
+-- the operator's SQL. Names that share a scope with that SQL begin with outboxd_, so that they hide none of its columns.
+--
+-- A source need not have a key or an index. So one scan lists many rows, and each batch then finds its rows by ctid.
+
+-- part: row_version
+-- Names one version of a row. A ctid alone repeats among partitions, and after a vacuum.
+concat_ws(' ', ctid, tableoid, xmin)
+
+-- part: given_rows
+-- The rows of a batch, in their order.
+-- $rows text[]: row versions
+unnest($rows) with ordinality as outboxd_given (outboxd_row, outboxd_number)
+
+-- part: is_given
+-- Finds one of `given_rows`, unless it has changed since it was listed.
+ctid = split_part(outboxd_row, ' ', 1)::tid and {row_version} = outboxd_row
+
+-- part: is_pending
+-- CASE keeps the expression away from rows on which it fails. Without such rows the planner sees the bare expression,
+-- and can use a partial index.
+-- $failing text[]: row versions
+case when cardinality($failing) = 0 or {row_version} <> all ($failing) then ({pending}) end
+
+-- part: key_hash
+-- Keys may be long. Two keys with one hash only wait for each other.
+hashtextextended(({ordering_key})::text collate "C", 0)
+
+-- part: source_payload
+-- The payload in the outbox's type. COALESCE turns a domain into its base type.
+(
+    select case
+        when pg_typeof(value) = 'bytea'::regtype and not {takes_bytes} then convert_from(value::text::bytea, 'UTF8')
+        when pg_typeof(value) <> 'bytea'::regtype and {takes_bytes} then convert_to(value::text, 'UTF8')::text
+        else value::text
+    end::{payload_type}
+    from (select coalesce(({payload}), null) as value offset 0) as given
+)
+
+-- part: source_event
+-- A row as an event.
+nullif(({event_id})::text, '') as event_id,
+({event_type})::text as event_type,
+{source_payload} as payload,
+({ordering_key})::text as ordering_key,
+nullif(({headers})::jsonb, 'null') as headers,
+({exchange})::text as exchange,
+({routing_key})::text as routing_key,
+coalesce(({created_at})::timestamptz, statement_timestamp()) as created_at,
+({available_at})::timestamptz as available_at,
+({expired_at})::timestamptz as expired_at
+
+-- name: limits
+-- Follows the session's `begin`. While a mover waits for a lock, others may wait for those it has, so it soon gives up.
+-- The memory lets `list` keep its first rows instead of sorting all.
+set local lock_timeout = '50ms';
+set local work_mem = '32MB';
+set local jit = off
+
+-- name: read_only
+-- Comes before the transaction's first query.
+set transaction read only
+
+-- name: by_ctid
+-- Leaves the planner only a loop over `given_rows`, whatever the statistics say.
+set local enable_seqscan = off;
+set local enable_hashjoin = off;
+set local enable_mergejoin = off
+
+-- name: tables
+-- The tables of a name, with a row also for each matching schema that lacks the table. Locks: none.
+-- $schema text: with * for any characters; null for the search path
+-- $name text: the table's own name
+select
+    nspname::text as schema,
+    quote_literal(nspname) as literal,
+    class.oid is not null as is_there,
+    coalesce(row_security_active(class.oid), false) as has_row_security
+from pg_namespace
+left join pg_class as class on relnamespace = pg_namespace.oid and relname = $name::name
+where case
+    when $schema is null then pg_table_is_visible(class.oid)
+    else nspname like replace(regexp_replace($schema, '[_%!]', E'!\\&', 'g'), '*', '%') escape '!' and nspname !~ '^pg_'
+end
+order by nspname
+
+-- name: has_pending
+-- Sent for many tables at once. The expressions are only parsed, so that a renamed column shows while nothing is pending.
+select exists (
+    select
+        ({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
+        ({created_at}), ({available_at}), ({expired_at})
+    from {source}
+    where ({pending})
+    order by {order_by}
+)
+
+-- name: describe
+-- What the other statements need to know of both tables. Each column is the value of the placeholder of its name.
+-- $source text: quoted
+-- $outbox text: quoted
+-- $order_by text: the operator's
+select
+    format_type(payload.atttypid, -1) as payload_type,
+    (select 'bytea'::regtype in (oid, typbasetype) from pg_type where oid = payload.atttypid)::text as takes_bytes,
+    format_type(event_type.atttypid, -1) as event_type_type,
+    least(nullif(event_id.atttypmod, -1) - 4, 255)::text as event_id_max,
+    (source.relhastriggers or source.relhassubclass)::text as has_triggers,
+    case source.relkind when 'p' then '' else 'concurrently ' end as concurrently,
+    -- Yields a condition that finds the row.
+    coalesce(
+        (
+            select string_agg(
+                format('%L || quote_nullable(left(%I::text, 200))', quote_ident(attname) || ' = ', attname),
+                ' || '' and '' || ' order by attnum
+            )
+            from pg_attribute
+            left join pg_index on indrelid = attrelid and indisprimary
+            where attrelid = source.oid and coalesce(attnum = any (indkey), lower(attname) = 'id')
+        ),
+        'format(''ctid = %L'', ctid)'
+    ) as row_name,
+    -- Tells a row's age where created_at is not set.
+    coalesce(
+        (
+            select quote_ident(attname)
+            from pg_attribute
+            cross join lateral (select lower(attname) = any (regexp_split_to_array(lower($order_by), '[",[:space:]]'))) as it (orders)
+            where attrelid = source.oid
+                and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
+                and (orders or attnotnull or attname ~* 'creat|occur|insert')
+            order by orders desc, attname ~* 'creat|occur|insert' desc, attnum
+            limit 1
+        ),
+        'null'
+    ) as written_at
+from pg_class as source
+join pg_attribute as payload on (payload.attrelid, payload.attname) = ($outbox::regclass, 'payload')
+join pg_attribute as event_type on (event_type.attrelid, event_type.attname) = ($outbox::regclass, 'event_type')
+join pg_attribute as event_id on (event_id.attrelid, event_id.attname) = ($outbox::regclass, 'event_id')
+where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
+
+-- name: list
+-- The first pending rows that are not held back. Ties go by the writing transaction, then by the place in the table.
+-- Index: one on `order_by` where `pending`, if there is one. Locks: no rows.
+-- $held_rows text[]: row versions
+-- $held_keys int8[]: hashes
+-- $rows_max int8
+select {row_version} as version, outboxd_key as key
+from (
+    select ctid, tableoid, xmin, {key_hash} as outboxd_key
+    from {source}
+    where {is_pending}
+        and (cardinality($held_rows) = 0 or {row_version} <> all ($held_rows))
+        and (cardinality($held_keys) = 0 or case when {is_pending} then {key_hash} <> all ($held_keys) end is not false)
+    order by {order_by}, age(xmin) desc, ctid
+    limit $rows_max
+) as listed
+
+-- name: take_turn
+-- One mover for each table at a time, until its transaction ends.
+-- $source text: quoted
+select pg_try_advisory_xact_lock(hashtext('outboxd source'), $source::regclass::oid::int4)
+
+-- name: examine
+-- Locks the given rows, unless {row_lock} is empty, and says for each whether it can become an event.
+-- Index: the outbox's on event_id.
+select
+    case
+        when event.is_there is null then
+            case when exists (select from {source} where {is_given}) then 'locked' else 'changed' end
+        when coalesce(event.event_type, '') = '' then 'no_type'
+        when event.payload is null then 'no_payload'
+        when octet_length(event.ordering_key) > 1024 then 'long_key'
+        when octet_length(event.event_id) > 255 then 'long_id'
+        when length(event.event_id) > {event_id_max} then 'narrow_id'
+        when event.event_id is not null then (
+            select case
+                when (earlier.event_type::text, earlier.payload::text, earlier.ordering_key::text, earlier.headers::jsonb,
+                        earlier.exchange::text, earlier.routing_key::text)
+                    is distinct from (event.event_type, event.payload::text, event.ordering_key, event.headers,
+                        event.exchange, event.routing_key) then 'id_taken'
+                when earlier.status::text in ('WAITING', 'FAILED') then 'unfinished'
+                when earlier.status::text = 'DEAD' then 'dead'
+                else 'finished'
+            end
+            from {table} as earlier
+            where earlier.event_id::text = event.event_id collate "default"
+            limit 1
+        )
+    end as state,
+    left(event.event_id, 256) as event_id,
+    coalesce(octet_length({payload_text}), 0)::int8 + coalesce(pg_column_size(event.headers), 0) as bytes
+from {given_rows}
+left join lateral (
+    select true as is_there, {source_event}
+    from {source}
+    where ctid = split_part(outboxd_row, ' ', 1)::tid and case when {row_version} = outboxd_row then ({pending}) end
+    offset 0 {row_lock}
+) as event on true
+order by outboxd_number
+
+-- name: forget
+-- Makes room for events that are sent again. They get new row ids, so that their order is the source's.
+-- $event_ids text[]
+delete from {table} where event_id::text = any ($event_ids) and status::text not in ('WAITING', 'FAILED', 'DEAD')
+
+-- name: revive
+-- A DEAD event keeps its place instead, because later events of its key may be waiting for it.
+-- $event_ids text[]
+-- $resent text: for last_error
+update {table}
+set status = 'FAILED', fail_count = 0, available_at = null, last_retried_at = null, last_error = left($resent, {last_error_max})
+where event_id::text = any ($event_ids) and status::text = 'DEAD'
+
+-- name: append
+-- Appends the events of locked rows, in their order.
+-- $rows text[]: row versions
+-- $event_ids text[]: one for each row
+-- $sent_before text[]: some of them
+-- $resent text: their last_error
+insert into {table} (
+    event_id, event_type, payload, status, fail_count, ordering_key, headers, exchange, routing_key,
+    created_at, available_at, expired_at, last_error
+)
+select
+    outboxd_id, event_type::{event_type_type}, payload, 'WAITING', 0, ordering_key, headers, exchange, routing_key,
+    created_at, available_at, expired_at, case when outboxd_id = any ($sent_before) then left($resent, {last_error_max}) end
+from unnest($rows, $event_ids) with ordinality as outboxd_given (outboxd_row, outboxd_id, outboxd_number)
+cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
+order by outboxd_number
+
+-- name: update
+-- Marks locked rows. A row is missing from the result if a trigger or a policy has skipped it.
+update {source} set {done}
+from {given_rows}
+where {is_given}
+returning outboxd_row as version, ({pending}) is true as is_pending, case when {has_triggers} then {row_version} end as marked
+
+-- name: delete
+-- As `update`.
+delete from {source}
+using {given_rows}
+where {is_given}
+returning outboxd_row as version, false as is_pending, null::text as marked
+
+-- name: is_undone
+-- Whether an AFTER trigger has made a marked row pending again. Scans only if one has changed a marked row at all.
+select case
+    when exists (select from {given_rows} where not exists (select from {source} where {is_given} offset 0))
+        then exists (select from {source} where case when xmin = pg_current_xact_id()::xid then ({pending}) end)
+    else false
+end
+
+-- name: failing_input
+-- DO takes no parameters, so `failing` reads them from a setting of the transaction.
+-- $input text: JSON
+select set_config('outboxd.input', $input, true)
+
+-- name: failing
+-- Finds the pending rows on which an expression fails: among input.rows, or else in the whole table. It tries many rows
+-- at once, and one by one only where that fails. In the server, a failure costs no round trip and logs no payload.
+do $do$
+declare
+    input constant jsonb := current_setting('outboxd.input');
+    source constant text := input ->> 'source';
+    pending constant text := input ->> 'pending';
+    one_row constant text := 'select %s from %s where ctid = %L and tableoid = %s';
+    attempt constant text := 'select (%s) is null from %s where ctid = any (%L) and case when tableoid = %s then (%s) end';
+    candidates text := format('%s where (%s)', source, pending);
+    result refcursor := 'outboxd_failing';
+    failures jsonb[] := array[]::jsonb[];
+    expression jsonb;
+    relation oid;
+    places tid[];
+    place tid;
+    version text;
+    key int8;
+begin
+    -- An expression that fails without any row is no row's fault.
+    for expression in select jsonb_array_elements(input -> 'expressions') loop
+        execute format(attempt, expression ->> 1, source, array[]::tid[], 0, pending);
+    end loop;
+    if jsonb_typeof(input -> 'rows') = 'array' then
+        candidates := format(
+            '(select split_part(it, '' '', 1)::tid as ctid, split_part(it, '' '', 2)::oid as tableoid
+              from jsonb_array_elements_text(%L) as it) as given',
+            input -> 'rows'
+        );
+    else
+        begin
+            execute 'select count(*) from ' || candidates;
+        exception when others then
+            candidates := source;
+        end;
+    end if;
+    for relation, places in execute
+        format('select tableoid, array_agg(ctid) from %s group by 1, floor((ctid::text::point)[0] / 16)', candidates)
+    loop
+        for expression in select jsonb_array_elements(input -> 'expressions') loop
+            begin
+                execute format(attempt, expression ->> 1, source, places, relation, pending);
+            exception when others then
+                foreach place in array places loop
+                    begin
+                        execute format(attempt, expression ->> 1, source, array[place], relation, pending);
+                    exception when others then
+                        places := array_remove(places, place);
+                        execute format(one_row, $row${row_version}$row$, source, place, relation) into version;
+                        begin
+                            execute format(one_row, input ->> 'key', source, place, relation) into key;
+                        exception when others then
+                            key := null;
+                        end;
+                        failures := failures || jsonb_build_array(version, key, expression ->> 0, sqlstate);
+                    end;
+                end loop;
+            end;
+        end loop;
+        exit when cardinality(failures) > (input ->> 'rows_max')::int4;
+    end loop;
+    open result for
+        select it ->> 0 as version, (it ->> 1)::int8 as key, it ->> 2 as setting, it ->> 3 as code
+        from unnest(failures) as it
+        where it ->> 0 is not null;
+end
+$do$
+
+-- name: failing_output
+-- What `failing` has found.
+fetch all from outboxd_failing
+
+-- name: take_bytes
+-- For the operator to run.
+alter table {table} alter payload type bytea using convert_to(payload::text, 'UTF8')
+
+-- name: row_names
+-- For each given row a condition that finds it; null if it has changed.
+select (select {row_name} from {source} where {is_given}) as name from {given_rows} order by outboxd_number
+
+-- name: count
+-- How many rows are pending, and the age of the oldest.
+-- $failing text[]: row versions
+select pending + cardinality($failing) as pending, {age oldest} as oldest
+from (
+    select count(*) as pending, min(coalesce(({created_at})::timestamptz, {written_at}::timestamptz)) as oldest
+    from {source}
+    where {is_pending}
+) as counted
+
+-- name: grants
+-- The statements that give the role what moving needs. A column's privilege may do for an update; planning tells.
+-- $source text: quoted
+-- $outbox text: quoted
+-- $schema text: the source's
+-- $deletes bool: whether `done` deletes; locking a row needs UPDATE even then
+-- $has_ids bool: whether the source gives event ids, so that an event may have to be replaced
+select case
+    when not has_schema_privilege($schema, 'usage') then format('grant usage on schema %I to %I', $schema, current_user)
+    else (
+        select string_agg(format('grant %s on %s to %I', privileges, object, current_user), '; ')
+        from (
+            select object, string_agg(privilege, ', ') as privileges
+            from (
+                values
+                    ($source, 'select', has_table_privilege($source, 'select')),
+                    ($source, 'update', has_any_column_privilege($source, 'update')),
+                    ($source, 'delete', not $deletes or has_table_privilege($source, 'delete')),
+                    ($outbox, 'insert', has_any_column_privilege($outbox, 'insert')),
+                    ($outbox, 'delete', not $has_ids or has_table_privilege($outbox, 'delete'))
+                union all
+                select 'sequence ' || name, 'usage', has_sequence_privilege(name, 'usage, update')
+                from pg_attribute, pg_get_serial_sequence($outbox, 'id') as name
+                where attrelid = $outbox::regclass and attname = 'id' and attidentity = ''
+            ) as needed (object, privilege, is_held)
+            where not is_held
+            group by object
+        ) as missing
+    )
+end
+
+-- name: pending_plan
+-- After `by_ctid`, the plan has a sequential scan only if no index finds the pending rows.
+explain (format json) select ctid from {source} where ({pending})
+
+-- name: pending_index
+-- For the operator to run.
+create index {concurrently}on {source} ({index_columns}) where {pending}
+
+-- name: zoneless
+-- The settings whose times have no zone.
+select concat_ws(
+    ', ',
+    case pg_typeof((select ({created_at}) from {source} limit 0)) when 'timestamp'::regtype then 'created_at' end,
+    case pg_typeof((select ({available_at}) from {source} limit 0)) when 'timestamp'::regtype then 'available_at' end,
+    case pg_typeof((select ({expired_at}) from {source} limit 0)) when 'timestamp'::regtype then 'expired_at' end
+)
+
+-- name: preview
+-- The given rows as a claim would fetch them after a move, if they would be due.
+select {fetched}
+from (
+    select
+        0 as id, event.*, 'WAITING' as status, 0 as fail_count, null::text as last_error,
+        null::timestamptz as last_retried_at, true as fits, outboxd_number
+    from {given_rows}
+    cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
+) as outbox
+where {due}
+order by outboxd_number

@@ -1,0 +1,70 @@
+//! Why a transaction on a source was rolled back: because of a row, of the table, or of the session. Pure.
+
+use postgres::error::{ErrorPosition, SqlState};
+
+use crate::error::{Error, Kind};
+use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::words::{is_inside, words};
+
+pub(super) type Tried<T> = Result<T, Fault>;
+
+pub(super) enum Fault {
+    /// These row versions cannot be moved.
+    Rows(Vec<(String, Error)>),
+    /// A row cannot be moved, and the server does not say which.
+    SomeRow(Error),
+    /// Another relay is moving rows of this table.
+    Busy,
+    /// A table is locked, as during a migration.
+    Locked(Error),
+    /// No row can be moved.
+    Table(Error),
+    /// The session is unusable.
+    Session(Error),
+}
+
+impl Fault {
+    /// What to report of the table, if anything.
+    ///
+    /// # Errors
+    /// The fault concerns all tables.
+    pub(super) fn outage(self) -> Result<Option<Error>, Error> {
+        match self {
+            Self::Session(error) => Err(error),
+            Self::Busy => Ok(None),
+            Self::Rows(rows) => Ok(rows.into_iter().next().map(|(_, error)| error)),
+            Self::SomeRow(error) | Self::Locked(error) | Self::Table(error) => Ok(Some(error)),
+        }
+    }
+}
+
+impl From<postgres::Error> for Fault {
+    fn from(error: postgres::Error) -> Self {
+        let general = failure("moving rows", &error);
+        let Some(db) = error.as_db_error() else { return Self::Session(general) };
+        // An error with a place in the statement arose before any row was read, so it quotes none.
+        let is_placed = matches!(db.position(), Some(ErrorPosition::Original(_)));
+        let message = if is_placed { db.message().into() } else { words(db) };
+        let text = format!("{message} (SQLSTATE {})", db.code().code());
+        let of_row = Self::SomeRow(refusal(&text, FIX_ROW));
+        let of_settings = Self::Table(refusal(&text, "make the [[source]] fit the table"));
+        match (db.code(), db.code().code().get(..2).unwrap_or_default()) {
+            // A RAISE may give any code, and a policy refuses a row with that of a missing privilege.
+            _ if matches!(db.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions")) => of_row,
+            (&SqlState::LOCK_NOT_AVAILABLE, _) if is_inside(db) => Self::SomeRow(general),
+            (&SqlState::LOCK_NOT_AVAILABLE, _) => Self::Locked(general),
+            (&SqlState::INSUFFICIENT_PRIVILEGE, _) | (_, "08" | "25" | "53" | "55" | "57" | "58") => {
+                Self::Table(general)
+            }
+            (_, "0A" | "3F" | "42") => of_settings,
+            _ if is_placed => of_settings,
+            _ => of_row,
+        }
+    }
+}
+
+pub(super) const FIX_ROW: &str = "fix the row or the [[source]], or mark the row as done";
+
+pub(super) fn refusal(what: impl Into<String>, remedy: impl Into<String>) -> Error {
+    Error::new(Kind::Configuration, what).with_remedy(remedy)
+}

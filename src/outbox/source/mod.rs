@@ -1,0 +1,16 @@
+//! Sources: applications' own outbox tables, whose pending rows are moved into ours. The drain knows nothing of them.
+//!
+//! In reading order: `mover` gives each table its `turn`, in which each `batch` is one transaction of `sql/source.sql`.
+
+mod batch;
+mod fault;
+mod held;
+mod mover;
+mod survey;
+mod table;
+mod turn;
+
+pub(crate) use mover::Mover;
+pub(crate) use survey::{Survey, preview, survey, trial};
+pub(crate) use table::tables;
+pub(crate) use turn::{LISTED_MAX, Moved};

@@ -1,0 +1,159 @@
+//! Gives the tables of all sources their turns, on one of the outbox's sessions. One table's outage is no other's.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use super::fault::{Fault, Tried};
+use super::held::Held;
+use super::table::{Table, are_idle};
+use super::turn::{Limits, Moved, Turn};
+use crate::config::{Source, TableName};
+use crate::error::Result;
+use crate::finding::Finding;
+use crate::outbox::Outbox;
+use crate::outbox::pool::Ready;
+
+/// After this time no further table begins its turn before the next drain.
+const MOVING_MAX: Duration = Duration::from_millis(500);
+
+/// The fewest rows that are worth a turn's round trips.
+const SHARE_MIN: usize = 100;
+
+/// A table that is locked for longer has an outage.
+const LOCKED_MAX: Duration = Duration::from_secs(2);
+
+/// A table whose turn fails only after this time rests for so many times as long, so that it does not slow the others.
+const SLOW: Duration = Duration::from_secs(5);
+const SLOW_REST: u32 = 4;
+
+/// The number of a source, and the name of one of its tables.
+type Name = (usize, String);
+
+#[derive(Default)]
+pub(crate) struct Mover {
+    states: BTreeMap<Name, State>,
+    /// The tables that are still to have their turn in this round.
+    round: VecDeque<(Name, Table)>,
+}
+
+#[derive(Default)]
+struct State {
+    held: Held,
+    /// Whether another turn may move more at once.
+    has_more: bool,
+    stuck: Vec<Finding>,
+    outage: Option<Finding>,
+    locked_since: Option<Instant>,
+    rests_until: Option<Instant>,
+}
+
+impl Mover {
+    /// Moves up to `rows` rows. Before each batch it tells `goes_on` how many it has moved.
+    ///
+    /// # Errors
+    /// The database or the outbox is unusable. What is wrong with a source is among the [`Mover::findings`].
+    pub(crate) fn move_rows(
+        &mut self,
+        outbox: &mut Outbox,
+        rows: usize,
+        goes_on: &dyn Fn(usize) -> bool,
+    ) -> Result<Moved> {
+        let (name, sources) = (outbox.table().clone(), outbox.config.sources.clone());
+        let limits =
+            Limits { rows, batch_rows: outbox.config.batch_rows, batch_bytes: outbox.config.batch_bytes };
+        let (mut ready, tables) = outbox.take_session(|ready| self.find(ready, &name, &sources))?;
+        if self.round.is_empty() {
+            self.begin_round(&mut ready, tables)?;
+        }
+        let (mut moved, began) = (Moved::default(), Instant::now());
+        while moved.rows < limits.rows && began.elapsed() < MOVING_MAX && goes_on(moved.rows) {
+            let Some((name, table)) = self.round.pop_front() else { break };
+            let left = limits.rows - moved.rows;
+            let limits = Limits { rows: (left / (self.round.len() + 1)).max(SHARE_MIN).min(left), ..limits };
+            let (state, began) = (self.states.entry(name).or_default(), Instant::now());
+            match state.turn(&mut ready, &table, limits, &mut moved, goes_on) {
+                Ok(()) => (state.outage, state.locked_since) = (None, None),
+                Err(fault) => state.failed(&table, fault, began)?,
+            }
+        }
+        outbox.pool.resting.push(ready);
+        Ok(moved)
+    }
+
+    /// Whether rows may be left that could be moved now. That is so before the first round, too.
+    pub(crate) fn has_more(&self) -> bool {
+        self.states.is_empty() || !self.round.is_empty() || self.states.values().any(|it| it.has_more)
+    }
+
+    /// The present outages, then the stuck rows.
+    pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
+        self.states.values().flat_map(|it| &it.outage).chain(self.states.values().flat_map(|it| &it.stuck))
+    }
+
+    fn find(&self, ready: &mut Ready, outbox: &TableName, sources: &[Source]) -> Result<Vec<(Name, Table)>> {
+        let mut all = Vec::new();
+        for (number, source) in sources.iter().enumerate() {
+            let tables =
+                Table::all(ready, outbox, source, |it| self.states.contains_key(&(number, it.to_string())))?;
+            all.extend(tables.into_iter().map(|it| ((number, it.found.name.to_string()), it)));
+        }
+        Ok(all)
+    }
+
+    fn begin_round(&mut self, ready: &mut Ready, tables: Vec<(Name, Table)>) -> Result<()> {
+        let (mut before, mut quiet) = (std::mem::take(&mut self.states), Vec::new());
+        for (name, table) in tables {
+            let state = self.states.entry(name.clone()).or_insert(before.remove(&name).unwrap_or_default());
+            if !state.has_more && state.outage.is_none() && state.stuck.is_empty() && table.found.exists {
+                quiet.push((name, table));
+            } else if state.rests_until.is_none_or(|until| until < Instant::now()) {
+                self.round.push_back((name, table));
+            }
+        }
+        let idle = are_idle(ready, &quiet.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
+        // They come before the backlogs, which get what they leave of their share.
+        quiet
+            .into_iter()
+            .zip(idle)
+            .rev()
+            .filter(|(_, is_idle)| !is_idle)
+            .for_each(|(it, _)| self.round.push_front(it));
+        Ok(())
+    }
+}
+
+impl State {
+    fn turn(
+        &mut self,
+        ready: &mut Ready,
+        table: &Table,
+        limits: Limits,
+        moved: &mut Moved,
+        goes_on: &dyn Fn(usize) -> bool,
+    ) -> Tried<()> {
+        let (table, before) = (&table.described(ready)?, moved.rows);
+        let mut turn = Turn { ready, table, held: &mut self.held, moved, dry_run: None };
+        let is_through = turn.take(limits, goes_on)?;
+        // Beside an endless backlog, held rows get another try whenever moving has been the greater part of the work.
+        turn.held.moved += turn.moved.rows - before;
+        let starts_over = is_through || turn.held.moved > turn.held.skipped;
+        if starts_over || self.stuck.is_empty() {
+            self.stuck = turn.findings()?;
+        }
+        self.has_more = (starts_over && self.held.start_over()) || !is_through;
+        Ok(())
+    }
+
+    fn failed(&mut self, table: &Table, fault: Fault, began: Instant) -> Result<()> {
+        self.held.start_over();
+        self.locked_since = matches!(fault, Fault::Locked(_)).then(|| self.locked_since.unwrap_or(began));
+        self.has_more = self.locked_since.is_some_and(|since| since.elapsed() < LOCKED_MAX);
+        if !self.has_more {
+            self.outage = fault.outage()?.map(|error| table.outage(error));
+            self.rests_until = Some(began.elapsed())
+                .filter(|took| *took > SLOW)
+                .map(|took| Instant::now() + took * SLOW_REST);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,243 @@
+//! One table of a source: its statements, with the operator's SQL filled in, and the questions that only read.
+
+use std::sync::Arc;
+
+use postgres::{Client, SimpleQueryMessage};
+use serde_json::json;
+
+use super::fault::{FIX_ROW, Fault, Tried, refusal};
+use super::held::{HELD_MAX, Row};
+use crate::config::{Source, TableName};
+use crate::error::{Error, Result};
+use crate::finding::Finding;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::words;
+use crate::outbox::pool::Ready;
+use crate::outbox::sql::{Run, Statements, quoted_table, session, source, values};
+
+/// How many tables one round trip asks for pending rows. It holds a lock on each, and on their indexes.
+const ASKED_MAX: usize = 50;
+
+#[derive(Clone)]
+pub(super) struct Table {
+    pub(super) source: Arc<Source>,
+    pub(super) found: Found,
+    pub(super) outbox: TableName,
+    statements: Arc<Statements>,
+    values: Vec<(String, String)>,
+}
+
+/// A table that a name stands for.
+#[derive(Clone)]
+pub(crate) struct Found {
+    pub(crate) name: TableName,
+    /// False if only its schema does.
+    pub(crate) exists: bool,
+    pub(super) has_row_security: bool,
+    schema_literal: String,
+}
+
+/// The tables of a name that may have `*` in its schema.
+pub(crate) fn tables(
+    client: &mut Client,
+    name: &TableName,
+) -> std::result::Result<Vec<Found>, postgres::Error> {
+    let found = |row: &postgres::Row| {
+        Ok(Found {
+            name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
+            exists: row.try_get("is_there")?,
+            has_row_security: row.try_get("has_row_security")?,
+            schema_literal: row.try_get("literal")?,
+        })
+    };
+    client
+        .rows(source::TABLES, values![schema = &name.schema, name = &name.name])?
+        .iter()
+        .map(found)
+        .collect()
+}
+
+/// Does `work` in a transaction, which a fault rolls back.
+fn transact<T: Send + 'static>(
+    ready: &mut Ready,
+    settings: &[&str],
+    work: impl FnOnce(&mut Client) -> Tried<T> + Send + 'static,
+) -> Tried<T> {
+    const WHAT: &str = "reading a source";
+    let begin = [&[&*ready.session.begin(), source::LIMITS], settings].concat().join(";\n");
+    let tried = ready.session.call(WHAT, move |client| {
+        client.batch_execute(&begin).map_err(|error| failure(WHAT, &error))?;
+        let tried = work(client).and_then(|done| Ok(client.batch_execute("commit").map(|()| done)?));
+        if tried.is_err() {
+            client.batch_execute("rollback").map_err(|error| failure(WHAT, &error))?;
+        }
+        Ok(tried)
+    });
+    tried.map_err(Fault::Session)?
+}
+
+/// For each table, whether it certainly has no pending row.
+pub(super) fn are_idle(ready: &mut Ready, tables: &[&Table]) -> Result<Vec<bool>> {
+    let mut idle = Vec::new();
+    for tables in tables.chunks(ASKED_MAX) {
+        let questions = tables.iter().map(|it| it.sql(source::HAS_PENDING)).collect::<Vec<_>>().join(";\n");
+        match transact(ready, &[source::READ_ONLY], move |client| Ok(client.simple_query(&questions)?)) {
+            Ok(answers) => idle.extend(answers.iter().filter_map(|it| match it {
+                SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("f")))),
+                _ => None,
+            })),
+            Err(fault) => fault.outage().map(|_| idle.extend(tables.iter().map(|_| false)))?,
+        }
+    }
+    Ok(idle.into_iter().zip(tables).map(|(is_idle, it)| is_idle && !it.found.has_row_security).collect())
+}
+
+impl Table {
+    /// The tables of a source. A schema that lacks its table is left out, as it may just be being set up, unless it `had`
+    /// one. If nothing is left, the result is one table that does not exist.
+    pub(super) fn all(
+        ready: &mut Ready,
+        outbox: &TableName,
+        source: &Source,
+        had: impl Fn(&TableName) -> bool,
+    ) -> Result<Vec<Self>> {
+        let Some(name) = source.table() else { return Ok(Vec::new()) };
+        let (wanted, source) = (name.clone(), Arc::new(source.clone()));
+        let mut all =
+            ready.session.within_limits("looking for a source", move |client| tables(client, &wanted))?;
+        all.retain(|it| it.exists || had(&it.name));
+        if all.is_empty() {
+            all.push(Found { name, exists: false, has_row_security: false, schema_literal: String::new() });
+        }
+        let table = |found: Found| {
+            let value = |key: &str| match source.get(key) {
+                // The line break ends a trailing comment.
+                Some(sql) => sql.replace("{schema}", &found.schema_literal) + "\n",
+                None if key == "order_by" => "age(xmin) desc".into(),
+                None => "null".into(),
+            };
+            let given = Source::keys().filter(|key| *key != "table").map(|key| (key.into(), value(key)));
+            let values = given.chain([("source".into(), quoted_table(&found.name))]).collect();
+            Self {
+                source: Arc::clone(&source),
+                found,
+                outbox: outbox.clone(),
+                statements: Arc::clone(&ready.statements),
+                values,
+            }
+        };
+        Ok(all.into_iter().map(table).collect())
+    }
+
+    pub(super) fn quoted(&self) -> String {
+        quoted_table(&self.found.name)
+    }
+
+    pub(super) fn sql(&self, text: &str) -> String {
+        self.sql_with(text, &[])
+    }
+
+    pub(super) fn sql_with(&self, text: &str, further: &[(&str, &str)]) -> String {
+        let own = self.values.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        self.statements.with(text, &further.iter().copied().chain(own).collect::<Vec<_>>())
+    }
+
+    pub(super) fn done(&self) -> String {
+        self.sql(if self.source.deletes() { source::DELETE } else { source::UPDATE })
+    }
+
+    pub(super) fn outage(&self, error: Error) -> Finding {
+        Finding::of("source", &error.after(&format!("source {}", self.found.name)))
+    }
+
+    /// A transaction for statements that may have to scan the table.
+    pub(super) fn scan<T: Send + 'static>(
+        &self,
+        ready: &mut Ready,
+        work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
+    ) -> Tried<T> {
+        let table = self.clone();
+        transact(ready, &[], move |client| work(client, &table))
+    }
+
+    /// A transaction for statements about given rows.
+    pub(super) fn on_rows<T: Send + 'static>(
+        &self,
+        ready: &mut Ready,
+        writes: bool,
+        work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
+    ) -> Tried<T> {
+        let (table, access) = (self.clone(), if writes { session::READ_WRITE } else { source::READ_ONLY });
+        transact(ready, &[access, source::BY_CTID], move |client| work(client, &table))
+    }
+
+    /// Adds what the catalog says, which all statements but `has_pending` need.
+    pub(super) fn described(&self, ready: &mut Ready) -> Tried<Self> {
+        let refused = |what| {
+            Fault::Table(refusal(what, "name the application's table in the [[source]]; letter case counts"))
+        };
+        if !self.found.exists {
+            return Err(refused("the table does not exist"));
+        }
+        self.scan(ready, move |client, table| {
+            let order_by = table.source.get("order_by").unwrap_or_default();
+            let rows = client.rows(
+                source::DESCRIBE,
+                values![source = table.quoted(), outbox = quoted_table(&table.outbox), order_by],
+            )?;
+            let row = rows
+                .first()
+                .ok_or_else(|| refused("it is a view, a foreign table or the relay's own outbox"))?;
+            let mut table = table.clone();
+            for column in row.columns() {
+                table.values.push((column.name().into(), row.try_get(column.name())?));
+            }
+            Ok(table)
+        })
+    }
+
+    /// Those of `rows` on which an expression fails. Without `rows`: all rows that keep the table from being listed.
+    pub(super) fn failing(&self, ready: &mut Ready, rows: Option<Vec<String>>) -> Tried<Vec<(Row, Error)>> {
+        let expression = |key: &'static str| {
+            let sql = match key {
+                "pending" | "ordering_key" => format!("{{{key}}}"),
+                "order_by" => "rank() over (order by {order_by})".into(),
+                _ if rows.is_none() || ["table", "done"].contains(&key) => return None,
+                "payload" => "{source_payload}".into(),
+                "headers" => "({headers})::jsonb".into(),
+                "created_at" | "available_at" | "expired_at" => format!("({{{key}}})::timestamptz"),
+                _ => format!("{{{key}}}"),
+            };
+            self.source.get(key).map(|_| (key, self.sql(&sql)))
+        };
+        let input = json!({
+            "source": self.quoted(),
+            "pending": self.sql("{pending}"),
+            "key": self.sql("{key_hash}"),
+            "expressions": Source::keys().filter_map(expression).collect::<Vec<_>>(),
+            "rows": rows,
+            "rows_max": HELD_MAX,
+        });
+        self.on_rows(ready, false, move |client, table| {
+            client.row(source::FAILING_INPUT, values![input = input.to_string()])?;
+            client.batch_execute(&table.sql(source::FAILING))?;
+            let read = |row: &postgres::Row| {
+                let why = table.why(row.try_get("setting")?, row.try_get("code")?);
+                Ok((Row { version: row.try_get("version")?, key: row.try_get("key")? }, why))
+            };
+            client.rows(source::FAILING_OUTPUT, values![])?.iter().map(read).collect()
+        })
+    }
+
+    /// The server's own message may quote the payload.
+    fn why(&self, setting: &str, code: &str) -> Error {
+        if (setting, code) != ("payload", "22021") {
+            return refusal(format!("`{setting}` fails: {} (SQLSTATE {code})", words::value(code)), FIX_ROW);
+        }
+        let init = crate::outbox::table::init_command(&self.outbox);
+        refusal(
+            "payload is not UTF-8 text",
+            format!("let the outbox take any bytes with: {}; then run: {init}", self.sql(source::TAKE_BYTES)),
+        )
+    }
+}

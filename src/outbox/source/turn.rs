@@ -1,0 +1,213 @@
+//! One table's turn: list its first pending rows, and move them in batches, past those that cannot be moved.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use super::batch::{Batch, Outcome};
+use super::fault::{FIX_ROW, Fault, Tried, refusal};
+use super::held::{HELD_MAX, Held, Row};
+use super::table::Table;
+use crate::error::Error;
+use crate::finding::{Finding, State};
+use crate::outbox::pool::Ready;
+use crate::outbox::row_security;
+use crate::outbox::sql::{Run, bigint, columns, source, values};
+
+/// Most rows of one listing, which takes about 100 bytes of memory for each.
+pub(crate) const LISTED_MAX: usize = 40_000;
+
+/// Payloads are computed before their size is known, so batches begin small, and double while they fit.
+const BATCH_FIRST: usize = 128;
+
+/// A turn ends after this time, or after so many times what its listing took, if that is longer.
+const TURN_MAX: Duration = Duration::from_secs(2);
+const TURN_LISTINGS: u32 = 10;
+
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(crate) rows: usize,
+    pub(crate) batch_rows: usize,
+    pub(crate) batch_bytes: usize,
+}
+
+/// What turns have done.
+#[derive(Default)]
+pub(crate) struct Moved {
+    pub(crate) rows: usize,
+    /// How many of them had been moved before, and the last one's event id.
+    pub(crate) again: (u64, String),
+    /// The time spent on finding them.
+    pub(crate) listing: Duration,
+}
+
+pub(super) struct Turn<'a> {
+    pub(super) ready: &'a mut Ready,
+    pub(super) table: &'a Table,
+    pub(super) held: &'a mut Held,
+    pub(super) moved: &'a mut Moved,
+    /// With this, nothing is locked or changed, and it collects the rows that would be moved.
+    pub(super) dry_run: Option<&'a mut Vec<Row>>,
+}
+
+columns!(Listed: version, key);
+
+impl Turn<'_> {
+    /// Returns whether it has come to the last pending row.
+    pub(super) fn take(&mut self, limits: Limits, goes_on: &dyn Fn(usize) -> bool) -> Tried<bool> {
+        let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
+        let asked = (limits.rows + self.held.skipped + self.held.known.len() + 1).min(LISTED_MAX);
+        let listed = self.list(asked)?;
+        self.moved.listing += began.elapsed();
+        if listed.is_empty() {
+            // Shows a renamed column before any row has to wait for it.
+            self.run(Batch { rows: Vec::new(), rows_max: 0, bytes_max: 0 })?;
+        }
+        let until = Instant::now() + TURN_MAX.max(began.elapsed() * TURN_LISTINGS);
+        let (mut rest, mut size, mut faults) = (listed.as_slice(), BATCH_FIRST, HashMap::new());
+        // How many of the next rows have had their expressions tried.
+        let mut tried = 0;
+        while !rest.is_empty() && goes_on(self.moved.rows) {
+            size = size.min(limits.batch_rows).min(rest.len()).max(1);
+            let rows = rest.iter().take(size).map(|row| (row.clone(), self.known(row, &faults))).collect();
+            let batch = Batch { rows, rows_max: goal - self.moved.rows, bytes_max: limits.batch_bytes };
+            let outcomes = match self.run(batch) {
+                Ok(outcomes) => {
+                    size = outcomes.len() * 2;
+                    outcomes
+                }
+                Err(Fault::Rows(rows)) => {
+                    faults.extend(rows);
+                    continue;
+                }
+                Err(Fault::SomeRow(_)) if tried < size => {
+                    tried = size.max(BATCH_FIRST);
+                    let rows = rest.iter().take(tried).map(|it| it.version.clone()).collect();
+                    faults.extend(
+                        self.table
+                            .failing(self.ready, Some(rows))?
+                            .into_iter()
+                            .map(|(row, why)| (row.version, why)),
+                    );
+                    continue;
+                }
+                // So a write fails: `done`, a trigger or a constraint. Halving finds the row.
+                Err(Fault::SomeRow(_)) if size > 1 => {
+                    size /= 2;
+                    continue;
+                }
+                Err(Fault::SomeRow(why)) => vec![Outcome::Stuck(Some(why))],
+                Err(fault) => return Err(fault),
+            };
+            let count = outcomes.len();
+            for (row, outcome) in rest.iter().zip(outcomes) {
+                faults.remove(&row.version);
+                self.record(row, outcome);
+            }
+            (rest, tried) = (rest.get(count..).unwrap_or_default(), tried.saturating_sub(count));
+            if self.moved.rows >= goal || Instant::now() > until {
+                break;
+            }
+        }
+        Ok(rest.is_empty() && listed.len() < asked)
+    }
+
+    fn list(&mut self, rows_max: usize) -> Tried<Vec<Row>> {
+        match self.try_list(rows_max) {
+            Err(Fault::SomeRow(_)) => {}
+            listed => return listed,
+        }
+        self.held.failing.clear();
+        for (row, why) in self.table.failing(self.ready, None)? {
+            self.held.stick(&row, Some(why));
+            self.held.failing.push(row.version);
+        }
+        self.try_list(rows_max)
+    }
+
+    fn try_list(&mut self, rows_max: usize) -> Tried<Vec<Row>> {
+        if self.held.is_full() {
+            let what = format!("more than {HELD_MAX} rows are locked or cannot be moved");
+            return Err(Fault::Table(refusal(what, "fix the rows or the [[source]]")));
+        }
+        let values = values![
+            held_rows = self.held.rows.clone(),
+            held_keys = Vec::from_iter(self.held.keys.iter().copied()),
+            failing = self.held.failing.clone(),
+            rows_max = bigint(rows_max),
+        ];
+        self.table.scan(self.ready, move |client, table| {
+            let rows = client.rows(&table.sql(source::LIST), values)?;
+            let Some(at) = rows.first().map(Listed::of) else { return Ok(Vec::new()) };
+            rows.into_iter()
+                .map(|row| Ok(Row { version: row.try_get(at.version)?, key: row.try_get(at.key)? }))
+                .collect()
+        })
+    }
+
+    fn known(&self, row: &Row, faults: &HashMap<String, Error>) -> Option<Outcome> {
+        match faults.get(&row.version) {
+            _ if row.key.is_some_and(|key| self.held.keys.contains(&key)) => Some(Outcome::Held),
+            None if !self.held.known.contains(&row.version) => None,
+            why => Some(Outcome::Stuck(why.cloned())),
+        }
+    }
+
+    fn run(&mut self, batch: Batch) -> Tried<Vec<Outcome>> {
+        match self.dry_run {
+            None => self.table.on_rows(self.ready, true, move |client, table| batch.move_rows(client, table)),
+            Some(_) => {
+                self.table.on_rows(self.ready, false, move |client, table| batch.examine(client, table, ""))
+            }
+        }
+    }
+
+    fn record(&mut self, row: &Row, outcome: Outcome) {
+        self.held.may_clear |= match outcome {
+            Outcome::Changed => true,
+            Outcome::Early => self.moved.rows > 0,
+            _ => false,
+        };
+        match outcome {
+            Outcome::Moved { event_id, earlier } => {
+                self.moved.rows += 1;
+                self.dry_run.iter_mut().for_each(|rows| rows.push(row.clone()));
+                if earlier.is_some() {
+                    self.moved.again = (self.moved.again.0 + 1, event_id);
+                }
+            }
+            Outcome::Stuck(why) => self.held.stick(row, why),
+            Outcome::Held | Outcome::Early | Outcome::Changed => self.held.hold(row),
+        }
+    }
+
+    /// Names the stuck rows, and row security that may hide others.
+    pub(super) fn findings(&mut self) -> Tried<Vec<Finding>> {
+        let (named, stuck) = (self.held.named.clone(), self.held.stuck.len());
+        let is_moving = self.dry_run.is_none();
+        if stuck == 0 && !self.table.found.has_row_security {
+            return Ok(Vec::new());
+        }
+        self.table.on_rows(self.ready, false, move |client, table| {
+            let warning = |why| Finding { state: State::Warning, ..table.outage(why) };
+            let commands = ["select", "update", if table.source.deletes() { "delete" } else { "update" }];
+            let commands = if is_moving { &commands[..] } else { &["select"] };
+            let mut findings =
+                Vec::from_iter(row_security::hidden_from(client, &table.found.name, commands)?);
+            let rows: Vec<_> = named.iter().map(|(version, _)| version).collect();
+            for (row, (_, why)) in
+                client.rows(&table.sql(source::ROW_NAMES), values![rows])?.iter().zip(&named)
+            {
+                let name: Option<&str> = row.try_get("name")?;
+                findings.extend(
+                    name.map(|name| {
+                        warning(why.clone().after(&format!("the row with {name} stays pending")))
+                    }),
+                );
+            }
+            if stuck > named.len() {
+                findings.push(warning(refusal("further rows stay pending", FIX_ROW)));
+            }
+            Ok(findings)
+        })
+    }
+}

@@ -1,0 +1,119 @@
+//! What a row becomes, and the ways to have it moved.
+
+use outboxd::config::{Config, Source};
+use outboxd::relay::{Relay, Stop};
+
+use super::{App, says};
+use crate::harness::Pooler;
+
+#[test]
+fn expressions_reach_the_server_as_they_are_written() {
+    let mut app = App::new(&[
+        ("pending", "not sent and body like '%' -- $rows"),
+        ("done", "sent = true -- {table}"),
+        ("order_by", "id desc -- newest first"),
+        ("payload", "body || $do$ {table} $1 %s \\ $do$ || extra::int -- }"),
+        ("headers", "'{\"a\": 1}'"),
+        ("created_at", "timestamp '2020-01-01 09:00'"),
+    ]);
+    app.sql("insert into app (key, body, extra) values ('k', 'a', '1'), ('k', 'b', '2'), (null, 'c', 'x')");
+    app.once(&["--time-zone", "Asia/Tokyo"], 75);
+    let messages = app.broker.drain_ready(&app.queue);
+    assert_eq!(
+        Vec::from_iter(messages.iter().map(|it| it.text())),
+        ["b {table} $1 %s \\ 2", "a {table} $1 %s \\ 1"]
+    );
+    assert_eq!((messages[0].timestamp, messages[0].id().len()), (Some(1_577_836_800), 26));
+    assert!(messages[0].headers.contains_key("a"));
+}
+
+#[test]
+fn bytes_that_are_not_text_are_sent_after_the_advised_alter() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "alter table app alter body type bytea using null; insert into app (body) values ('é'), ('\\xff00')",
+    );
+    let log = app.once(&[], 75).stderr.replace("\\\"", "\"");
+    assert_eq!(app.bodies(), ["é"]);
+    app.sql(log[log.find("alter table").unwrap()..].split(';').next().unwrap());
+    app.once(&[], 0);
+    assert_eq!(app.broker.drain_ready(&app.queue)[0].body, [0xff, 0]);
+}
+
+#[test]
+fn an_id_too_long_for_an_old_outbox_gives_the_alter() {
+    let mut app = App::new(&[("event_id", "md5(body)::uuid")]);
+    app.sql("alter table event_outbox alter event_id type varchar(26), alter payload type jsonb using null; insert into app (body) values ('1')");
+    says(&app.once(&[], 75).stderr, &["alter event_id type text"]);
+    app.sql("alter table event_outbox alter event_id type text");
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["1"]);
+}
+
+#[test]
+fn a_row_set_back_is_sent_again_and_another_row_with_its_id_is_not() {
+    let mut app = App::new(&[("event_id", "extra")]);
+    app.sql("insert into app (body) values ('first'), ('second')");
+    says(&app.once(&[], 75).stderr, &["id = '2'", "a different event"]);
+    assert_eq!(app.bodies(), ["first"]);
+    for status in ["PUBLISHED", "DEAD", "WAITING"] {
+        app.sql(&format!(
+            "update app set sent = id = 2; update event_outbox set status = '{status}', published_at = null"
+        ));
+        let log = app.once(&[], 0).stderr + &app.once(&[], 0).stderr;
+        says(&log, &["sent again"]);
+        assert_eq!(app.arrivals(&app.queue), vec!["1"; 1 + usize::from(status == "WAITING")], "{status}");
+    }
+}
+
+#[test]
+fn once_moves_no_more_than_its_limit_and_a_dry_run_nothing() {
+    let mut app = App::new(&[("done", "delete")]);
+    app.sql("insert into app (body) select n from generate_series(1, 150) as n");
+    says(&app.once(&["--dry-run"], 0).stdout, &["publish ", &app.queue, "the first 100 of 150"]);
+    assert_eq!((app.pending(), app.count("WAITING")), (150, 0));
+    says(&app.once(&["--max-events", "20"], 75).stdout, &["ended it, more is due"]);
+    app.once(&["--max-events", "30", "--min-age", "1h"], 75);
+    assert_eq!((app.pending(), app.count("WAITING"), app.count("PUBLISHED")), (100, 30, 20));
+    app.once(&["--max-events", "130"], 0);
+    assert_eq!(app.bodies().len(), 150);
+}
+
+#[test]
+fn a_backlog_is_published_while_it_is_moved_in_bounded_batches() {
+    let mut app = App::new(&[]);
+    app.sql("insert into app (body) select repeat('x', 1000) from generate_series(1, 1200)");
+    app.once(&["--batch-bytes", "64KiB"], 0);
+    assert_eq!(app.count("PUBLISHED"), 1200);
+    assert_eq!(app.number("select max(count(*)) over () from app group by xmin::text limit 1"), 65);
+    assert!(app.number("select count(*) from event_outbox where created_at > (select min(published_at) from event_outbox)") > 0);
+}
+
+#[test]
+fn nothing_is_moved_without_a_broker() {
+    let mut app = App::new(&[]);
+    app.sql("insert into app (body) values ('a')");
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    app.amqp_url = format!("amqp://{}", silent.local_addr().unwrap());
+    app.once(&["--open-timeout", "1s"], 69);
+    assert_eq!(app.pending(), 1);
+}
+
+#[test]
+fn a_host_moves_rows_through_a_transaction_pooler() {
+    let mut app = App::new(&[]);
+    app.sql("insert into app (body) values ('1'), ('x'), ('3')");
+    let pooler = Pooler::to(app.database.url.parse::<postgres::Config>().unwrap().get_ports()[0], &[]);
+    let builder = || Config::new(&pooler.url(&app.database.name), &app.amqp_url).unwrap().builder();
+    let source = Source::new("app")
+        .set("pending", "true")
+        .set("done", "delete")
+        .set("event_type", format!("'{}'", app.queue));
+    let problems = builder().source(source.clone().set("paylod", "body")).build().unwrap_err();
+    says(&problems.to_string(), &["did you mean payload?", "payload of source 1: missing"]);
+    let mut relay = Relay::with(builder().source(source.set("payload", "body::int")).build().unwrap());
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 2);
+    app.sql("update app set body = '2'");
+    relay.tick(&Stop::new());
+    assert_eq!(app.sorted_bodies(), ["1", "2", "3"]);
+}

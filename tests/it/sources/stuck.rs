@@ -1,0 +1,86 @@
+//! A row that cannot be moved is named, and holds back only its key.
+
+use super::{App, says};
+
+/// Row 1 is the bad one.
+const ROWS: &str = "truncate app restart identity; insert into app (key, body, extra)
+    values ('a', 'a1', 's3cr3t'), ('a', 'a2', '1'), ('b', 'b1', '1'), (null, 'c1', '1')";
+
+fn holds_back_its_key(app: &mut App, why: &str) {
+    app.sql(ROWS);
+    let log = app.once(&[], 75).stderr;
+    says(&log, &["id = '1'", why]);
+    assert!(!log.contains("s3cr3t"), "{log}");
+    assert_eq!(app.sorted_bodies(), ["b1", "c1"], "{why}");
+    app.sql("update app set extra = '1' where id = 1");
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a1", "a2"], "{why}");
+}
+
+#[test]
+fn any_expression_may_fail_on_one_row() {
+    let mut app = App::new(&[]);
+    let event_type = format!("case extra when '1' then '{}' end", app.queue);
+    for (key, sql, why) in [
+        ("payload", "repeat(body, extra::int)", "`payload` fails"),
+        ("payload", "case extra when '1' then body end", "payload is null"),
+        ("event_type", &event_type, "event_type is null"),
+        ("headers", "'{\"n\": ' || extra || '}'", "`headers` fails"),
+        ("pending", "not sent and extra::int > 0", "`pending` fails"),
+        ("order_by", "extra::int desc, id", "`order_by` fails"),
+        ("done", "sent = extra::bool", "22P02"),
+        ("done", "sent = extra = '1'", "`done` leaves the row pending"),
+    ] {
+        app.configure(&app.source(&[(key, sql)]));
+        holds_back_its_key(&mut app, why);
+    }
+    app.configure(&app.source(&[("ordering_key", "extra::int")]));
+    app.sql(ROWS);
+    says(&app.once(&[], 75).stderr, &["id = '1'", "`ordering_key` fails"]);
+    assert_eq!(app.bodies(), ["a2", "b1", "c1"]);
+}
+
+#[test]
+fn a_trigger_may_skip_undo_or_refuse_the_update() {
+    let mut app = App::new(&[]);
+    for (trigger, body, why) in [
+        ("trigger t before update on app", "", "skips `done`"),
+        ("trigger t after update on app", "update app set sent = false where id = new.id;", "pending again"),
+        (
+            "constraint trigger t after update on app initially deferred",
+            "raise 'not this one';",
+            "not this one",
+        ),
+    ] {
+        app.sql(&format!(
+            "drop function if exists f cascade;
+             create function f() returns trigger language plpgsql as $$ begin {body} return null; end $$;
+             create {trigger} for each row when (new.sent and new.extra <> '1') execute function f()"
+        ));
+        holds_back_its_key(&mut app, why);
+    }
+}
+
+#[test]
+fn thousands_of_bad_rows_neither_starve_the_rest_nor_flood_the_log() {
+    let mut app = App::new(&[("payload", "body::int")]);
+    app.sql(
+        "insert into app (key, body) values ('k', '1'), ('k', 'x');
+         insert into app (key, body) select (array['k', null, n::text])[n % 3 + 1], (array['0', null, 'x'])[n % 3 + 1]
+         from generate_series(1, 6000) as n;
+         insert into app (body) values ('2')",
+    );
+    let log = app.once(&[], 75).stderr;
+    assert!(log.lines().count() < 50, "{log}");
+    assert_eq!(app.bodies(), ["1", "2"]);
+}
+
+#[test]
+fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
+    let mut app = App::new(&[("payload", "(select 'x' from ready)")]);
+    app.sql("create table ready (); insert into app (body) select null from generate_series(1, 300)");
+    let mut relay = app.start(&super::RUN);
+    relay.wait_for_line("payload is null", super::DEADLINE);
+    app.sql("insert into ready default values");
+    app.await_published(300, &relay);
+}

@@ -1,0 +1,71 @@
+//! Several tables, and their outages.
+
+use super::{App, DEADLINE, RUN, TABLE, says};
+use crate::harness::unique;
+
+fn tenant(app: &mut App, schema: &str, rows: usize) {
+    app.sql(&format!(
+        "create schema {schema}; create table {schema}.app {TABLE};
+         insert into {schema}.app (body) select '' from generate_series(1, {rows})"
+    ));
+}
+
+#[test]
+fn tenants_are_found_without_a_restart_and_fail_alone() {
+    let mut app = App::new(&[("table", "t_*.app"), ("payload", "{schema} || body")]);
+    for schema in ["t_1", "tx"] {
+        tenant(&mut app, schema, 1);
+    }
+    let mut relay = app.start(&RUN);
+    app.await_published(1, &relay);
+    app.sql("create schema t_empty; alter table t_1.app rename body to text");
+    says(&relay.wait_for_line("does not exist", DEADLINE), &["t_1.app", "body"]);
+    tenant(&mut app, r#""t_'{pending}"".\%""#, 1);
+    app.await_published(2, &relay);
+    app.sql("alter table t_1.app rename text to body; insert into t_1.app (body) values ('!')");
+    app.await_published(3, &relay);
+    assert_eq!(app.bodies(), ["t_1", r#"t_'{pending}".\%"#, "t_1!"]);
+    app.sql("drop table t_1.app");
+    relay.wait_for_line("t_1.app: the table does not exist", DEADLINE);
+    assert!(!relay.kill().stderr.contains("t_empty"));
+}
+
+#[test]
+fn one_tenants_backlog_does_not_make_another_wait() {
+    let mut app = App::new(&[("table", "t_*.app"), ("payload", "{schema}")]);
+    tenant(&mut app, "t_1", 5000);
+    tenant(&mut app, "t_2", 1);
+    app.once(&["--max-events", "400"], 75);
+    assert!(app.bodies().contains(&"t_2".into()));
+}
+
+#[test]
+fn once_serves_the_other_sources_and_exits_with_the_outage() {
+    let mut app = App::new(&[]);
+    for (change, why) in [
+        (("table", "gone"), "does not exist"),
+        (("table", "none_*.app"), "does not exist"),
+        (("table", "event_outbox"), "own outbox"),
+        (("done", "sent = 'perhaps'"), "perhaps"),
+    ] {
+        app.configure(&(app.source(&[change]) + &app.source(&[])));
+        app.sql("insert into app (body) values ('a')");
+        says(&app.once(&[], 78).stderr, &[why]);
+        assert_eq!(app.bodies(), ["a"]);
+    }
+}
+
+#[test]
+fn row_security_that_hides_rows_is_an_outage() {
+    let (mut app, role) = (App::new(&[]), unique("relay").replace(['-', '.'], "_"));
+    app.sql(&format!(
+        "create role {role} login; grant all on app, event_outbox to {role};
+         insert into app (body) values ('a'); alter table app enable row level security"
+    ));
+    app.database.url = app.database.url.replace("postgres@", &format!("{role}@"));
+    let output = app.outboxd(&["once", "--config", app.config_path()]);
+    assert!(output.code != Some(0) && output.stderr.contains("security"), "{output:?}");
+    app.sql("create policy everything on app using (true)");
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a"]);
+}
