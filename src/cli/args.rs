@@ -1,14 +1,14 @@
-//! The command line: which commands there are and what each takes. Reads no environment and opens no file. The
-//! flags of settings come from the library's table.
+//! The command line: which commands there are and what each takes. Reads no environment and opens no file.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use outboxd::config::{Group, SETTINGS, Setting};
+use outboxd::config::{Group, SETTINGS};
 
-use super::enqueue::{self, Enqueue};
+use super::enqueue;
+use super::flags::{all, examples, flag, settings, switch};
 use super::once::{self, Once};
 use super::operate::{self, Operate};
 use super::settings::CONFIG;
@@ -53,7 +53,7 @@ pub(crate) enum Action {
         json: bool,
     },
     /// Appends one event.
-    Enqueue(Enqueue),
+    Enqueue,
     /// Says what the outbox holds.
     Status {
         /// As JSON.
@@ -100,7 +100,7 @@ fn action(name: &str, matches: &ArgMatches) -> Option<Action> {
         "once" => Action::Once(once::read(matches)),
         "check" => Action::Check { json: matches.get_flag("json") },
         "config" => Action::Config { json: matches.get_flag("json") },
-        "enqueue" => Action::Enqueue(enqueue::read(matches)?),
+        "enqueue" => Action::Enqueue,
         "status" => Action::Status { json: matches.get_flag("json") },
         name => Action::Operate(operate::read(name, matches)?),
     })
@@ -190,61 +190,6 @@ fn status() -> Command {
         .after_help(examples("outboxd status", "outboxd status --json --config /etc/outboxd.toml"))
 }
 
-/// A flag without a value.
-pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
-}
-
-/// The names of all settings.
-pub(super) fn all() -> Vec<&'static str> {
-    SETTINGS.iter().map(|setting| setting.name).collect()
-}
-
-/// The flags of these settings, under the headings of their groups.
-pub(super) fn settings(command: Command, names: &[&str]) -> Command {
-    // The log's flags are global. Those for a password come with its URL, and stand last.
-    let is_used =
-        |it: &&Setting| it.group != Group::Log && names.contains(&it.password_for().unwrap_or(it).name);
-    let (passwords, others): (Vec<_>, Vec<_>) =
-        SETTINGS.iter().filter(is_used).partition(|it| it.password_for().is_some());
-    let passwords =
-        passwords.into_iter().map(|it| flag(it).help_heading("Passwords that expire").next_line_help(true));
-    command.args(others.into_iter().map(flag)).args(passwords)
-}
-
-fn flag(setting: &Setting) -> Arg {
-    let default = match setting.default {
-        Some("") => "\"\"; ".into(),
-        Some(default) => format!("{default}; "),
-        None => String::new(),
-    };
-    // clap wants names that outlive it, and there is one command line per process.
-    let long: &'static str = setting.name.replace('_', "-").leak();
-    let argument = Arg::new(setting.name);
-    let argument = match setting.is_switch() {
-        true => argument.num_args(0..=1).default_missing_value("on"),
-        // Our own parser knows the accepted form of `-5s`; clap would only see an unknown flag.
-        false => argument.allow_hyphen_values(true),
-    };
-    argument
-        .long(long)
-        .value_name(setting.placeholder)
-        .help_heading((setting.group != Group::Log).then(|| heading(setting.group)))
-        .help(format!("{} [{default}{}]", setting.meaning, setting.variable()))
-}
-
-fn heading(group: Group) -> &'static str {
-    match group {
-        // The first heading explains the brackets of all.
-        Group::Servers => "Servers [default; environment]",
-        group => group.title(),
-    }
-}
-
-pub(super) fn examples(first: &str, second: &str) -> String {
-    format!("Examples:\n  {first}\n  {second}")
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -283,8 +228,8 @@ mod tests {
         for (line, expected) in cases {
             assert_eq!(parsed(line).unwrap().action, expected, "{line:?}");
         }
-        let standard_input = parsed(&["enqueue", "t", "-"]).unwrap().action;
-        assert!(matches!(standard_input, Action::Enqueue(event) if event.payload == "-"));
+        let standard_input = parsed(&["enqueue", "t", "-"]).unwrap().matches;
+        assert_eq!(standard_input.get_one::<String>("payload").unwrap(), "-");
         for (line, verbose) in [(&["run"][..], 0), (&["run", "-v"], 1), (&["-vv", "run"], 2)] {
             assert_eq!(parsed(line).unwrap().verbose, verbose, "{line:?}");
         }

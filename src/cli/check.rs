@@ -3,8 +3,8 @@
 use clap::{Arg, ArgAction, Command};
 use serde_json::{Value, json};
 
-use super::args::{all, examples, settings};
 use super::exit::Exit;
+use super::flags::{all, examples, settings};
 use super::print;
 use super::settings::{Checked, exposed, hiding};
 use crate::diagnosis::{self, Report, Routed, Seen};

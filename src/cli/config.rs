@@ -7,13 +7,13 @@ use clap::{ArgMatches, Command};
 use outboxd::config::{InEffect, Problems};
 use serde_json::{Map, Value, json};
 
-use super::args::{self, all, examples, switch};
 use super::exit::Exit;
+use super::flags::{self, all, examples, switch};
 use super::{print, settings};
 
 /// Its command line.
 pub(super) fn command() -> Command {
-    args::settings(Command::new("config"), &all())
+    flags::settings(Command::new("config"), &all())
         .about("Print the settings in effect and where each comes from, without secrets")
         .arg(switch("json", "print JSON"))
         .after_help(examples("outboxd config", "outboxd config --json --config outboxd.toml"))

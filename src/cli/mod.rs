@@ -5,6 +5,7 @@ mod check;
 mod config;
 mod enqueue;
 mod exit;
+mod flags;
 mod init;
 mod installed;
 mod invocation;
@@ -87,8 +88,8 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
         Action::Init { inbox: true, .. } => database().map(|it| init::apply_inbox(&it)),
         Action::Init { print: true, notify, .. } => table().map(|it| init::print(&it, *notify)),
         Action::Init { notify, .. } => database().map(|it| init::apply(&it, *notify)),
-        Action::Enqueue(event) => settings::read(matches, variables(), enqueue::Target::from_given)
-            .map(|it| enqueue::enqueue(&it, event.clone())),
+        Action::Enqueue => settings::read(matches, variables(), enqueue::Target::from_given)
+            .map(|it| enqueue::enqueue(&it, matches)),
         Action::Run => config().map(|it| relay::run(it, Manager::of(&environment, std::process::id()))),
         Action::Once(asked) if asked.dry_run => config().map(|it| preview::preview(&it)),
         Action::Once(asked) => config().map(|it| once::once(it, asked)),

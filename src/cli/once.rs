@@ -15,10 +15,10 @@ use outboxd::outbox::{Backlog, Outbox};
 use outboxd::relay::Trouble;
 use serde_json::{Value, json};
 
-use super::args::switch;
 use super::exit::Exit;
+use super::flags::{switch, valued};
 use super::monitoring::{self, LastRun};
-use super::operate::{merged, valued};
+use super::operate::merged;
 use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;

@@ -4,8 +4,8 @@ use crate::settings::Settings;
 use clap::{Arg, ArgMatches};
 use outboxd::relay::{Plan, Previewed, preview_with};
 
-use super::args::switch;
 use super::exit::Exit;
+use super::flags::switch;
 use super::print;
 use crate::finding::Finding;
 use crate::outbox::Outbox;

@@ -13,10 +13,10 @@ use outboxd::error::Result;
 use outboxd::outbox::{Audit, Audited, Missing, Outbox};
 use serde_json::{Value, json};
 
-use super::filter::{self, valued};
+use super::filter;
 use super::report::{events, usage};
-use crate::cli::args::{examples, settings};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{examples, settings, valued};
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
 use crate::settings::Input;

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::filter;
 use super::report::{self, events};
-use crate::cli::args::switch;
 use crate::cli::exit::Exit;
+use crate::cli::flags::switch;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, Total};
 

@@ -7,7 +7,7 @@ use outboxd::config::parse_duration;
 use outboxd::outbox::{Filter, List, Outbox, Reference, Status, When};
 use outboxd::route::Pattern;
 
-use crate::cli::args::switch;
+use crate::cli::flags::{switch, valued};
 use crate::cli::print;
 
 /// The flags of times.
@@ -48,11 +48,6 @@ fn some_flags(command: Command, is_wanted: impl Fn(&str) -> bool) -> Command {
             .help("at most so many"),
     ];
     command.args(all.into_iter().filter(|arg| is_wanted(arg.get_id().as_str())))
-}
-
-/// A flag with a value, which may begin with a hyphen.
-pub(crate) fn valued(id: &'static str, long: &'static str, value: &'static str) -> Arg {
-    Arg::new(id).long(long).value_name(value).allow_hyphen_values(true)
 }
 
 pub(super) fn json() -> Arg {

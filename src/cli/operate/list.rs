@@ -6,8 +6,8 @@ use outboxd::outbox::{self, Outbox};
 use serde_json::json;
 
 use super::{filter, report};
-use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{examples, settings, switch};
 use crate::cli::print;
 
 /// How many events are listed when nothing else is said.

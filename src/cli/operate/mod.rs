@@ -22,7 +22,6 @@ use outboxd::outbox::Outbox;
 use super::exit::Exit;
 use super::{print, settings};
 
-pub(super) use filter::valued;
 pub(super) use report::merged;
 
 /// One of the commands, with what it was given.

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::change::{self, Verb};
 use super::{filter, report};
-use crate::cli::args::{examples, settings};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{examples, settings};
 
 pub(super) fn command() -> Command {
     let command = settings(

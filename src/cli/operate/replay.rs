@@ -15,10 +15,10 @@ use outboxd::outbox::Outbox;
 use outboxd::replay::{self, Replay, Replayed, Stopped};
 use serde_json::{Value, json};
 
-use super::filter::{self, valued};
+use super::filter;
 use super::report::{self, events};
-use crate::cli::args::{self, examples, switch};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{self, examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
 use crate::settings::{Input, Settings};
@@ -27,7 +27,7 @@ use input::Failure;
 pub(super) fn command() -> Command {
     let servers = ["database_url", "amqp_url", "table", "time_zone", "open_timeout"];
     let sending = ["window", "window_bytes", "publish_timeout", "payload_max", "on_dead"];
-    let command = args::settings(Command::new("replay"), &[servers, sending].concat())
+    let command = flags::settings(Command::new("replay"), &[servers, sending].concat())
         .about("Send published events again, to one queue alone")
         .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
         .arg(filter::rate().help("at most so many events a second"))

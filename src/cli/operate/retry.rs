@@ -11,8 +11,8 @@ use serde_json::json;
 
 use super::change::{self, Verb};
 use super::{filter, report};
-use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{examples, settings, switch, valued};
 use crate::text;
 
 pub(super) fn command() -> Command {
@@ -23,7 +23,7 @@ pub(super) fn command() -> Command {
         .arg(filter::all())
         .arg(filter::rate().help("spread them, so many events a second"))
         .arg(
-            filter::valued("retry_expires_in", "expires-in", "TIME")
+            valued("retry_expires_in", "expires-in", "TIME")
                 .value_parser(filter::duration)
                 .help("their new deadline, from when they are due"),
         )

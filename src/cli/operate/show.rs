@@ -10,8 +10,8 @@ use outboxd::shell;
 use serde_json::{Value, json};
 
 use super::{filter, report};
-use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{examples, settings, switch};
 use crate::cli::logging::is_hidden;
 use crate::cli::print;
 use crate::message::Message;

@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::change::{self, Verb};
 use super::{filter, report};
-use crate::cli::args::{examples, settings, switch};
 use crate::cli::exit::Exit;
+use crate::cli::flags::{examples, settings, switch, valued};
 use crate::cli::print;
 
 pub(super) fn command() -> Command {
@@ -22,7 +22,7 @@ pub(super) fn command() -> Command {
                 .requires("filter_key")
                 .help_heading("Which events"),
         )
-        .arg(filter::valued("reason", "reason", "TEXT").help("why; becomes their last error"));
+        .arg(valued("reason", "reason", "TEXT").help("why; becomes their last error"));
     change::flags(command).after_help(examples(
         "outboxd skip --key order-7 --head --reason 'cancelled by hand'",
         "outboxd skip --status dead --error NO_ROUTE --dry-run",

@@ -6,6 +6,7 @@ use clap::{Arg, ArgMatches};
 use outboxd::config::{Database, Given, Origin, Problem, Problems, Secret, exposed_flags};
 use outboxd::outbox::check_url;
 
+use crate::cli::flags::valued;
 use crate::cli::operate::filter;
 use crate::cli::secrets::why;
 
@@ -13,7 +14,7 @@ const VARIABLE: &str = "INBOX_URL";
 const FILE_VARIABLE: &str = "INBOX_URL_FILE";
 
 pub(super) fn flag() -> Arg {
-    filter::valued(VARIABLE, "inbox-url", "URL").help("the inbox's database, if not the outbox's [INBOX_URL]")
+    valued(VARIABLE, "inbox-url", "URL").help("the inbox's database, if not the outbox's [INBOX_URL]")
 }
 
 /// The inbox's database, if one is named. No problem repeats the URL.
