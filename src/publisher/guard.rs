@@ -110,7 +110,7 @@ impl Incoming {
         self.left -= at;
         while let Some(rest) = bytes.get_mut(at..).filter(|rest| !rest.is_empty()) {
             if !matches!(rest.first(), Some(&(METHOD | HEADER | BODY | HEARTBEAT))) {
-                return refused("what answers there does not speak AMQP 0-9-1");
+                return refused("the server does not speak AMQP 0-9-1");
             }
             let Some((head, _)) = Head::read(rest) else { break };
             if head.size > FRAME_MAX {

@@ -76,7 +76,7 @@ impl Share {
     }
 }
 
-/// A node's error. Its text continues "opening a session on the broker".
+/// A node's error. Its text continues "connecting to the broker".
 pub(super) fn unavailable(what: String) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), what)
 }
@@ -195,7 +195,7 @@ impl Nodes {
         };
         let decisive = failures.iter().map(|(_, error)| error).min_by_key(|it| !it.is_transient());
         let kind = decisive.map_or(Kind::Internal, Error::kind);
-        let error = Error::new(kind, format!("opening a session on broker {broker} {what}"));
+        let error = Error::new(kind, format!("connecting to broker {broker} {what}"));
         decisive.and_then(Error::remedy).into_iter().fold(error, Error::with_remedy)
     }
 }

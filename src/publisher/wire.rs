@@ -157,7 +157,7 @@ pub(super) fn in_words(error: &amiquip::Error) -> String {
 pub(super) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str =
-        "raise the limit, or close what is not needed; the relay needs workers + 2 channels";
+        "raise the limit, or close unused connections; the relay needs workers + 2 channels";
     let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
     let vhost = &address.vhost;

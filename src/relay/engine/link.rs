@@ -42,7 +42,7 @@ impl<B: Broker> Link<B> {
                 self.connection = Some(old);
                 return;
             }
-            log::debug!("closing a session on the broker because its password expires");
+            log::debug!("closing the broker connection because its password expires");
             self.successor = None;
             old.close(CLOSE_MAX);
         }
@@ -52,7 +52,7 @@ impl<B: Broker> Link<B> {
         let opened = self.successor.take_if(|it| it.is_finished())?.join().ok()?;
         opened
             .inspect_err(|error| {
-                log::warn!("the broker's session is kept until its password expires: {error}")
+                log::warn!("the broker connection is kept until its password expires: {error}")
             })
             .ok()
     }

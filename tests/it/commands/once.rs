@@ -111,6 +111,6 @@ fn a_server_that_is_down_is_told_on_both_outputs_and_by_the_code() {
     let document: Value = serde_json::from_str(&output.stdout).unwrap();
     assert_eq!((output.code, &document["exit_code"]), (Some(69), &json!(69)), "{output:?}");
     let error = document["error"].as_str().unwrap();
-    assert!(error.contains("opening a session on broker 127.0.0.1:"), "{error}");
+    assert!(error.contains("connecting to broker 127.0.0.1:"), "{error}");
     assert!(output.stderr.contains(&format!("outboxd: {error}\n")), "{output:?}");
 }

@@ -16,7 +16,7 @@ fn an_unreachable_broker_ends_with_69_although_nothing_is_due() {
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
     let output = ends(69, &["once"], &environment);
     let last = output.stderr.lines().last().unwrap();
-    assert!(last.starts_with("outboxd: opening a session on broker 127.0.0.1:"), "{output:?}");
+    assert!(last.starts_with("outboxd: connecting to broker 127.0.0.1:"), "{output:?}");
     assert!(
         last.contains("Connection refused") && last.contains("(since 20") && last.ends_with("Z)"),
         "{last}"
@@ -60,7 +60,7 @@ fn a_server_that_accepts_and_says_nothing_is_given_up_after_open_timeout() {
     {
         let environment = [("DATABASE_URL", database), ("AMQP_URL", broker)];
         let output = ends(69, &["once", "--open-timeout", "1s"], &environment);
-        assert!(output.stderr.contains(&format!("opening a session on {side} {address}")), "{output:?}");
+        assert!(output.stderr.contains(&format!("{side} {address}")), "{output:?}");
     }
 }
 

@@ -195,7 +195,7 @@ fn a_relay_that_starts_before_its_broker_waits_for_it() {
     });
     assert_eq!(count(&relay, "level=error "), 1, "{relay}");
     assert_eq!(
-        count(&relay, "opening a session on broker"),
+        count(&relay, "connecting to broker"),
         count(&relay, "level=debug msg=\"still in trouble\"") + 1,
         "{relay}"
     );

@@ -146,8 +146,7 @@ fn a_name_that_does_not_resolve_ends_in_time_and_is_named() {
     let output = names.run(&[OUTBOXD, "once", "--open-timeout", "8s"], &environment);
     assert_eq!(output.code, Some(69), "{output:?}");
     let last = output.stderr.lines().last().unwrap();
-    let expected =
-        "outboxd: opening a session on broker nowhere.invalid:5672/ failed: its name does not resolve: ";
+    let expected = "outboxd: connecting to broker nowhere.invalid:5672/ failed: its name does not resolve: ";
     assert!(last.starts_with(expected), "{last}");
     assert!(!output.stderr.contains(PASSWORD), "{output:?}");
     assert_eq!(world.row(id), before);
@@ -169,7 +168,7 @@ fn a_name_server_that_never_answers_is_not_waited_for() {
     let output = names.run(&[OUTBOXD, "once", "--open-timeout", "1s"], &environment);
     assert_eq!(output.code, Some(69), "{output:?}");
     let last = output.stderr.lines().last().unwrap();
-    assert!(last.starts_with("outboxd: opening a session on broker broker.example:5672/ "), "{last}");
+    assert!(last.starts_with("outboxd: connecting to broker broker.example:5672/ "), "{last}");
     if silent.is_some() {
         assert!(last.contains("waited longer than open_timeout 1s for its address to answer"), "{last}");
     }

@@ -58,7 +58,7 @@ fn when_no_node_answers_the_error_has_the_reason_of_each() {
     let (world, garbage, closed) = (World::new(), Hostile::start(Behaviour::Garbage), free_port());
     let url = format!("amqp://app:{PASSWORD}@127.0.0.1:{},127.0.0.1:{closed}", garbage.port());
     let told = once(&world.database.url, &url, &[], 69).stderr;
-    assert!(told.contains(&format!(":{} failed: what answers there", garbage.port())), "{told}");
+    assert!(told.contains(&format!(":{} failed: the server", garbage.port())), "{told}");
     assert!(told.contains(&format!(":{closed} failed: Connection refused")), "{told}");
 }
 

@@ -34,7 +34,7 @@ const WAYS: [(Behaviour, &[&str]); 7] = [
     (Behaviour::Drip, &["for the broker's answer to the connection"]),
     (Behaviour::StallAfterStart, &["for the broker's answer to the connection"]),
     (Behaviour::StallAfterTune, &["for the broker's answer to the connection"]),
-    (Behaviour::Garbage, &["failed: what answers there does not speak AMQP 0-9-1"]),
+    (Behaviour::Garbage, &["failed: the server does not speak AMQP 0-9-1"]),
     (Behaviour::HangUp, &["closed"]),
 ];
 
@@ -113,7 +113,7 @@ fn a_broker_that_does_not_answer_is_given_up_in_time_at_a_named_step() {
                 let url = hostile.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
                 let output = once(database_url, &url, &["--open-timeout", "1s"], 69);
                 let last = output.stderr.lines().last().unwrap();
-                let opening = format!("outboxd: opening a session on broker 127.0.0.1:{}", hostile.port());
+                let opening = format!("outboxd: connecting to broker 127.0.0.1:{}", hostile.port());
                 assert!(last.starts_with(&opening), "{behaviour:?}: {last}");
                 assert!(steps.iter().any(|step| last.contains(step)), "{behaviour:?}: {last}");
                 // Nobody has looked at them.

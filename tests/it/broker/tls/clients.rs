@@ -28,7 +28,7 @@ fn a_broker_that_wants_a_certificate_takes_no_other_client() {
         let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
         let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
         let last = output.stderr.lines().last().unwrap();
-        assert!(last.starts_with("outboxd: opening a session on broker localhost:"), "{output:?}");
+        assert!(last.starts_with("outboxd: connecting to broker localhost:"), "{output:?}");
         // With TLS 1.3 the refusal comes after the handshake, and with a reset that may destroy its reason.
         match output.code {
             Some(78) => assert!(last.contains("see certfile and keyfile in AMQP_URL"), "{last}"),

@@ -187,7 +187,7 @@ fn a_port_that_does_not_speak_tls_ends_with_69_in_time() {
     let silent = Hostile::start(Behaviour::Silent);
     let garbage = Hostile::start(Behaviour::Garbage);
     let gone = Hostile::start(Behaviour::HangUp);
-    let opening = "opening a session on broker ";
+    let opening = "connecting to broker ";
     check_refusals(&[
         (
             url("amqps", "localhost", listeners().rabbit.port(), &ca),

@@ -136,7 +136,7 @@ fn what_ends_a_command_is_in_the_format_too() {
     let world = World::new();
     let nowhere = format!("amqp://127.0.0.1:{}", free_port());
     for (arguments, code, words) in [
-        (&["once", "--amqp-url", &nowhere][..], 69, "opening a session on broker 127.0.0.1:"),
+        (&["once", "--amqp-url", &nowhere][..], 69, "connecting to broker 127.0.0.1:"),
         (&["once", "--workers", "0"], 78, "--workers \"0\": expected"),
         (&["show", "no-such-event"], 66, "there is no event no-such-event"),
     ] {
