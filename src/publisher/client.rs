@@ -3,11 +3,11 @@
 //! When the broker stalls or dies, the client may wait for ever. A watchdog thread then ends the socket under it.
 
 use std::sync::Arc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::{io, thread};
 
 use amiquip::{AmqpValue, Channel, Connection, ConnectionBlockedNotification};
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
+use crossbeam_channel::{Receiver, bounded};
 
 use super::socket::KillSwitch;
 
@@ -33,7 +33,6 @@ pub(super) struct Client {
     /// The largest frame that both sides agreed on, in bytes.
     pub(super) frame_max: u32,
     switch: Arc<KillSwitch>,
-    watchdog: Watchdog,
 }
 
 impl Client {
@@ -43,9 +42,7 @@ impl Client {
         frame_max: u32,
     ) -> amiquip::Result<Self> {
         let alarms = connection.listen_for_connection_blocked()?;
-        let watchdog =
-            Watchdog::new(Arc::clone(&switch)).map_err(|source| amiquip::Error::ForkFailed { source })?;
-        Ok(Self { connection: Some(connection), alarms, frame_max, switch, watchdog })
+        Ok(Self { connection: Some(connection), alarms, frame_max, switch })
     }
 
     /// What the broker has said of itself under this name.
@@ -63,24 +60,22 @@ impl Client {
         call: impl FnOnce(Channel) -> amiquip::Result<T>,
     ) -> amiquip::Result<T> {
         let connection = self.connection.as_mut().ok_or(amiquip::Error::EventLoopDropped)?;
-        self.watchdog.within(limit, || call(connection.open_channel(None)?))
+        within(limit, &self.switch, || call(connection.open_channel(None)?))
     }
 
     /// Closes the connection in order, or by force after `limit`.
     pub(super) fn close(&mut self, limit: Duration) {
         if let Some(connection) = self.connection.take() {
             // An error changes nothing: every outcome is known.
-            let _ = self.watchdog.within(limit, || connection.close());
+            let _ = within(limit, &self.switch, || connection.close());
         }
     }
 
     /// Closes a connection that has failed, and returns the error that ended it.
     pub(super) fn end_reason(&mut self) -> Option<amiquip::Error> {
         let connection = self.connection.take()?;
-        let (sender, closed) = bounded(1);
         // On a thread of its own, because closing joins the client's thread, which may hang.
-        let closing = thread::Builder::new().name("outboxd-broker-close".into());
-        closing.spawn(move || drop(sender.send(connection.close()))).ok()?;
+        let closed = aside("outboxd-broker-close", || connection.close()).ok()?;
         closed.recv_timeout(REASON_LIMIT).ok()?.err()
     }
 
@@ -97,42 +92,26 @@ impl Drop for Client {
     }
 }
 
-/// A thread that pulls the kill switch when a call outlives its deadline. It ends when this is dropped.
-struct Watchdog {
-    deadlines: Sender<Option<Instant>>,
+/// Makes `call`, and ends the connection under it should it take longer than `limit`.
+fn within<T>(
+    limit: Duration,
+    switch: &Arc<KillSwitch>,
+    call: impl FnOnce() -> amiquip::Result<T>,
+) -> amiquip::Result<T> {
+    let ((_calling, returned), watched) = (bounded::<()>(0), Arc::clone(switch));
+    let watch = move || returned.recv_timeout(limit).is_err_and(|it| it.is_timeout()).then(|| watched.pull());
+    if let Err(source) = aside("outboxd-watchdog", watch) {
+        switch.pull();
+        return Err(amiquip::Error::ForkFailed { source });
+    }
+    call()
 }
 
-impl Watchdog {
-    fn new(kill: Arc<KillSwitch>) -> std::io::Result<Self> {
-        let (deadlines, received) = unbounded();
-        thread::Builder::new().name("outboxd-watchdog".into()).spawn(move || watch(&received, &kill))?;
-        Ok(Self { deadlines })
-    }
-
-    /// Makes `call`, and ends the connection under it should it take longer than `limit`.
-    fn within<T>(&self, limit: Duration, call: impl FnOnce() -> T) -> T {
-        // The thread lives as long as this sender, so it hears both.
-        let _ = self.deadlines.send(Some(Instant::now() + limit));
-        let result = call();
-        let _ = self.deadlines.send(None);
-        result
-    }
-}
-
-fn watch(deadlines: &Receiver<Option<Instant>>, kill: &KillSwitch) {
-    let mut deadline = None;
-    loop {
-        let heard = match deadline {
-            None => deadlines.recv().map_err(RecvTimeoutError::from),
-            Some(at) => deadlines.recv_deadline(at),
-        };
-        match heard {
-            Ok(next) => deadline = next,
-            Err(RecvTimeoutError::Timeout) => {
-                kill.pull();
-                deadline = None;
-            }
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
-    }
+/// Runs `work` on a thread of its own, so that the wait for its result can have a deadline.
+pub(super) fn aside<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<Receiver<T>> {
+    let (sender, result) = bounded(1);
+    thread::Builder::new().name(name.into()).spawn(move || drop(sender.send(work()))).map(|_| result)
 }

@@ -8,16 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::event::Outcome;
 use crate::reason::{Attempt, Reason};
 
+use super::screen::{Exchanges, Presence};
 use super::wire::ChannelError;
 use super::{Heard, Job, JobId};
-
-/// What a closed channel tells about an exchange.
-pub(super) enum Lesson {
-    /// It may be gone: to be asked for again before its next use.
-    Ask(String),
-    /// No message can go there, and why.
-    Unusable(String, ChannelError),
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Desk {
@@ -129,16 +122,16 @@ impl Desk {
 
     /// The broker closed a channel over one of these jobs. A single one is guilty. Of several, all are suspects,
     /// unless the error names an exchange: then the jobs for other exchanges are simply sent again.
-    pub(super) fn blame(&mut self, in_flight: Vec<Job>, error: &ChannelError) -> Vec<Lesson> {
+    /// `exchanges` learns which are unusable, and forgets those that may be gone.
+    pub(super) fn blame(&mut self, in_flight: Vec<Job>, error: &ChannelError, exchanges: &mut Exchanges) {
         self.proven = true; // a broker that blocks would not have answered
         let named = |job: &Job| error.is_about(&job.message.exchange);
+        let unusable = || Presence::Unusable(error.reason(), error.to_string());
         if let [job] = in_flight.as_slice() {
-            let lesson = named(job).then(|| Lesson::Unusable(job.message.exchange.clone(), error.clone()));
-            self.decide(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
-            return lesson.into_iter().collect();
+            exchanges.known.extend(named(job).then(|| (job.message.exchange.clone(), unusable())));
+            return self.decide(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
         }
         let by_name = in_flight.iter().any(named);
-        let mut lessons = Vec::new();
         for job in in_flight {
             // Given up on already: nobody waits for it any more.
             if !self.outstanding.contains(&job.id) {
@@ -148,14 +141,13 @@ impl Desk {
             } else {
                 let exchange = job.message.exchange.clone();
                 // Asking shows whether an exchange exists, but not whether we may write to it.
-                lessons.push(match by_name && error.reason() == Reason::Denied {
-                    true => Lesson::Unusable(exchange, error.clone()),
-                    false => Lesson::Ask(exchange),
-                });
+                match by_name && error.reason() == Reason::Denied {
+                    true => exchanges.known.insert(exchange, unusable()),
+                    false => exchanges.known.remove(&exchange),
+                };
                 self.suspects.push_back(job.again());
             }
         }
-        lessons
     }
 
     /// Hands back the jobs that no lane has, and a trial's `untried` ones. One that was sent before is unknown.

@@ -4,16 +4,14 @@ use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use amiquip::{Auth, Connection, ConnectionOptions, ConnectionTuning};
-use crossbeam_channel::bounded;
 
 use crate::error::{Error, Result};
 use crate::message::FRAME_MAX;
 
-use super::client::Client;
+use super::client::{Client, aside};
 use super::guard::{Greeting, Guard, Plain};
 use super::nodes::{Share, no_thread, unavailable};
 use super::socket::KillSwitch;
@@ -58,13 +56,13 @@ impl Handshake {
     pub(super) fn run(&self, host: &Host, socket: TcpStream, share: &mut Share) -> Result<Client> {
         let refused_by = Instant::now() + REFUSAL_MAX;
         let kill = Arc::new(KillSwitch::new(&socket).map_err(broken)?);
-        let (greeting, (sender, connected)) = (Arc::new(Greeting::new()), bounded(1));
+        let greeting = Arc::new(Greeting::new());
         let work = {
             let (this, host, share) = (self.clone(), host.clone(), *share);
             let (kill, greeting) = (Arc::clone(&kill), Arc::clone(&greeting));
-            move || drop(sender.send(this.log_in(&host, socket, kill, &greeting, share)))
+            move || this.log_in(&host, socket, kill, &greeting, share)
         };
-        thread::Builder::new().name("outboxd-broker-open".into()).spawn(work).map_err(no_thread)?;
+        let connected = aside("outboxd-broker-open", work).map_err(no_thread)?;
         let mut result = connected.recv_deadline(share.until);
         // With many nodes a share is short. A refusal must not pass for a hang, or every node would be asked.
         if result.is_err() && greeting.checks_login.load(Ordering::Relaxed) && refused_by < share.deadline {

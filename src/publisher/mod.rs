@@ -149,15 +149,6 @@ pub enum News {
     Late(JobId, Receipt),
 }
 
-impl Heard {
-    fn without_reason(self) -> News {
-        match self {
-            Self::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
-            Self::Late(id, receipt) => News::Late(id, receipt),
-        }
-    }
-}
-
 /// Checks a broker URL without using it.
 ///
 /// # Errors

@@ -7,13 +7,11 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::thread;
 use std::time::{Duration, Instant};
-
-use crossbeam_channel::bounded;
 
 use crate::error::{Error, Kind, Result, Server};
 
+use super::client::aside;
 use super::socket;
 use super::url::{BrokerAddress, Host};
 
@@ -27,12 +25,6 @@ pub(crate) struct Node {
     address: Option<SocketAddr>,
     /// Whether the host has other addresses too.
     pub(super) has_siblings: bool,
-}
-
-impl From<Host> for Node {
-    fn from(host: Host) -> Self {
-        Self { host, address: None, has_siblings: false }
-    }
 }
 
 impl fmt::Display for Node {
@@ -101,7 +93,8 @@ impl Nodes {
         let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
         let is_first = |host: &Host| matches!(&order, Order::First(it) if it.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
-        let untried = hosts.into_iter().map(Node::from).collect();
+        let untried =
+            hosts.into_iter().map(|host| Node { host, address: None, has_siblings: false }).collect();
         Self {
             untried,
             order,
@@ -205,11 +198,9 @@ fn resolve(host: &Host, share: Share) -> Result<Vec<SocketAddr>> {
     if let Ok(address) = host.name.parse() {
         return Ok(vec![SocketAddr::new(address, host.port)]);
     }
-    let (name, (sender, resolved)) = ((host.name.clone(), host.port), bounded(1));
-    thread::Builder::new()
-        .name("outboxd-broker-open".into())
-        .spawn(move || drop(sender.send(name.to_socket_addrs().map(Vec::from_iter))))
-        .map_err(no_thread)?;
+    let name = (host.name.clone(), host.port);
+    let ask = move || name.to_socket_addrs().map(Vec::from_iter);
+    let resolved = aside("outboxd-broker-open", ask).map_err(no_thread)?;
     let why = match resolved.recv_deadline(share.until) {
         Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
         Ok(Ok(_)) => "its name resolves to no address".into(),

@@ -70,9 +70,7 @@ impl Session {
                 if error.is_truncated_denial() && !self.auth_backend_works() {
                     return; // the connection is lost, and every job has its outcome
                 }
-                for lesson in self.desk.blame(in_flight, &error) {
-                    self.exchanges.learn(lesson);
-                }
+                self.desk.blame(in_flight, &error, &mut self.exchanges);
                 // Jobs in the feed were let go before we knew this, and could close the next channel too.
                 self.take_back_unsent();
                 if duty == Duty::Window {

@@ -9,7 +9,6 @@ use crate::message::{FRAME_MAX, Message, check_frame};
 use crate::reason::{Attempt, Reason};
 
 use super::client::ANSWER_LIMIT;
-use super::desk::Lesson;
 use super::wire::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
 
@@ -32,10 +31,7 @@ impl Presence {
     }
 
     fn into_result(self) -> Result<(), String> {
-        match self {
-            Self::Unusable(_, text) => Err(text),
-            Self::There | Self::Hidden => Ok(()),
-        }
+        self.refusal().map(Attempt::into_text).map_or(Ok(()), Err)
     }
 }
 
@@ -50,15 +46,6 @@ impl Exchanges {
     /// The outcome of any message for this exchange, if it is known to be unusable.
     pub(super) fn refusal(&self, exchange: &str) -> Option<Attempt> {
         self.known.get(exchange)?.refusal()
-    }
-
-    pub(super) fn learn(&mut self, lesson: Lesson) {
-        match lesson {
-            Lesson::Ask(exchange) => self.known.remove(&exchange),
-            Lesson::Unusable(exchange, error) => {
-                self.known.insert(exchange, Presence::Unusable(error.reason(), error.to_string()))
-            }
-        };
     }
 
     /// Each new claim asks for unusable exchanges again: they may have been declared meanwhile.

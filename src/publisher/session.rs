@@ -115,7 +115,10 @@ impl Session {
 
     /// The next outcome; none when `deadline` passes, the state changes, or the connection is lost.
     pub fn wait(&mut self, deadline: Instant) -> Option<News> {
-        self.hear(deadline).map(Heard::without_reason)
+        self.hear(deadline).map(|heard| match heard {
+            Heard::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
+            Heard::Late(id, receipt) => News::Late(id, receipt),
+        })
     }
 
     pub(super) fn apply(&mut self, update: Update) {

@@ -300,9 +300,11 @@ impl Connection {
             },
         };
         broker.copies_max += u64::try_from(lane.ledger.len()).unwrap();
-        for lesson in self.desk.blame(lane.ledger.abandon(), &ChannelError { code, text: text.into() }) {
-            self.exchanges.learn(lesson);
-        }
+        self.desk.blame(
+            lane.ledger.abandon(),
+            &ChannelError { code, text: text.into() },
+            &mut self.exchanges,
+        );
         self.take_back_unsent();
         if let Some(queue) = queue {
             self.desk.end_trial(queue);
