@@ -60,6 +60,9 @@ pub struct Routed {
     pub without_key: u64,
 }
 
+/// A route is compared with at most so many earlier ones, so that the time for a huge file stays linear.
+const COMPARED_MAX: usize = 1000;
+
 /// The destinations of the types in the table, of each route, and of types without a route.
 pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
     let of_table = kinds.iter().map(|it| of_kind(routing, it));
@@ -74,7 +77,11 @@ pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
     let mut all: Vec<Routed> = of_table.collect();
     for routed in of_routes.chain(rest) {
         // The table may have listed this type already.
-        if !all.iter().any(|it| it.event_type == routed.event_type && it.to == routed.to) {
+        if !all
+            .iter()
+            .take(kinds.len() + COMPARED_MAX)
+            .any(|it| it.event_type == routed.event_type && it.to == routed.to)
+        {
             all.push(routed);
         }
     }
@@ -242,7 +249,12 @@ pub(super) fn unreachable(routing: &Routing) -> Vec<Finding> {
     for (at, route) in routing.routes.iter().enumerate() {
         let pattern = route.event_type.to_string();
         // A pattern that matches this one as a text matches every type that this one does.
-        let taker = routing.routes.iter().take(at).zip(1..).find(|(it, _)| it.event_type.matches(&pattern));
+        let taker = routing
+            .routes
+            .iter()
+            .take(at.min(COMPARED_MAX))
+            .zip(1..)
+            .find(|(it, _)| it.event_type.matches(&pattern));
         if let Some((earlier, number)) = taker {
             findings.push(Finding::warning(
                 "routes",
