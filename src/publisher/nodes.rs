@@ -27,6 +27,12 @@ pub(crate) struct Node {
     pub(super) has_siblings: bool,
 }
 
+impl From<Host> for Node {
+    fn from(host: Host) -> Self {
+        Self { host, address: None, has_siblings: false }
+    }
+}
+
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address.filter(|_| self.has_siblings) {
@@ -93,8 +99,7 @@ impl Nodes {
         let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
         let is_first = |host: &Host| matches!(&order, Order::First(it) if it.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
-        let untried =
-            hosts.into_iter().map(|host| Node { host, address: None, has_siblings: false }).collect();
+        let untried = hosts.into_iter().map(Node::from).collect();
         Self {
             untried,
             order,

@@ -6,7 +6,8 @@ use crate::event::Outcome;
 use crate::message::Message;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
-use crate::publisher::{Job, JobId, News};
+use crate::publisher::{Heard, Job, JobId};
+use crate::reason::Attempt;
 use crate::testing::simulated::Chance;
 
 const WORKERS: usize = 2;
@@ -105,13 +106,13 @@ impl World {
     fn hear(&mut self) {
         let taken: HashSet<&str> = self.broker.received.iter().map(String::as_str).collect();
         while let Some(news) = self.connection.news() {
-            match news.without_reason() {
-                News::Outcome(key, outcome) => {
+            match news {
+                Heard::Attempt(key, Attempt { outcome, .. }) => {
                     check(key, self.natures[&key], &outcome, taken.contains(id(key).as_str()));
                     let before = self.outcomes.insert(key, outcome);
                     assert!(before.is_none(), "{key:?} has two outcomes, the first {before:?}");
                 }
-                News::Late(key, _) => {
+                Heard::Late(key, _) => {
                     self.late += 1;
                     assert!(taken.contains(id(key).as_str()), "{key:?} is confirmed late and was not taken");
                     let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown(_));
