@@ -19,6 +19,12 @@ pub(super) const STORE: &str = "/etc/credstore/outboxd.";
 const VARIABLES: &str = "/etc/default/outboxd";
 const VARIABLES_MAX: u64 = 64 * 1024;
 
+/// The [`STORE`] of the unit that reads this file, if one does.
+pub(super) fn store_of(file: &Path) -> Option<String> {
+    let name = file.to_str()?.strip_prefix("/etc/outboxd/")?.strip_suffix(".toml")?;
+    Some(if name == "outboxd" { STORE.into() } else { format!("{STORE}{name}.") })
+}
+
 pub(super) enum Access {
     Absent,
     Denied,

@@ -107,15 +107,18 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
     gathered.add_flags(matches);
     let variable = gathered.add_environment(environment);
     let flag = matches.get_one::<PathBuf>(CONFIG);
-    if let Some(path) = flag {
-        gathered.add_file("--config", path);
-    } else if let Some(path) = variable {
-        gathered.add_file(FILE_VARIABLE, &path);
-    } else if gathered.problems.is_empty()
+    let file = flag.map(|it| ("--config", it)).or(variable.as_ref().map(|it| (FILE_VARIABLE, it)));
+    let names_no_server = gathered.problems.is_empty()
         && !gathered.has_libpq_variable
-        && !gathered.secrets.has_url(&gathered.input.given)
-    {
-        gathered.add_installed(matches);
+        && !gathered.secrets.has_url(&gathered.input.given);
+    if let Some((given_as, path)) = file {
+        gathered.add_file(given_as, path);
+        if let Some(store) = installed::store_of(path).filter(|_| names_no_server) {
+            gathered.add_store(matches, &store);
+        }
+    } else if names_no_server && gathered.may_read(installed::FILE) {
+        gathered.add_file("the service's file", Path::new(installed::FILE));
+        gathered.add_store(matches, installed::STORE);
     }
     let Gathered { secrets, input: Input { given, .. }, problems, .. } = &mut gathered;
     secrets.add_files(matches, given, problems);
@@ -124,6 +127,8 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     if !gathered.installed.is_empty() {
         log::info!("using the settings in {}", gathered.installed.join(", "));
+    }
+    if !gathered.installed.is_empty() && file.is_none() {
         installed::warn_of_variables(is_ours);
     }
     for name in &gathered.ignored {
@@ -145,18 +150,14 @@ impl Gathered {
         Err(Problems(self.problems.iter().chain(denied).cloned().chain(more).collect()))
     }
 
-    /// Reads what the packaged units read: their file, and the credentials of the required URLs that it leaves out.
-    fn add_installed(&mut self, matches: &ArgMatches) {
-        if !self.may_read(installed::FILE) {
-            return;
-        }
-        self.add_file("the service's file", Path::new(installed::FILE));
+    /// Reads the credentials of the required URLs that a packaged unit's file leaves out.
+    fn add_store(&mut self, matches: &ArgMatches, store: &str) {
         // A file that is broken may name other servers.
         if self.is_half_read {
             return;
         }
         for setting in secrets::lacking(matches, &self.input.given) {
-            let path = format!("{}{}", installed::STORE, setting.name);
+            let path = format!("{store}{}", setting.name);
             if setting.default.is_none() && self.may_read(&path) {
                 match secrets::read(Path::new(&path), setting.name, Origin::Credential) {
                     Ok(entries) => self.input.given.extend(entries),

@@ -49,7 +49,7 @@ pub(super) fn purge(
 
 fn why_left(event: &Listed) -> String {
     match event.status.as_str() {
-        "WAITING" | "FAILED" => "it is not finished; see: outboxd skip".into(),
+        "WAITING" | "FAILED" => "it is not finished; skip it first".into(),
         "DEAD" => "it is DEAD: add --status dead".into(),
         status => format!("it is {status}, and not for so long, or another condition does not fit"),
     }

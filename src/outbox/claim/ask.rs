@@ -10,7 +10,7 @@ use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
 use crate::outbox::table::Queried;
-use crate::outbox::table::ids::RENUMBER;
+use crate::outbox::table::ids::renumber;
 use crate::row::Row;
 use crate::settings::Settings;
 
@@ -91,7 +91,7 @@ impl Ask for Asker<'_> {
         if let Some(id) = self.twins(ids)?.first() {
             self.met_twins = true;
             let what = format!("{WHAT} failed: several unfinished rows have the id {id}");
-            return Err(Error::new(Kind::Configuration, what).with_remedy(RENUMBER));
+            return Err(Error::new(Kind::Configuration, what).with_remedy(renumber(None)));
         }
         let mut rows = std::mem::take(&mut self.fetched);
         rows.retain(|it| ids.binary_search(&it.id).is_ok());

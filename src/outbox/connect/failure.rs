@@ -9,9 +9,13 @@ use crate::error::{Error, Kind, Server};
 
 use super::words::{REPLICA_IDENTITY_CHECK, is_inside, words};
 use crate::outbox::sql::quoted;
+use crate::shell;
 
-/// The command that completes a table. The table's name is not known here.
-const INIT: &str = "outboxd init (with --table, unless it is event_outbox)";
+/// The command that completes a table. In a host, the table's name is not known here.
+fn init() -> String {
+    let unknown = " (with --table, unless it is event_outbox)";
+    shell::command("init", None) + shell::INVOCATION.get().map_or(unknown, |_| "")
+}
 
 const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 
@@ -112,22 +116,22 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             error.with_remedy("the database has run out of a resource: its log says which")
         }
         SqlState::INSUFFICIENT_PRIVILEGE => {
-            error.with_remedy("grant it to the relay's role; outboxd check says which grant it needs")
+            error.with_remedy(format!("grant it to the relay's role; {} says which grant it needs", shell::command("check", None)))
         }
         SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; pg_locks says which"),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_FUNCTION
             if !is_inside(db) =>
         {
-            error.with_remedy(format!("create or complete the table with: {INIT}"))
+            error.with_remedy(format!("create or complete the table with: {}", init()))
         }
         SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => error.with_remedy(
             "the relay was held up for longer than claim_max_idle; others may have sent the events since",
         ),
         SqlState::DATATYPE_MISMATCH => {
-            error.with_remedy(format!("was a column's type changed? bring the table up to date with: {INIT}"))
+            error.with_remedy(format!("was a column's type changed? bring the table up to date with: {}", init()))
         }
         SqlState::INVALID_FUNCTION_DEFINITION => {
-            error.with_remedy(format!("another function has that name: rename it, then run: {INIT}"))
+            error.with_remedy(format!("another function has that name: rename it, then run: {}", init()))
         }
         SqlState::INVALID_TEXT_REPRESENTATION if db.message().contains(" json") => {
             error.with_remedy("the table takes only JSON there")

@@ -5,6 +5,7 @@ use postgres::Client;
 use super::Queried;
 use super::shape::Shape;
 use super::trial::attempt;
+use crate::config::TableName;
 use crate::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
 
@@ -39,11 +40,16 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
     let found = attempt(client, &question, values![])?.unwrap_or_default();
     let flaws = found.iter().map(|row| {
         let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
-            Some(id) => (format!("that share the id {id}"), RENUMBER),
-            None => ("with a null id".into(), "give each an id, and the column a default"),
+            Some(id) => (format!("that share the id {id}"), renumber(Some(table))),
+            None => ("with a null id".into(), "give each an id, and the column a default".into()),
         };
         let count: i64 = row.try_get("count")?;
         Ok(Finding::warning("events", format!("table {table}: rows {which} are not sent ({count})"), remedy))
     });
     flaws.collect()
+}
+
+/// [`RENUMBER`] for a message. The text that is stored in a row names no files.
+pub(crate) fn renumber(table: Option<&TableName>) -> String {
+    RENUMBER.replace("outboxd init", &crate::shell::command("init", table))
 }

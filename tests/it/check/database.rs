@@ -93,7 +93,7 @@ fn a_pooler_is_noticed_and_is_no_trouble_by_itself() {
     let pooler = Pooler::to(port(&world.database.url), &[]);
     world.database.url = pooler.url(&world.database.name);
     let told = Told::of(&world, &[]);
-    told.ends(0).is("pooler", "ok", &["one is in between", "--listen", "directly"]).is(
+    told.ends(0).is("pooler", "ok", &["one is in between", "--listen", "init --print"]).is(
         "plan",
         "ok",
         &["goes along"],

@@ -37,6 +37,13 @@ fn commands_work_as_printed_and_name_the_files() {
     }
     assert_eq!(world.arrivals(&queue).len(), 1);
 
+    // An instance prints commands that name its file, and has a store of its own.
+    etc.write("outboxd/shop.toml", "table = 'packaged'");
+    let of_instance = ["list", "--config", "/etc/outboxd/shop.toml"];
+    ends(&etc, 78, &of_instance, &[]);
+    etc.write("credstore/outboxd.shop.database_url", &world.database.url);
+    assert!(ends(&etc, 0, &of_instance, &[]).stdout.contains(&queue));
+
     // As for the service, the file wins over the store, which then need not be readable.
     etc.write(FILE, &format!("database_url = '{}'", world.database.url));
     etc.set_mode("credstore/outboxd.database_url", 0);

@@ -97,7 +97,7 @@ fn a_confirm_that_the_table_refuses_is_said_until_it_is_written() {
     let (_relay, addr) = shown(&world, &[]);
     wait_for_samples(addr, &[("outboxd_unmarked_events", 1.0)]);
     let page = get(addr, "/").body;
-    for text in ["1 event is confirmed, and the table refuses to have it marked", "closed for today"] {
+    for text in ["The table refuses to mark 1 confirmed event", "closed for today"] {
         assert!(page.contains(text), "{text:?} is not in {page}");
     }
     world.client.batch_execute("drop trigger refuse on event_outbox").unwrap();

@@ -113,8 +113,11 @@ impl InboxReader {
         } else {
             "name the consumer's database with --inbox-url"
         };
-        let remedy =
-            format!("database {} has no inbox: {other}, or create it with: outboxd init --inbox", self.place);
+        let init = match self.has_url {
+            true => "outboxd init --inbox --database-url INBOX_URL".into(),
+            false => crate::shell::command("init --inbox", None),
+        };
+        let remedy = format!("database {} has no inbox: {other}, or create it with: {init}", self.place);
         answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
     }
 }
