@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build test semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench plots size newest install deb clean
+.PHONY: help prepare build test compat semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench plots size newest install deb clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -17,6 +17,7 @@ prepare: ## install what is missing on Debian (as root), or say what to install
 	@sh tests/prerequisites.sh
 
 build: ## build the release binary
+	@sh tests/prerequisites.sh build
 	$(CARGO) build --release --locked
 
 # The properties meet the same values each time; `make fuzz`, or another PROPTEST_RNG_SEED, looks for others.
@@ -27,10 +28,14 @@ test: prepare ## check format and lints, run all tests against real servers, che
 		$(CARGO) test --locked
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --locked
 
+compat: ## run the tests of what was released, also with the earlier relays; needs the git history
+	@sh tests/prerequisites.sh compat
+	$(CARGO) test --locked --test it -- --include-ignored released::
+
 # Always as a patch release: before 1.0 the tool lets a minor version break anything. Cargo.toml switches some lints off.
-semver: ## compare the public API with that of the first release; needs cargo-semver-checks
+semver: ## compare the public API with that of the last release; needs cargo-semver-checks
 	@$(CARGO) semver-checks --version || { echo "run: cargo install --locked cargo-semver-checks"; exit 1; }
-	$(CARGO) semver-checks --baseline-rev b8339dc --release-type patch --default-features
+	$(CARGO) semver-checks --baseline-rev ccd660d --release-type patch --default-features
 
 # Without optimisation, as all tests are: arithmetic is checked. PROFILE=release for the binary as it is used.
 chaos: prepare ## prove it under faults by chance: SECONDS_MAX=180 SEED=7, both as you like

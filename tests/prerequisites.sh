@@ -1,7 +1,7 @@
 #!/bin/sh
 # Checks what building and testing need, on Debian 12 or newer. As root it installs what is missing;
-# otherwise it prints the line to run. It says nothing when nothing is missing. With the word `page`, also what the
-# picture of the status page needs; with `matrix`, also what fetches newer servers.
+# otherwise it prints the line to run. It says nothing when nothing is missing. With the word `build`, it checks only
+# what building needs; with `page`, `matrix`, `compat` or `interop`, also what that target of the Makefile needs.
 set -eu
 
 packages=
@@ -33,19 +33,27 @@ has_rabbitmq() {
     has rabbitmq-server
 }
 
-has_postgres || need "the PostgreSQL server" postgresql
-has_rabbitmq || need "the RabbitMQ broker" rabbitmq-server
-has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
 has cc || need "a C compiler and linker" gcc
 # The linker needs the C library's own files, which a compiler without its recommended packages lacks.
 [ -n "$(find /usr/include -maxdepth 2 -name stdio.h 2>/dev/null)" ] || need "the C library's headers" libc6-dev
 has pkg-config || need "pkg-config" pkg-config
 { has pkg-config && pkg-config --exists openssl; } || [ -e /usr/include/openssl/ssl.h ] ||
     need "OpenSSL's headers" libssl-dev
-has openssl || need "the openssl program" openssl
-has setpriv || need "setpriv" util-linux
+if [ "${1:-}" != build ]; then
+    has_postgres || need "the PostgreSQL server" postgresql
+    has_rabbitmq || need "the RabbitMQ broker" rabbitmq-server
+    has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
+    has openssl || need "the openssl program" openssl
+    has setpriv || need "setpriv" util-linux
+    has promtool || need "promtool" prometheus
+    has systemd-analyze || need "systemd-analyze" systemd
+    has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"
+    has script || need "script" bsdutils
+    [ -x /bin/kill ] || need "the kill program" procps
+fi
 [ "${1:-}" != page ] || has chromium || need "the Chromium browser" "chromium fonts-dejavu-core"
 [ "${1:-}" != matrix ] || has mmdebstrap || need "mmdebstrap" mmdebstrap
+[ "${1:-}" != compat ] || has git || need "git" git
 if [ "${1:-}" = interop ]; then
     python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3-venv
     has npm || need "Node.js" npm
@@ -53,11 +61,6 @@ if [ "${1:-}" = interop ]; then
         dpkg -s "php-$package" >/dev/null 2>&1 || need "a part of PHP or Symfony" "php-$package"
     done
 fi
-has promtool || need "promtool" prometheus
-has systemd-analyze || need "systemd-analyze" systemd
-has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"
-has git || need "git, to build the first release" git
-has script || need "script" bsdutils
 
 # A folder's name is in PATH only after the next login, so rustup's own folder is looked at too.
 if ! has cargo && [ ! -x "${CARGO_HOME:-${HOME:-/root}/.cargo}/bin/cargo" ]; then

@@ -1,105 +1,97 @@
-//! Programs other than today's binary: a host of a release, and the relay of a release. Each is built as an example of its
-//! package. That way the dependencies have the same features as in the tests, and are not built again.
+//! Programs other than today's binary: the frozen host, and the relays of earlier releases. They use the dependencies that
+//! were compiled for the tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
 use std::{env, fs};
 
-use super::FIRST;
+use serde_json::Value;
+
+use super::{FROZEN, RELEASES};
 use crate::world::OUTBOXD;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
 
-/// The commit of the first release.
-pub(super) const COMMIT: &str = "b8339dc";
-
-/// The frozen host of the first release, with today's crate.
-pub(super) fn host() -> &'static Path {
-    static HOST: LazyLock<PathBuf> = LazyLock::new(|| {
-        let (name, frozen) = ("released-host", Path::new(FIRST).join("host"));
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        fs::create_dir_all(folder.join("src")).unwrap();
-        write(&folder.join("src/main.rs"), &read(frozen.join("src/main.rs")));
-        let (ours, theirs) = (read("Cargo.toml"), read(frozen.join("Cargo.toml")));
-        let section = |head: &str| ours.split("\n\n").find(|it| it.contains(head)).unwrap();
-        let (profile, tools) = (section("[profile.dev]"), section("[dev-dependencies]"));
-        assert!(theirs.contains("\"../../../..\""), "{theirs}");
-        let manifest = theirs.replace("\"../../../..\"", &format!("{ROOT:?}"));
-        write(&folder.join("Cargo.toml"), &format!("{manifest}\n{profile}\n{tools}\n{}", example(name)));
-        fs::write(folder.join("Cargo.lock"), read("Cargo.lock")).unwrap();
-        build(&folder, name)
-    });
-    &HOST
-}
-
-/// The relay of the first release.
-pub(super) fn relay() -> &'static Path {
-    static RELAY: LazyLock<PathBuf> = LazyLock::new(|| {
-        // Beside today's binary, so not under its name.
-        let name = format!("outboxd-{COMMIT}");
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(&name);
-        let manifest = folder.join("Cargo.toml");
-        // With today's name and version, its library would overwrite today's in the target folder.
-        let version = format!("version = \"0.0.0-{COMMIT}\"");
-        if !fs::read_to_string(&manifest).is_ok_and(|it| it.contains(&version)) {
-            check_out(&folder);
-            let renamed = read(&manifest).replacen("version = \"0.1.0\"", &version, 1);
-            fs::write(&manifest, renamed + &example(&name)).unwrap();
+/// The frozen host, with the edition and the two dependencies of its manifest. As a package of its own, it would make cargo
+/// compile today's crate a second time.
+pub(super) fn host() -> PathBuf {
+    let program = Path::new(SCRATCH).join("released-host");
+    let records = build_example(Path::new(ROOT), "embed");
+    let externs = |name: &'static str| {
+        let libraries = records.iter().filter(move |it| it["target"]["name"] == name);
+        libraries.map(move |it| format!("--extern={name}={}", it["filenames"][0].as_str().unwrap()))
+    };
+    let mut errors = String::new();
+    // A build script has a serde_json of its own, and the records do not say which is the crate's.
+    for serde_json in externs("serde_json") {
+        let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+        rustc.args(["--edition=2021", &format!("{FROZEN}/0.1.0/host/src/main.rs"), "-o"]).arg(&program);
+        rustc.arg("-L").arg(target().join("debug/deps")).args(externs("outboxd")).arg(serde_json);
+        match run(&mut rustc) {
+            Ok(_) => return program,
+            Err(said) => errors += &said,
         }
-        fs::write(folder.join("Cargo.lock"), read("Cargo.lock")).unwrap();
-        build(&folder, &name)
-    });
-    &RELAY
+    }
+    panic!("the frozen host does not compile any more:\n{errors}");
 }
 
-/// The section of a manifest that makes `src/main.rs` an example.
-fn example(name: &str) -> String {
-    format!("\n[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"\n")
+/// The relay of each release, in the order of `RELEASES`. It needs the git history.
+pub(super) fn relays() -> &'static [PathBuf] {
+    static RELAYS: LazyLock<Vec<PathBuf>> =
+        LazyLock::new(|| RELEASES.iter().map(|it| relay(it.commit)).collect());
+    &RELAYS
 }
 
-/// Puts the sources of the release there, from the repository's own history.
-fn check_out(folder: &Path) {
+fn relay(commit: &str) -> PathBuf {
+    let name = format!("outboxd-{commit}");
+    let folder = Path::new(SCRATCH).join(&name);
+    check_out(commit, &folder);
+    // With today's version, its library would overwrite today's in the target folder.
+    let version = format!("0.0.0-{commit}");
+    let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
+    let manifest = manifest.replacen(env!("CARGO_PKG_VERSION"), &version, 1);
+    let (package, _targets) = manifest.split_once("\n[[").unwrap();
+    // The dependencies of an example have the same features as those of the tests.
+    let example = format!("[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"");
+    fs::write(folder.join("Cargo.toml"), format!("{package}\n{example}\n[workspace]\n")).unwrap();
+    fs::copy(Path::new(ROOT).join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
+    build_example(&folder, &name);
+    let program = target().join("debug/examples").join(name);
+    assert_eq!(run(Command::new(&program).arg("--version")), Ok(format!("outboxd {version}\n")));
+    program
+}
+
+/// The files get the commit's time, so a second run compiles nothing.
+fn check_out(commit: &str, folder: &Path) {
     fs::create_dir_all(folder).unwrap();
     let archive = folder.join("sources.tar");
     let mut git = Command::new("git");
-    git.args(["-C", ROOT, "archive", "-o"]).arg(&archive).arg(COMMIT);
-    let said = run(&mut git).err();
-    assert!(
-        said.is_none(),
-        "the first release, commit {COMMIT}, is not in this checkout's history; run: git fetch --unshallow \
-         (or, with a full clone: git fetch origin {COMMIT})\n{}",
-        said.unwrap_or_default()
-    );
+    run(git.args(["-C", ROOT, "archive", "-o"]).arg(&archive).arg(commit)).unwrap_or_else(|said| {
+        panic!(
+            "commit {commit} is not in the history; use a full clone, or run: git fetch --unshallow\n{said}"
+        )
+    });
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder)).unwrap();
 }
 
-/// Builds a package's example into today's target folder.
-fn build(folder: &Path, name: &str) -> PathBuf {
-    let profile = Path::new(OUTBOXD).parent().unwrap();
+/// Builds a package's example into today's target folder, and returns cargo's record of each crate in it.
+fn build_example(package: &Path, name: &str) -> Vec<Value> {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--example", name]);
-    cargo.arg("--manifest-path").arg(folder.join("Cargo.toml"));
-    cargo.arg("--target-dir").arg(profile.parent().unwrap());
-    run(&mut cargo).unwrap_or_else(|said| panic!("{name} does not build any more:\n{said}"));
-    profile.with_file_name("debug").join("examples").join(name)
+    cargo.current_dir(package).args(["build", "--message-format=json-render-diagnostics", "--example", name]);
+    let records = run(cargo.arg("--target-dir").arg(target()));
+    let records = records.unwrap_or_else(|said| panic!("{name} does not build:\n{said}"));
+    records.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// Runs a program to its end; the error is what it said.
-fn run(command: &mut Command) -> Result<(), String> {
+fn target() -> &'static Path {
+    Path::new(OUTBOXD).ancestors().nth(2).unwrap()
+}
+
+/// A program's standard output or, if it fails, its standard error.
+fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
-}
-
-/// A file's text; a relative path begins at the crate's root.
-fn read(path: impl AsRef<Path>) -> String {
-    let path = Path::new(ROOT).join(path);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
-
-/// Leaves a file alone that has this text already: what is newer is built again.
-fn write(path: &Path, text: &str) {
-    if !fs::read_to_string(path).is_ok_and(|it| it == text) {
-        fs::write(path, text).unwrap();
-    }
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }

@@ -1,26 +1,27 @@
 //! The command line's surface: it may grow, and nothing of it may go.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
 
 use serde_json::Value;
 
-use super::{FIRST, world};
+use super::{RELEASES, frozen, world};
 use crate::harness::{Output, Proc, wait_until};
 use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-const COMMANDS: [&str; 11] =
-    ["init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge"];
+const COMMANDS: [&str; 14] = [
+    "init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge", "config",
+    "audit", "replay",
+];
 
-/// Fails over what the first release had in this part of its surface, and `found` lacks.
+/// Fails over what a release had in this part of its surface, and `found` lacks.
 fn holds(part: &str, found: &BTreeSet<String>) {
-    let frozen = fs::read_to_string(Path::new(FIRST).join("surface.json")).unwrap();
-    let frozen: Value = serde_json::from_str(&frozen).unwrap();
-    let frozen: BTreeSet<String> = serde_json::from_value(frozen[part].clone()).unwrap();
-    let gone: Vec<_> = frozen.difference(found).collect();
-    assert!(frozen.len() > 5 && gone.is_empty(), "gone from the command line: {gone:#?}");
+    for release in RELEASES {
+        let surface: Value = serde_json::from_str(&frozen(release.surface)).unwrap();
+        let promised: BTreeSet<String> = serde_json::from_value(surface[part].clone()).unwrap();
+        let gone: Vec<_> = promised.difference(found).collect();
+        assert!(promised.len() > 5 && gone.is_empty(), "gone since {}: {gone:#?}", release.commit);
+    }
 }
 
 fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
@@ -81,7 +82,7 @@ fn exit_codes_without_a_server_are_the_same() {
 }
 
 /// Every field of a JSON value, and its type where it is not null: `events[].id` and `events[].id: number`.
-fn fields(value: &Value, at: &str, found: &mut BTreeSet<String>) {
+pub(super) fn fields(value: &Value, at: &str, found: &mut BTreeSet<String>) {
     let kind = match value {
         Value::Null => None,
         Value::Bool(_) => Some("boolean"),

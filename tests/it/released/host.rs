@@ -1,37 +1,44 @@
 //! The frozen program: it compiles as it is, and what it asserts is true.
+//!
+//! It has two races of its own, and cannot be changed. Only a run that lost one of them is repeated.
 
 use super::{built, world};
-use crate::harness::{Output, Proc};
+use crate::harness::Proc;
 use crate::world::DEADLINE;
 
-/// The program waits five seconds at most for what it expects, and this machine may be busy. A promise that is broken is
-/// broken each time.
-const TRIES: usize = 3;
+const RUNS_MAX: usize = 20;
 
-/// It also expects `last_tick` as soon as its rows are PUBLISHED, though the tick ends a claim later. It loses that race once
-/// in twenty runs, and often on a busy machine.
-const RACE: &str = "status.last_tick.is_some()";
-const RACE_TRIES: usize = 20;
+/// It expects `last_tick` as soon as its five rows are PUBLISHED, though the tick ends a claim later. The same assertion also
+/// fails after an outage or a panic of the relay, but those are printed.
+fn asked_before_the_tick_ended(stderr: &str, published: i64) -> bool {
+    stderr.contains("status.last_tick.is_some()")
+        && published == 5
+        && !stderr.contains("trouble: ")
+        && stderr.matches("panicked at").count() == 1
+}
+
+/// It makes an event id twice from the clock, as 100 times the seconds, and expects the same id.
+fn the_second_changed(stderr: &str) -> bool {
+    let id =
+        |side: &str| stderr.split_once(&format!("{side}: (26, 3, \""))?.1.get(..26)?.parse::<u128>().ok();
+    id("left").zip(id("right")).is_some_and(|(appended, expected)| appended + 100 == expected)
+}
 
 #[test]
 fn a_program_of_the_first_release_compiles_and_works() {
     let program = built::host();
-    let run = |_| {
-        let world = world();
+    for _ in 0..RUNS_MAX {
+        let mut world = world();
         world.broker.declare_queue("order.paid", &[]);
         let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
-        Proc::run(program, &[], &environment, DEADLINE)
-    };
-    let works = |output: &Output| output.code == Some(0) && output.stdout == "the host of 0.1.0 works\n";
-    let mut failed = Vec::new();
-    for output in (0..RACE_TRIES).map(run) {
-        if works(&output) {
+        let output = Proc::run(&program, &[], &environment, DEADLINE);
+        if output.code == Some(0) {
+            assert_eq!(output.stdout, "the host of 0.1.0 works\n");
             return;
         }
-        failed.push(output);
-        if failed.iter().filter(|it| !it.stderr.contains(RACE)).count() == TRIES {
-            break;
-        }
+        eprintln!("{}", output.stderr);
+        let published = world.count("PUBLISHED");
+        assert!(asked_before_the_tick_ended(&output.stderr, published) || the_second_changed(&output.stderr));
     }
-    panic!("{failed:#?}");
+    panic!("it lost a race {RUNS_MAX} times in a row");
 }

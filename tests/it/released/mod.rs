@@ -4,15 +4,32 @@
 mod built;
 mod command_line;
 mod host;
+mod replay;
 mod table;
 
+use std::fs;
 use std::sync::LazyLock;
 
 use crate::harness::{Rabbit, RabbitOptions, Servers, unique};
 use crate::world::World;
 
-/// The frozen folder of the first release.
-const FIRST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0.1.0");
+const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+
+/// A release, and its files in `FROZEN`.
+struct Release {
+    commit: &'static str,
+    surface: &'static str,
+    table: &'static str,
+}
+
+const RELEASES: [Release; 2] = [
+    Release { commit: "b8339dc", surface: "0.1.0/surface.json", table: "0.1.0/table-v1.sql" },
+    Release { commit: "ccd660d", surface: "ccd660d/surface.json", table: "ccd660d/table-v2.sql" },
+];
+
+fn frozen(file: &str) -> String {
+    fs::read_to_string(format!("{FROZEN}/{file}")).unwrap()
+}
 
 /// An empty database, and a virtual host of its own: what is frozen knows its queues by their names.
 fn world() -> World {

@@ -1,13 +1,12 @@
-//! The frozen table, with a row of each status and kind, and the original one of nine columns: today's relay works on them
-//! before and after today's `init`, and the relay of the first release on what that `init` leaves.
+//! The frozen tables, with a row of each status and kind, and the original one of nine columns: today's relay works on them
+//! before and after today's `init`, and the relays of earlier releases on what that `init` leaves.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
 
-use super::{FIRST, built, world};
+use super::{RELEASES, Release, built, frozen, world};
 use crate::harness::Proc;
 use crate::world::{DEADLINE, OUTBOXD, World};
 
@@ -51,17 +50,16 @@ struct Scene<'a> {
 
 impl Scene<'_> {
     /// The frozen table, just restored.
-    fn restored() -> Scene<'static> {
+    fn restored(release: &Release) -> Scene<'static> {
         let world = world();
         // A session of its own: the file sets the search path.
-        let read = |name: &str| fs::read_to_string(Path::new(FIRST).join(name)).unwrap();
-        world.database.connect().batch_execute(&read("table-v1.sql")).unwrap();
+        world.database.connect().batch_execute(&frozen(release.table)).unwrap();
         world.broker.declare_queue("t", &[]);
         world.configure("min_age = \"0s\"");
         Scene {
             world,
             relay: Path::new(OUTBOXD),
-            rows: serde_json::from_str(&read("table-v1.json")).unwrap(),
+            rows: serde_json::from_str(&frozen("0.1.0/table-v1.json")).unwrap(),
         }
     }
 
@@ -79,8 +77,14 @@ impl Scene<'_> {
             [("DATABASE_URL", self.world.database.url.as_str()), ("AMQP_URL", &self.world.amqp_url)];
         let arguments = [arguments, &["--config", self.world.config_path()]].concat();
         let output = Proc::run(self.relay, &arguments, &environment, DEADLINE);
-        assert_eq!(output.code, Some(code), "{arguments:?}: {output:?}");
+        assert_eq!(output.code, Some(code), "{:?} {arguments:?}: {output:?}", self.relay);
         output.stdout
+    }
+
+    fn after_init(self) -> Self {
+        self.run(&["init", "--notify"], 0);
+        self.run(&["init", "--inbox"], 0);
+        self
     }
 
     fn json(&self, arguments: &[&str], code: i32) -> Value {
@@ -127,53 +131,77 @@ impl Scene<'_> {
 }
 
 #[test]
-fn a_table_of_the_first_release_opens_whole_as_it_is() {
-    Scene::restored().opens_whole();
-}
-
-#[test]
-fn a_table_of_the_first_release_opens_whole_after_init() {
-    let mut scene = Scene::restored();
-    scene.run(&["init", "--notify"], 0);
-    scene.run(&["init", "--inbox"], 0);
-    scene.opens_whole();
-}
-
-#[test]
-fn the_first_relay_works_on_its_own_table_after_todays_init() {
-    let mut scene = Scene::restored();
-    scene.run(&["init", "--notify"], 0);
-    scene.run(&["init", "--inbox"], 0);
-    scene.relay = built::relay();
-    assert!(scene.run(&["--version"], 0).contains(built::COMMIT));
-    // Applications call `init` at their start, also with a role that owns nothing.
-    let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
-    scene.run(&["init", "--database-url", &reader], 0);
-    scene.opens_whole();
-}
-
-#[test]
-fn an_original_table_is_left_alone_until_init_and_then_opens_whole_for_both_relays() {
-    for relay in [Path::new(OUTBOXD), built::relay()] {
-        let mut scene = Scene::original();
-        scene.run(&["once"], 78);
-        assert_eq!(["WAITING", "FAILED", "PUBLISHED"].map(|it| scene.world.count(it)), [3, 2, 1]);
-        scene.run(&["init", "--notify"], 0);
-        scene.relay = relay;
-        // 75: one is given up.
-        scene.run(&["once"], 75);
-        let sql = "select event_id::text, status::text from event_outbox order by id";
-        let rows = scene.world.client.query(sql, &[]).unwrap();
-        let rows: Vec<(&str, &str)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-        let expected = [
-            ("was sent", "PUBLISHED"),
-            ("leaves", "PUBLISHED"),
-            ("leaves in time", "PUBLISHED"),
-            ("leaves late", "PUBLISHED"),
-            ("is over", "EXPIRED"),
-            ("is given up", "DEAD"),
-        ];
-        assert_eq!(rows, expected, "{}", relay.display());
-        assert_eq!(scene.world.arrivals("t").len(), 3);
+fn the_table_of_each_release_opens_whole_as_it_is() {
+    for release in &RELEASES {
+        Scene::restored(release).opens_whole();
     }
+}
+
+#[test]
+fn the_table_of_each_release_opens_whole_after_init() {
+    for release in &RELEASES {
+        Scene::restored(release).after_init().opens_whole();
+    }
+}
+
+#[test]
+fn an_original_table_is_left_alone_until_init_and_then_opens_whole() {
+    works_on_an_original_table_after_init(Path::new(OUTBOXD));
+}
+
+#[test]
+#[ignore = "needs the git history: make compat"]
+fn earlier_relays_work_on_each_released_table_after_todays_init() {
+    for relay in built::relays() {
+        for release in &RELEASES {
+            let mut scene = Scene { relay, ..Scene::restored(release).after_init() };
+            // Applications call `init` at their start, also with a role that owns nothing.
+            let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
+            scene.run(&["init", "--database-url", &reader], 0);
+            scene.opens_whole();
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the git history: make compat"]
+fn earlier_relays_work_on_a_table_that_todays_init_created() {
+    for relay in built::relays() {
+        let today = Scene { world: world(), relay: Path::new(OUTBOXD), rows: BTreeMap::new() }.after_init();
+        let queue = today.world.queue();
+        let first = today.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
+        let scene = Scene { relay, ..today }.after_init();
+        let second = scene.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
+        scene.run(&["once", "--min-age", "0s"], 0);
+        assert_eq!(scene.world.arrivals(&queue), [first.trim_end(), second.trim_end()]);
+    }
+}
+
+#[test]
+#[ignore = "needs the git history: make compat"]
+fn earlier_relays_work_on_an_original_table_after_todays_init() {
+    built::relays().iter().for_each(|relay| works_on_an_original_table_after_init(relay));
+}
+
+fn works_on_an_original_table_after_init(relay: &Path) {
+    let mut scene = Scene::original();
+    scene.run(&["once"], 78);
+    assert_eq!(["WAITING", "FAILED", "PUBLISHED"].map(|it| scene.world.count(it)), [3, 2, 1]);
+    scene.run(&["init", "--notify"], 0);
+    scene.relay = relay;
+    // 75: one is given up.
+    scene.run(&["once"], 75);
+    let sql = "select event_id::text, status::text from event_outbox order by id";
+    let rows = scene.world.client.query(sql, &[]).unwrap();
+    let rows: Vec<(&str, &str)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+    let expected = [
+        ("was sent", "PUBLISHED"),
+        ("leaves", "PUBLISHED"),
+        ("leaves in time", "PUBLISHED"),
+        ("leaves late", "PUBLISHED"),
+        ("is over", "EXPIRED"),
+        ("is given up", "DEAD"),
+    ];
+    assert_eq!(rows, expected, "{}", relay.display());
+    assert_eq!(scene.world.arrivals("t").len(), 3);
 }

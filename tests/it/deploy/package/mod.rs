@@ -173,8 +173,11 @@ fn it_installs_keeps_what_an_operator_wrote_and_goes_without_a_trace() {
         let mut command = Command::new(if is_root { "dpkg" } else { "unshare" });
         succeeds(
             command
+                // dpkg insists on `ldconfig`, which is not in an ordinary user's PATH.
+                .env("PATH", format!("{}:/usr/sbin:/sbin", env::var("PATH").unwrap()))
                 .args(["--map-root-user", "dpkg"].iter().filter(|_| !is_root))
                 .arg(format!("--root={}", root.display()))
+                .arg(format!("--log={}/var/log/dpkg.log", root.display()))
                 .args(["--force-depends", "--force-script-chrootless", "--force-confold"])
                 .args(arguments),
         )

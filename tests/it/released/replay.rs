@@ -1,0 +1,66 @@
+//! What the second release added: the JSON of `audit`, `replay` and `config`, and the checkpoints of interrupted replays.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::command_line::fields;
+use super::{frozen, world};
+use crate::harness::Proc;
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+fn restored() -> World {
+    let world = world();
+    for file in ["ccd660d/table-v2.sql", "ccd660d/replays.sql"] {
+        world.database.connect().batch_execute(&frozen(file)).unwrap();
+    }
+    world
+}
+
+/// Runs a line of the shell, and returns the JSON that it prints.
+fn json(world: &World, line: &str, code: i32) -> Value {
+    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let output =
+        Proc::run("sh", &["-c", &line.replace("outboxd ", "\"$0\" "), OUTBOXD], &environment, DEADLINE);
+    assert_eq!(output.code, Some(code), "{line}: {output:?}");
+    serde_json::from_str(&output.stdout).unwrap()
+}
+
+#[test]
+fn audit_replay_and_config_keep_their_fields_and_exit_codes() {
+    #[derive(serde::Deserialize)]
+    struct Recorded {
+        command: String,
+        exit: i32,
+        fields: BTreeSet<String>,
+    }
+    let world = restored();
+    world.broker.declare_queue("replayed", &[]);
+    for recorded in serde_json::from_str::<Vec<Recorded>>(&frozen("ccd660d/fields.json")).unwrap() {
+        let mut found = BTreeSet::new();
+        fields(&json(&world, &recorded.command, recorded.exit), "", &mut found);
+        let gone: Vec<_> = recorded.fields.difference(&found).collect();
+        assert!(gone.is_empty(), "gone from `{}`: {gone:#?}", recorded.command);
+    }
+}
+
+#[test]
+fn a_replay_that_was_interrupted_before_the_upgrade_resumes() {
+    let mut world = restored();
+    let vhost = world.amqp_url.rsplit('/').next().unwrap().to_owned();
+    for (queue, line) in [
+        ("by-filter", "outboxd replay --type 'order.*' --since 7d"),
+        ("by-ids", "seq 101 106 | outboxd replay --ids -"),
+        ("by-audit", "outboxd audit --consumer shipping --json | outboxd replay --ids -"),
+    ] {
+        // The messages of the interrupted run.
+        world.broker.declare_queue(queue, &[]);
+        json(&world, &format!("outboxd replay --to {queue} --id e101 --id e102 --json"), 0);
+        let here_and_now = "update event_outbox_replays set vhost = $1, began_at = now() where queue = $2";
+        assert_eq!(world.client.execute(here_and_now, &[&vhost, &queue]).unwrap(), 1);
+
+        let replayed = json(&world, &format!("{line} --to {queue} --json"), 0);
+        assert_eq!(replayed["resumed_after"], 102, "{line}");
+        assert_eq!(world.arrivals(queue), ["e101", "e102", "e103", "e104", "e105", "e106"], "{line}");
+    }
+}
