@@ -1,5 +1,5 @@
 //! Tests against real servers: one binary, one PostgreSQL and one RabbitMQ, each test with a database, queues and
-//! exchanges of its own. Tests that break a server start their own.
+//! exchanges of its own. A test that breaks a server has one for itself.
 
 #![allow(
     unreachable_pub,

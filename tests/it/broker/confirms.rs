@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::harness::{AmqpValue, Broker, ExchangeType, Rabbit, RabbitOptions, Servers, unique};
+use crate::harness::{AmqpValue, Broker, ExchangeType, rabbit, unique};
 use crate::world::{Row, World};
 
 /// Arguments of a queue that nacks what it has no room for.
@@ -236,18 +236,10 @@ fn an_exchange_deleted_under_a_live_connection_costs_its_neighbours_nothing() {
 
 /// A user who may not write to one of the exchanges: its events are refused, the others arrive.
 fn check_forbidden_exchange(arguments: &[&str]) {
-    let own;
-    let servers = Servers::shared();
-    let rabbit = match servers.rabbit() {
-        Some(rabbit) => rabbit,
-        None => {
-            own = Rabbit::start(&RabbitOptions::default());
-            &own
-        }
-    };
+    let rabbit = rabbit();
     let (user, closed, open) = (unique("user"), unique("closed"), unique("open"));
-    rabbit.ctl(&["add_user", &user, "secret"]);
-    rabbit.ctl(&["set_permissions", &user, "^$", "^(?!closed)", "^$"]);
+    rabbit.add_user(&user, "secret");
+    rabbit.set_permissions("/", &user, ["^$", "^(?!closed)", "^$"]);
     let mut world = World::new();
     world.broker = Broker::open(&rabbit.url());
     world.amqp_url = format!("amqp://{user}:secret@127.0.0.1:{}/%2F", rabbit.port());

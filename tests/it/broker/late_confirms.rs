@@ -1,10 +1,10 @@
 //! What happens after a broker was silent: nothing is sent twice that was confirmed meanwhile, and nobody is taken
 //! for stuck who had nothing to do.
 
+use std::thread;
 use std::time::Duration;
-use std::{sync::Mutex, thread};
 
-use crate::harness::{Proc, Rabbit, RabbitOptions, wait_until};
+use crate::harness::{Proc, breakable, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// Of a drain that an alarm interrupts.
@@ -27,10 +27,7 @@ fn an_event_that_goes_alone_after_a_long_rest_goes_once() {
 
 #[test]
 fn confirms_that_an_alarm_held_back_are_written_and_their_events_not_sent_again() {
-    // One at a time: the alarm is the whole broker's.
-    static ONE: Mutex<()> = Mutex::new(());
-    let _one = ONE.lock();
-    let rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);

@@ -2,7 +2,6 @@
 
 mod confirms;
 mod connecting;
-pub mod faults;
 mod late_confirms;
 mod outages;
 mod poison;

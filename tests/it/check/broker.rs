@@ -1,7 +1,7 @@
 //! The broker: reaching it, its alarms, and who we are there.
 
 use super::{PASSWORD, Told};
-use crate::harness::{Rabbit, RabbitOptions, wait_until};
+use crate::harness::{breakable, wait_until};
 use crate::world::{DEADLINE, World};
 
 fn told(world: &World, amqp_url: &str) -> Told {
@@ -24,7 +24,7 @@ fn a_refused_login_and_an_unknown_virtual_host_end_with_77() {
 
 #[test]
 fn an_alarm_ends_with_69_and_what_the_user_may_not_do_is_told() {
-    let rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);
     world.insert_with("x", "{}", "exchange", "'amq.topic'");
@@ -43,8 +43,8 @@ fn an_alarm_ends_with_69_and_what_the_user_may_not_do_is_told() {
         (told(&world, &rabbit.url()).output.code == Some(0)).then_some(())
     });
 
-    rabbit.ctl(&["add_user", "app", PASSWORD]);
-    rabbit.ctl(&["set_permissions", "app", "^$", "^orders$", "^$"]);
+    rabbit.add_user("app", PASSWORD);
+    rabbit.set_permissions("/", "app", ["^$", "^orders$", "^$"]);
     let url = rabbit.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
     // All known events go elsewhere; then there is none, and all that come would go to the default exchange.
     told(&world, &url).ends(0).is(

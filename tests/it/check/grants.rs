@@ -5,7 +5,7 @@ use std::fs;
 use postgres::{Client, NoTls};
 
 use super::{Told, run};
-use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Rabbit, RabbitOptions, Servers};
+use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Servers, rabbit};
 use crate::world::{World, init};
 
 /// The text between two marks of the manual, without the fence around it.
@@ -114,20 +114,13 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
 
 #[test]
 fn the_relays_user_of_the_broker_may_publish_where_it_has_to_and_nothing_else() {
-    let own;
-    let rabbit = match Servers::shared().rabbit() {
-        Some(rabbit) => rabbit,
-        None => {
-            own = Rabbit::start(&RabbitOptions::default());
-            &own
-        }
-    };
+    let rabbit = rabbit();
     for line in block("broker grants").lines().filter(|line| !line.trim().is_empty()) {
         let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
         assert_eq!(words[0], "rabbitmqctl", "{line}");
         rabbit.ctl(&words[1..]);
     }
-    rabbit.ctl(&["set_permissions", "-p", "shop", "guest", ".*", ".*", ".*"]);
+    rabbit.set_permissions("shop", "guest", [".*", ".*", ".*"]);
     let admin = Broker::open(&rabbit.url().replace("%2F", "shop"));
     let url = rabbit.url().replace("guest:guest@", "outboxd:change-me@").replace("%2F", "shop");
     for exchange in ["orders", "prices", "secrets"] {

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use super::{PASSWORD, changed, ends, no_broker, no_database};
-use crate::harness::{Broker, Database, Postgres, PostgresOptions, Rabbit, RabbitOptions, Servers};
+use crate::harness::{Broker, Database, Postgres, PostgresOptions, Servers, rabbit, unique};
 use crate::world::{World, init};
 
 /// The commands that need both servers.
@@ -90,9 +90,9 @@ fn an_unknown_virtual_host_ends_with_77() {
 
 #[test]
 fn a_broker_user_without_rights_ends_with_77_or_is_refused_by_event() {
-    let rabbit = Rabbit::start(&RabbitOptions::default());
-    rabbit.ctl(&["add_user", "app", PASSWORD]);
-    let url = rabbit.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
+    let (rabbit, user) = (rabbit(), unique("app"));
+    rabbit.add_user(&user, PASSWORD);
+    let url = rabbit.url().replace("guest:guest@", &format!("{user}:{PASSWORD}@"));
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
@@ -104,7 +104,7 @@ fn a_broker_user_without_rights_ends_with_77_or_is_refused_by_event() {
     assert!(!world.row(id).attempted);
 
     // With rights on other names it refuses the event.
-    rabbit.ctl(&["set_permissions", "app", "^$", "^$", "^$"]);
+    rabbit.set_permissions("/", &user, ["^$", "^$", "^$"]);
     let output = ends(75, &["once"], &environment);
     assert_eq!(output.stdout, "claimed 1: failed 1\n", "{output:?}");
     let row = world.row(id);

@@ -2,6 +2,7 @@
 //! arrived, no attempt is counted, and the relay goes on by itself.
 
 mod distance;
+mod drains;
 mod environment;
 mod frozen;
 mod full_disk;

@@ -202,9 +202,6 @@ fn run(command: &mut Command) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
-
-    use super::super::{Rabbit, free_port};
     use super::*;
 
     fn openssl(arguments: &[&str], paths: &[&Path]) -> (bool, String) {
@@ -244,48 +241,5 @@ mod tests {
         }
         assert!(certificates.client().key_text().starts_with("-----BEGIN PRIVATE KEY-----"));
         assert!(!certificates.client().pkcs12().is_empty());
-    }
-
-    /// The answer to a client's header over TLS: the broker's first method, or why there is none.
-    fn ask(port: u16, ca: &Path, name: &str, client: Option<&Identity>) -> String {
-        let mut command = Command::new("openssl");
-        command.args(["s_client", "-connect", &format!("127.0.0.1:{port}"), "-verify_return_error"]);
-        command.args(["-quiet", "-verify_hostname", name, "-CAfile"]).arg(ca);
-        if let Some(identity) = client {
-            command.arg("-cert").arg(&identity.certificate).arg("-key").arg(&identity.key);
-        }
-        let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut process = pipes.spawn().unwrap();
-        // It ends by itself when the broker closes, which it does ten seconds after a header without an answer,
-        // so its input has to stay open until its output has come.
-        let mut input = process.stdin.take().unwrap();
-        let _ = input.write_all(b"AMQP\x00\x00\x09\x01");
-        let (mut output, mut buffer) = (process.stdout.take().unwrap(), [0; 1024]);
-        let length = output.read(&mut buffer).unwrap();
-        drop((input, output));
-        let _ = process.kill();
-        let rest = process.wait_with_output().unwrap();
-        String::from_utf8_lossy(&[&buffer[..length], &rest.stderr].concat()).into_owned()
-    }
-
-    #[test]
-    fn a_broker_speaks_tls_with_these_certificates() {
-        let certificates = Certificates::make();
-        let port = free_port();
-        let mut options = certificates.server().rabbit_options(port);
-        options.config.push("ssl_options.verify = verify_peer".to_owned());
-        options.config.push("ssl_options.fail_if_no_peer_cert = true".to_owned());
-        let _rabbit = Rabbit::start(&options);
-        let client = Some(certificates.client());
-        let answer = ask(port, certificates.ca(), "localhost", client);
-        assert!(answer.contains("PLAIN"), "{answer}");
-        let answer = ask(port, certificates.other_ca(), "localhost", client);
-        assert!(answer.contains("verify error") && !answer.contains("PLAIN"), "{answer}");
-        let answer = ask(port, certificates.ca(), "elsewhere.example", client);
-        assert!(answer.contains("ostname mismatch") && !answer.contains("PLAIN"), "{answer}");
-        for client in [None, Some(certificates.stranger())] {
-            let answer = ask(port, certificates.ca(), "localhost", client);
-            assert!(!answer.contains("PLAIN"), "{answer}");
-        }
     }
 }

@@ -8,6 +8,7 @@
 // A test that cannot have its servers fails; that is what panics are for.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
+mod breakable;
 mod broker;
 mod certificates;
 mod database;
@@ -29,6 +30,7 @@ use std::{env, thread};
 
 pub use amiquip::{AmqpValue, ExchangeType, FieldTable};
 
+pub use self::breakable::{Breakable, breakable};
 pub use self::broker::{Broker, Message, drain_queue};
 pub use self::certificates::{Certificates, Identity, PKCS12_PASSWORD};
 pub use self::database::{Cluster, Database, describe};
@@ -78,7 +80,7 @@ struct Bus {
 }
 
 impl Servers {
-    /// The pair that all tests of this process share. Tests that break a server start their own.
+    /// The pair that all tests of this process share. No test may break them.
     pub fn shared() -> &'static Servers {
         static SHARED: LazyLock<Servers> = LazyLock::new(|| Servers::new(Setup::Shared));
         static START: Once = Once::new();
@@ -183,6 +185,12 @@ impl Servers {
     fn require_bus(&self) -> &Bus {
         self.bus().as_ref().unwrap_or_else(|message| panic!("{message}"))
     }
+}
+
+/// A broker that tests may add users and virtual hosts to: the shared one, unless somebody else runs that.
+pub fn rabbit() -> &'static Rabbit {
+    static OWN: LazyLock<Rabbit> = LazyLock::new(|| Rabbit::start(&RabbitOptions::default()));
+    Servers::shared().rabbit().unwrap_or_else(|| &OWN)
 }
 
 /// The URLs of the servers that the environment points to, if it does.

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::database::{Cluster, Database};
@@ -169,20 +170,24 @@ fn init(server: &Server, programs: &Programs, options: &PostgresOptions) -> Resu
     for (name, text) in &options.files {
         write_private(&folder.join(name), text).map_err(|error| format!("cannot write {name}: {error}"))?;
     }
-    if is_root() {
-        run(Command::new("chown").args(["-R", "postgres:postgres"]).arg(folder))?;
+    hand_over(folder)?;
+    // The tests start dozens of servers, and a copy is cheaper than `initdb`.
+    if cfg!(test) {
+        static TEMPLATE: OnceLock<Result<Server, String>> = OnceLock::new();
+        let template = TEMPLATE.get_or_init(|| {
+            let template = Server::new("PostgreSQL (template)", if is_root() { AS_POSTGRES } else { "" });
+            hand_over(template.folder())?;
+            initdb(&template, programs).map(|()| template)
+        });
+        run(Command::new("cp").arg("-a").arg(template.as_ref()?.folder().join("data")).arg(&data))?;
+    } else {
+        initdb(server, programs)?;
     }
-    let mut initdb = programs.command("initdb");
-    server.guard().adopt(&mut initdb);
-    initdb
-        .args(["-A", "trust", "-U", "postgres", "--no-sync", "-E", "UTF8", "--locale=C.UTF-8", "-D"])
-        .arg(&data);
-    run(initdb.current_dir(folder))?;
 
     let mut config = vec![
         "listen_addresses = '127.0.0.1'".to_owned(),
         "unix_socket_directories = '{folder}'".to_owned(),
-        "max_connections = 200".to_owned(),
+        "max_connections = 300".to_owned(),
         "log_destination = 'stderr'".to_owned(),
         "logging_collector = off".to_owned(),
         // The guard recognises the server's children by it.
@@ -204,12 +209,24 @@ fn init(server: &Server, programs: &Programs, options: &PostgresOptions) -> Resu
     written.map_err(|error| format!("cannot configure PostgreSQL: {error}"))
 }
 
+fn initdb(server: &Server, programs: &Programs) -> Result<(), String> {
+    let mut initdb = programs.command("initdb");
+    server.guard().adopt(&mut initdb);
+    initdb
+        .args(["-A", "trust", "-U", "postgres", "--no-sync", "-E", "UTF8", "--locale=C.UTF-8", "-D"])
+        .arg(server.folder().join("data"));
+    run(initdb.current_dir(server.folder()))
+}
+
+/// Gives a folder to the server's user.
+fn hand_over(folder: &Path) -> Result<(), String> {
+    if is_root() { run(Command::new("chown").args(["-R", "postgres:postgres"]).arg(folder)) } else { Ok(()) }
+}
+
 /// Copies a running server's data, and makes it a standby's.
 fn copy(server: &Server, programs: &Programs, port: u16) -> Result<(), String> {
     let (folder, data) = (server.folder(), server.folder().join("data"));
-    if is_root() {
-        run(Command::new("chown").args(["-R", "postgres:postgres"]).arg(folder))?;
-    }
+    hand_over(folder)?;
     let mut backup = programs.command("pg_basebackup");
     server.guard().adopt(&mut backup);
     backup.args(["-h", "127.0.0.1", "-U", "postgres", "-R", "--no-sync", "-c", "fast", "-p"]);

@@ -123,7 +123,9 @@ impl Proc {
         let waited = std::time::Instant::now();
         while status.is_none() && waited.elapsed() < deadline {
             status = self.process.try_wait().unwrap_or_else(|error| panic!("cannot wait: {error}"));
-            std::thread::sleep(Duration::from_millis(2));
+            std::thread::sleep(
+                (waited.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(20)),
+            );
         }
         let Some(status) = status else {
             panic!("the program did not end in {deadline:?}:\n{self}");

@@ -156,6 +156,36 @@ impl Rabbit {
         value.map(str::to_owned).ok_or(text)
     }
 
+    pub fn add_user(&self, user: &str, password: &str) {
+        self.administer("rabbit_auth_backend_internal:add_user", &[user, password]);
+    }
+
+    pub fn add_vhost(&self, vhost: &str) {
+        self.administer("rabbit_vhost:add", &[vhost]);
+    }
+
+    pub fn set_permissions(&self, vhost: &str, user: &str, [configure, write, read]: [&str; 3]) {
+        self.administer(
+            "rabbit_auth_backend_internal:set_permissions",
+            &[user, vhost, configure, write, read],
+        );
+    }
+
+    /// Calls the function behind a command of `rabbitmqctl`, which saves that tool's start.
+    fn administer(&self, function: &str, texts: &[&str]) {
+        let texts: Vec<_> = texts.iter().map(|it| format!("list_to_binary({:?})", it.as_bytes())).collect();
+        self.eval(&format!("ok = {function}({}, <<\"tests\">>).", texts.join(", ")));
+    }
+
+    /// Stops RabbitMQ and leaves its Erlang node running, so that `start_app` has no code to load.
+    pub fn stop_app(&self) {
+        self.eval("rabbit:stop().");
+    }
+
+    pub fn start_app(&self) {
+        self.eval("rabbit:start().");
+    }
+
     /// Raises or clears the memory alarm; while it lasts, the broker reads nothing from publishers.
     pub fn memory_alarm(&self, on: bool) {
         let alarm = "{{resource_limit, memory, node()}, []}";

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{get, metrics, shown, shown_with, wait_for_samples, wait_for_status};
-use crate::harness::{Postgres, PostgresOptions, Rabbit, RabbitOptions, Servers, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 #[test]
@@ -27,7 +27,7 @@ fn a_relay_whose_table_is_missing_is_alive_and_not_ready() {
 
 #[test]
 fn a_broker_that_blocks_is_no_readiness_as_soon_as_it_says_so() {
-    let rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     let (_relay, addr) = shown(&world, &[]);
@@ -48,18 +48,18 @@ fn a_broker_that_blocks_is_no_readiness_as_soon_as_it_says_so() {
 /// Between beats that are an hour apart, too.
 #[test]
 fn a_broker_that_goes_and_comes_shows_at_once_in_readiness_and_never_in_liveness() {
-    let mut rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let world = World::with_broker(&rabbit.url());
     let (_relay, addr) = shown_with(&world, &["--interval", "1h"]);
     wait_for_status(addr, "/readyz", 200);
-    rabbit.stop();
+    rabbit.stop_app();
     wait_for_status(addr, "/readyz", 503);
     wait_for_samples(
         addr,
         &[("outboxd_up{server=\"broker\"}", 0.0), ("outboxd_up{server=\"database\"}", 1.0)],
     );
     assert_eq!(get(addr, "/healthz").status, 200);
-    rabbit.restart();
+    rabbit.start_app();
     wait_for_status(addr, "/readyz", 200);
     let known =
         [("outboxd_up{server=\"broker\"}", 1.0), ("outboxd_reconnects_total{server=\"broker\"}", 1.0)];

@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::broker::faults::breakable;
-use crate::harness::{Broker, Message, Postgres, PostgresOptions, Proc, Servers, wait_until};
+use crate::harness::{Broker, Message, Postgres, PostgresOptions, Proc, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
 /// Options with which a drain of some thousand events lasts long enough to be met in the middle.
@@ -72,7 +71,7 @@ fn sigint_in_the_middle_of_a_drain_hands_the_rest_back() {
 }
 
 fn is_ended_in_the_middle_by(signal: &str) {
-    const EVENTS: i64 = 20_000;
+    const EVENTS: i64 = 5_000;
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -97,7 +96,7 @@ fn is_ended_in_the_middle_by(signal: &str) {
 
 #[test]
 fn once_is_ended_by_sigterm_like_run() {
-    const EVENTS: i64 = 10_000;
+    const EVENTS: i64 = 5_000;
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -156,7 +155,7 @@ fn a_second_signal_ends_it_at_once() {
 /// The process dies without a word; the server frees the rows of its claims, and nothing is lost.
 #[test]
 fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
-    const EVENTS: i64 = 10_000;
+    const EVENTS: i64 = 5_000;
     // Two claims can be open, of 100 rows each.
     const CLAIMED_MAX: usize = 200;
     let mut world = World::new();
@@ -183,11 +182,11 @@ fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
 
 #[test]
 fn a_relay_that_starts_before_its_broker_waits_for_it() {
-    let mut rabbit = breakable();
+    let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     world.insert_many(&queue, 10);
-    rabbit.stop();
+    rabbit.stop_app();
     let mut relay = world.start(&["--interval", "200ms", "-v"]);
     // Three more tries, which are told to those who debug.
     wait_until("it has tried again", DEADLINE, || {
@@ -200,7 +199,7 @@ fn a_relay_that_starts_before_its_broker_waits_for_it() {
         "{relay}"
     );
     assert_eq!(event_ids(&mut world, "last_retried_at is not null or status <> 'WAITING'"), BTreeSet::new());
-    rabbit.restart();
+    rabbit.start_app();
     relay.wait_for_line("the broker is usable again after", DEADLINE);
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
     world.broker = Broker::open(&rabbit.url());

@@ -8,9 +8,8 @@ mod replay;
 mod table;
 
 use std::fs;
-use std::sync::LazyLock;
 
-use crate::harness::{Rabbit, RabbitOptions, Servers, unique};
+use crate::harness::{Servers, rabbit, unique};
 use crate::world::World;
 
 const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
@@ -33,10 +32,9 @@ fn frozen(file: &str) -> String {
 
 /// An empty database, and a virtual host of its own: what is frozen knows its queues by their names.
 fn world() -> World {
-    static OWN: LazyLock<Rabbit> = LazyLock::new(|| Rabbit::start(&RabbitOptions::default()));
-    let rabbit = Servers::shared().rabbit().unwrap_or_else(|| &OWN);
+    let rabbit = rabbit();
     let place = unique("released");
-    rabbit.ctl(&["add_vhost", &place]);
-    rabbit.ctl(&["set_permissions", "-p", &place, "guest", ".*", ".*", ".*"]);
+    rabbit.add_vhost(&place);
+    rabbit.set_permissions(&place, "guest", [".*", ".*", ".*"]);
     World::on(Servers::shared().database(), &rabbit.url().replace("%2F", &place))
 }

@@ -8,8 +8,7 @@ use std::{env, fs};
 use socket2::{Domain, Socket, Type};
 
 use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, once};
-use crate::broker::connecting::refusals::rabbit;
-use crate::harness::{Broker, Output, Proc, free_port, unique};
+use crate::harness::{Broker, Output, Proc, free_port, rabbit, unique};
 use crate::world::{OUTBOXD, World};
 
 /// Mounts two files over the system's, in a namespace that only the program sees, and becomes the program.
@@ -180,10 +179,10 @@ fn user_password_and_virtual_host_may_hold_any_character() {
     let rabbit = rabbit();
     let (user, vhost) = (unique("a:b@c/d é%"), unique("x/y z?#é"));
     let password = "p@s/s:w?r#d%41+ é";
-    rabbit.ctl(&["add_user", &user, password]);
-    rabbit.ctl(&["add_vhost", &vhost]);
+    rabbit.add_user(&user, password);
+    rabbit.add_vhost(&vhost);
     for name in [&user, "guest"] {
-        rabbit.ctl(&["set_permissions", "-p", &vhost, name, ".*", ".*", ".*"]);
+        rabbit.set_permissions(&vhost, name, [".*", ".*", ".*"]);
     }
     let encoded = |text: &str| -> String { text.bytes().map(|byte| format!("%{byte:02X}")).collect() };
     let mut world = World::new();
@@ -227,8 +226,8 @@ fn the_heartbeat_is_the_urls_or_ten_seconds() {
     let rabbit = rabbit();
     for (parameter, seconds) in [("", "10"), ("?heartbeat=7", "7"), ("?heartbeat=0", "0")] {
         let user = unique("beat");
-        rabbit.ctl(&["add_user", &user, PASSWORD]);
-        rabbit.ctl(&["set_permissions", &user, ".*", ".*", ".*"]);
+        rabbit.add_user(&user, PASSWORD);
+        rabbit.set_permissions("/", &user, [".*", ".*", ".*"]);
         let mut world = World::new();
         world.amqp_url = format!("amqp://{user}:{PASSWORD}@127.0.0.1:{}/%2F{parameter}", rabbit.port());
         let _relay = world.start(&["--interval", "300ms"]);

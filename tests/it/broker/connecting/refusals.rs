@@ -2,24 +2,17 @@
 //! relay that runs goes on once it has been fixed.
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use super::{PASSWORD, assert_discreet, assert_published, once};
-use crate::harness::{Broker, Direction, Proxy, Rabbit, RabbitOptions, Servers, unique, wait_until};
+use crate::harness::{Broker, Direction, Proxy, rabbit, unique, wait_until};
 use crate::world::{DEADLINE, World};
-
-/// A broker whose users and virtual hosts can be changed: the shared one, unless somebody else runs that.
-pub(super) fn rabbit() -> &'static Rabbit {
-    static OWN: LazyLock<Rabbit> = LazyLock::new(|| Rabbit::start(&RabbitOptions::default()));
-    Servers::shared().rabbit().unwrap_or_else(|| &OWN)
-}
 
 /// A user with every right on the default virtual host.
 fn add_user(password: &str) -> String {
     let user = unique("app");
-    rabbit().ctl(&["add_user", &user, password]);
-    rabbit().ctl(&["set_permissions", &user, ".*", ".*", ".*"]);
+    rabbit().add_user(&user, password);
+    rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
     user
 }
 
@@ -59,17 +52,17 @@ fn a_running_relay_goes_on_once_its_virtual_host_is_there_and_open_to_it() {
     let mut relay = world.start(&["--interval", "300ms"]);
     let line = relay.wait_for_line("check the virtual host in AMQP_URL", DEADLINE);
     assert!(line.contains(&format!("NOT_ALLOWED - vhost {vhost} not found")), "{line}");
-    rabbit().ctl(&["add_vhost", &vhost]);
+    rabbit().add_vhost(&vhost);
     let output = once(&world.database.url, &world.amqp_url, &[], 77);
     let refused = format!("access to vhost '{vhost}' refused for user '{user}'");
     assert!(output.stderr.contains(&refused), "{output:?}");
     assert!(output.stderr.contains("the user's permissions on it"), "{output:?}");
 
-    rabbit().ctl(&["set_permissions", "-p", &vhost, "guest", ".*", ".*", ".*"]);
+    rabbit().set_permissions(&vhost, "guest", [".*", ".*", ".*"]);
     world.broker = Broker::open(&rabbit().url().replace("%2F", &vhost));
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
-    rabbit().ctl(&["set_permissions", "-p", &vhost, &user, ".*", ".*", ".*"]);
+    rabbit().set_permissions(&vhost, &user, [".*", ".*", ".*"]);
     relay.wait_for_line("claimed=1 published=1", DEADLINE);
     assert_published(&world.row(id));
     assert_eq!(world.arrivals(&queue).len(), 1);
@@ -81,8 +74,8 @@ fn a_running_relay_goes_on_once_its_virtual_host_is_there_and_open_to_it() {
 #[test]
 fn a_user_without_any_right_publishes_nothing_and_goes_on_once_it_may() {
     let user = unique("app");
-    rabbit().ctl(&["add_user", &user, PASSWORD]);
-    rabbit().ctl(&["set_permissions", &user, "^$", "^$", "^$"]);
+    rabbit().add_user(&user, PASSWORD);
+    rabbit().set_permissions("/", &user, ["^$", "^$", "^$"]);
     let mut world = world_of(&user, "%2F");
     let queue = world.queue();
     world.insert_many(&queue, 50);
@@ -93,7 +86,7 @@ fn a_user_without_any_right_publishes_nothing_and_goes_on_once_it_may() {
         and position($1 in last_error) > 0 and last_error like '%403%'";
     let failed: i64 = world.client.query_one(sql, &[&refused]).unwrap().get(0);
     assert_eq!(failed, 50, "{output:?}");
-    rabbit().ctl(&["set_permissions", &user, "^$", ".*", "^$"]);
+    rabbit().set_permissions("/", &user, ["^$", ".*", "^$"]);
     world.end_backoff();
     once(&world.database.url, &world.amqp_url, &[], 0);
     assert_eq!(world.count("PUBLISHED"), 50);
@@ -122,8 +115,8 @@ fn a_user_that_is_deleted_in_a_drain_costs_no_event_anything_and_may_come_back()
     assert!(published < EVENTS, "all were sent before the user was deleted");
     proxy.heal();
     assert_eq!(published + world.count("WAITING"), EVENTS);
-    rabbit().ctl(&["add_user", &user, PASSWORD]);
-    rabbit().ctl(&["set_permissions", &user, ".*", ".*", ".*"]);
+    rabbit().add_user(&user, PASSWORD);
+    rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
     let counted = "select count(*) from event_outbox where fail_count > 0";
     assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0);

@@ -3,9 +3,8 @@
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
-use super::refusals::rabbit;
 use super::{address_of, with_port};
-use crate::harness::{Pooler, Proxy, unique, wait_until};
+use crate::harness::{Pooler, Proxy, rabbit, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
 
@@ -25,8 +24,8 @@ fn locks(world: &mut World) -> i64 {
 #[test]
 fn another_virtual_host_is_told_in_the_log_by_check_and_on_the_page() {
     let (mut world, vhost) = (World::with_broker(&rabbit().url()), unique("other"));
-    rabbit().ctl(&["add_vhost", &vhost]);
-    rabbit().ctl(&["set_permissions", "-p", &vhost, "guest", ".*", ".*", ".*"]);
+    rabbit().add_vhost(&vhost);
+    rabbit().set_permissions(&vhost, "guest", [".*", ".*", ".*"]);
     let other = resting(&world.database.url, &rabbit().url().replace("%2F", &vhost));
     let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0"]);
     let page = address(&mut relay);

@@ -7,11 +7,10 @@ mod resources;
 mod server;
 
 use std::collections::BTreeSet;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use self::resources::Resources;
-use crate::harness::{Broker, Direction, Message, Proc, Proxy, Rabbit, RabbitOptions, Servers, wait_until};
+use crate::harness::{Broker, Direction, Message, Proc, Proxy, Rabbit, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// Options of every relay here, besides its workers and its `publish_timeout`. Its claims hold many more events than
@@ -52,16 +51,6 @@ const DOWN: &str = "nothing is claimed and no attempt is spent until that is ove
 /// What is told when it can be used again.
 const UP: &str = "the broker is usable again after";
 
-/// A broker that asks for no heartbeats, for tests that hurt one, one test at a time. Nothing but a deadline of the
-/// relay's own notices that such a broker has stopped. Each test fixes it on its way out, also when it fails.
-fn silent() -> MutexGuard<'static, Rabbit> {
-    static BROKER: LazyLock<Mutex<Rabbit>> = LazyLock::new(|| {
-        let config = vec!["heartbeat = 0".to_owned()];
-        Mutex::new(Rabbit::start(&RabbitOptions { config, ..RabbitOptions::default() }))
-    });
-    BROKER.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// What is wrong with a broker, until it is dropped. Made after the test's own connection, which would otherwise
 /// wait for ever in its drop when the test fails.
 struct Fault<'a> {
@@ -76,8 +65,8 @@ impl Fault<'_> {
     }
 
     fn stopped(rabbit: &Rabbit) -> Fault<'_> {
-        rabbit.eval("rabbit:stop().");
-        Fault { rabbit, end: |rabbit| drop(rabbit.eval("rabbit:start().")) }
+        rabbit.stop_app();
+        Fault { rabbit, end: Rabbit::start_app }
     }
 
     fn alarmed(rabbit: &Rabbit) -> Fault<'_> {

@@ -3,10 +3,13 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, lines, silent};
-use crate::broker::faults::breakable;
-use crate::harness::Rabbit;
-use crate::world::DEADLINE;
+use super::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
+use crate::harness::{Broker, Proc, Rabbit, breakable, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+/// Closes every connection, as an operator does. The test's own goes with it.
+const CLOSE_ALL: &str =
+    "[rabbit_networking:close_connection(P, \"bye\") || P <- rabbit_networking:connections()].";
 
 /// A relay that waits long for confirms and must end soon nevertheless, and the most that its end may take on a busy
 /// machine.
@@ -20,6 +23,7 @@ fn a_broker_killed_in_a_drain_costs_at_most_what_was_in_flight_and_few_words() {
     scene.drain(EVENTS);
     rabbit.kill();
     let before = scene.relay.output().1.lines().count();
+    scene.relay.wait_for_line(DOWN, DEADLINE);
     // It takes seconds, in which a relay has tried many times.
     rabbit.restart();
     scene.relay.wait_for_line(UP, DEADLINE);
@@ -31,6 +35,31 @@ fn a_broker_killed_in_a_drain_costs_at_most_what_was_in_flight_and_few_words() {
     assert!(told <= 3, "the loss, the trouble and its end take three lines:\n{}", scene.relay);
     scene.reconnect();
     scene.recovers(IN_FLIGHT);
+}
+
+#[test]
+fn a_broker_shut_down_in_a_drain_costs_at_most_what_was_in_flight() {
+    let mut rabbit = breakable();
+    let mut scene = Scene::on(&rabbit.url(), &HASTY);
+    scene.drain(EVENTS);
+    rabbit.stop();
+    scene.relay.wait_for_line(DOWN, DEADLINE);
+    rabbit.restart();
+    scene.relay.wait_for_line(UP, DEADLINE);
+    scene.reconnect();
+    scene.recovers(IN_FLIGHT);
+}
+
+#[test]
+fn a_connection_that_is_closed_by_an_operator_is_opened_again() {
+    let rabbit = breakable();
+    let mut scene = Scene::on(&rabbit.url(), &HASTY);
+    for _ in 0..3 {
+        scene.drain(EVENTS / 3);
+        rabbit.eval(CLOSE_ALL);
+    }
+    scene.reconnect();
+    scene.recovers(3 * IN_FLIGHT);
 }
 
 /// Its node goes on without it. The broker says goodbye or resets, whichever comes first.
@@ -58,7 +87,7 @@ fn a_broker_frozen_for_long_costs_at_most_what_was_in_flight() {
 
 #[test]
 fn a_broker_frozen_without_heartbeats_costs_at_most_what_was_in_flight() {
-    let rabbit = silent();
+    let rabbit = breakable().proposing_heartbeat(0);
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     is_frozen_in_a_drain(&mut scene, &rabbit);
 }
@@ -70,6 +99,9 @@ fn is_frozen_in_a_drain(scene: &mut Scene, rabbit: &Rabbit) {
     scene.relay.wait_for_line(DOWN, DEADLINE);
     scene.was_in_the_middle();
     scene.frees_its_rows();
+    let unsure = "select from event_outbox where last_error like 'unconfirmed x1: %' and status = 'WAITING'";
+    let unsure = scene.world.client.query(unsure, &[]).unwrap().len();
+    assert!((1..=IN_FLIGHT).contains(&unsure), "{unsure} are unconfirmed:\n{}", scene.relay);
     scene.lets_go();
     drop(frozen);
     scene.relay.wait_for_line(UP, DEADLINE);
@@ -78,19 +110,23 @@ fn is_frozen_in_a_drain(scene: &mut Scene, rabbit: &Rabbit) {
 }
 
 #[test]
-fn sigterm_ends_a_relay_within_its_grace_while_a_broker_without_heartbeats_is_frozen() {
-    let rabbit = silent();
-    let mut scene = Scene::on(&rabbit.url(), &PATIENT);
-    scene.drain(EVENTS);
-    ends_within_its_grace(scene, Fault::frozen(&rabbit));
+fn sigterm_ends_a_relay_within_its_grace_while_the_broker_is_frozen() {
+    for heartbeat in [0, 60] {
+        let rabbit = breakable().proposing_heartbeat(heartbeat);
+        let mut scene = Scene::on(&rabbit.url(), &PATIENT);
+        scene.drain(EVENTS);
+        ends_within_its_grace(scene, Fault::frozen(&rabbit));
+    }
 }
 
 #[test]
-fn sigterm_ends_a_relay_within_its_grace_while_a_broker_without_heartbeats_blocks() {
-    let rabbit = silent();
-    let mut scene = Scene::on(&rabbit.url(), &PATIENT);
-    scene.drain(EVENTS);
-    ends_within_its_grace(scene, Fault::alarmed(&rabbit));
+fn sigterm_ends_a_relay_within_its_grace_while_the_broker_blocks() {
+    for heartbeat in [0, 60] {
+        let rabbit = breakable().proposing_heartbeat(heartbeat);
+        let mut scene = Scene::on(&rabbit.url(), &PATIENT);
+        scene.drain(EVENTS);
+        ends_within_its_grace(scene, Fault::alarmed(&rabbit));
+    }
 }
 
 /// It ends in order, and a relay after it sends the rest.
@@ -115,7 +151,7 @@ fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
 /// The session has proven itself, and is not told of the alarm before it publishes again: a window may go out.
 #[test]
 fn an_alarm_between_ticks_costs_at_most_a_window_and_is_told_once() {
-    let rabbit = silent();
+    let rabbit = breakable().proposing_heartbeat(0);
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     let alarm = Fault::alarmed(&rabbit);
     scene.insert(500);
@@ -127,7 +163,7 @@ fn an_alarm_between_ticks_costs_at_most_a_window_and_is_told_once() {
 
 #[test]
 fn an_alarm_in_a_drain_costs_at_most_what_was_in_flight_and_is_told_once() {
-    let rabbit = silent();
+    let rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);
     let alarm = Fault::alarmed(&rabbit);
@@ -139,7 +175,8 @@ fn an_alarm_in_a_drain_costs_at_most_what_was_in_flight_and_is_told_once() {
 
 /// While the broker blocks, rows and threads are free, and what may have been sent is bounded.
 fn is_blocked(scene: &mut Scene, at_most: i64) {
-    scene.relay.wait_for_line("error=\"the broker blocks publishers (", DEADLINE);
+    let line = scene.relay.wait_for_line("error=\"the broker blocks publishers (", DEADLINE);
+    assert!(line.contains("level=error ") && line.contains("memory"), "{line}");
     scene.was_in_the_middle();
     scene.frees_its_rows();
     let waiting = scene.world.count("WAITING");
@@ -158,4 +195,70 @@ fn is_blocked(scene: &mut Scene, at_most: i64) {
     let before = told();
     thread::sleep(Duration::from_secs(3));
     assert_eq!(told(), before, "{}", scene.relay);
+    assert_eq!(lines(&scene.relay, "level=error "), 1, "{}", scene.relay);
+    assert_eq!(scene.world.count("WAITING"), waiting);
+}
+
+#[test]
+fn a_connection_that_ends_between_ticks_is_opened_again_without_a_word() {
+    let rabbit = breakable();
+    let mut world = World::with_broker(&rabbit.url());
+    let queue = world.queue();
+    world.insert(&queue, "{}");
+    let mut relay = world.start(&["--interval", "500ms", "--min-age", "0s"]);
+    relay.wait_for_line("claimed=1 published=1", DEADLINE);
+    rabbit.eval(CLOSE_ALL);
+    world.insert(&queue, "{}");
+    wait_until("it is published", DEADLINE, || (world.count("PUBLISHED") == 2).then_some(()));
+    let (_, log) = relay.output();
+    assert!(!log.contains("level=error ") && !log.contains("level=warn "), "{log}");
+    assert_eq!(ids(&Broker::open(&rabbit.url()).drain_ready(&queue)).len(), 2);
+}
+
+#[test]
+fn a_memory_alarm_before_the_first_publish_keeps_the_batch_back() {
+    let rabbit = breakable();
+    let mut world = World::with_broker(&rabbit.url());
+    let queue = world.queue();
+    world.insert_many(&queue, 500);
+    rabbit.memory_alarm(true);
+    let mut relay = world.start(&[&RUN[..], &HASTY].concat());
+    relay.wait_for_line("error=\"the broker blocks publishers (", DEADLINE);
+    assert_eq!(world.count("WAITING"), 500);
+    // Only the one that went ahead was sent.
+    let tried = "select count(*) from event_outbox where last_retried_at is not null";
+    let tried: i64 = world.client.query_one(tried, &[]).unwrap().get(0);
+    assert!(tried <= 1, "{tried} were tried:\n{relay}");
+
+    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    // Whether it gives up by itself, or has no time to.
+    for bound in [["--publish-timeout", "1s"], ["--max-duration", "1s"]] {
+        let arguments = [&["once", "--grace", "2s"], &bound[..]].concat();
+        let once = Proc::run(OUTBOXD, &arguments, &environment, DEADLINE);
+        assert_eq!(once.code, Some(69), "{once:?}");
+        let last = once.stderr.lines().last().unwrap();
+        assert!(
+            last.starts_with("outboxd: the broker blocks publishers (") && last.contains("(since 20"),
+            "{once:?}"
+        );
+        assert!(!once.stdout.contains("published"), "{once:?}");
+    }
+
+    rabbit.memory_alarm(false);
+    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 500).then_some(()));
+    assert!(world.client.query("select from event_outbox where fail_count > 0", &[]).unwrap().is_empty());
+    let arrived = world.broker.drain_ready(&queue);
+    assert!(ids(&arrived).len() == 500 && arrived.len() <= 502, "{} messages:\n{relay}", arrived.len());
+}
+
+/// A connection that has published nothing is not told of an alarm, but who watches cron's exit codes wants to be.
+#[test]
+fn once_tells_of_a_memory_alarm_although_nothing_is_due() {
+    let rabbit = breakable();
+    let world = World::with_broker(&rabbit.url());
+    rabbit.memory_alarm(true);
+    let output = world.once(&[], 69);
+    rabbit.memory_alarm(false);
+    assert!(output.stderr.contains("outboxd: the broker blocks publishers ("), "{output:?}");
+    assert_eq!(world.once(&[], 0).stdout, "0 due\n");
 }

@@ -101,8 +101,8 @@ fn a_refusal_that_the_client_cannot_read_costs_its_neighbours_nothing_but_time()
 #[test]
 fn a_missing_exchange_that_the_client_cannot_read_of_costs_its_neighbours_nothing_but_time() {
     let vhost = unique("é") + &"é".repeat(30);
-    narrow().ctl(&["add_vhost", &vhost]);
-    narrow().ctl(&["set_permissions", "-p", &vhost, "guest", ".*", ".*", ".*"]);
+    narrow().add_vhost(&vhost);
+    narrow().set_permissions(&vhost, "guest", [".*", ".*", ".*"]);
     let encoded: String = vhost.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let mut world = world();
     world.amqp_url = narrow().url().replace("%2F", &encoded);

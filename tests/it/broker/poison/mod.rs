@@ -55,10 +55,8 @@ fn exchange(world: &World, kind: ExchangeType) -> String {
 /// A new user who may write to what this pattern names, and its URL.
 fn writer(pattern: &str) -> (String, String) {
     let user = unique("user");
-    narrow().eval(&format!(
-        r#"U = <<"{user}">>, ok = rabbit_auth_backend_internal:add_user(U, <<"secret">>, U),
-        ok = rabbit_auth_backend_internal:set_permissions(U, <<"/">>, <<"^$">>, <<"{pattern}">>, <<"^$">>, U)."#
-    ));
+    narrow().add_user(&user, "secret");
+    narrow().set_permissions("/", &user, ["^$", pattern, "^$"]);
     let url = format!("amqp://{user}:secret@127.0.0.1:{}/%2F", narrow().port());
     (user, url)
 }
@@ -165,8 +163,8 @@ fn an_exchange_deleted_under_full_windows_costs_at_most_a_window_per_closed_chan
     let mut world = world();
     let (kept, lost) = (exchange(&world, ExchangeType::Direct), exchange(&world, ExchangeType::Direct));
     let user = unique("user");
-    narrow().ctl(&["add_user", &user, "secret"]);
-    narrow().ctl(&["set_permissions", &user, ".*", ".*", ".*"]);
+    narrow().add_user(&user, "secret");
+    narrow().set_permissions("/", &user, [".*", ".*", ".*"]);
     world.amqp_url = format!("amqp://{user}:secret@127.0.0.1:{}/%2F", narrow().port());
     world.configure(&routes(&[&kept, &lost]));
     for _ in 0..40 {
@@ -203,7 +201,10 @@ fn an_exchange_deleted_under_full_windows_costs_at_most_a_window_per_closed_chan
     assert!(!relay.output().1.contains("connection was lost"), "{relay}");
     let bound = WINDOW * channel_exceptions(&user);
     // What was in flight may arrive again, or fail although it had arrived unconfirmed.
-    let lost_arrived = world.arrivals(&lost).len();
+    let arrived = world.arrivals(&lost);
+    let invented = "select from event_outbox where status = 'PUBLISHED' and event_type = $1 and event_id::text <> all($2)";
+    assert!(world.client.query(invented, &[&lost, &arrived]).unwrap().is_empty(), "{relay}");
+    let lost_arrived = arrived.len();
     let published = (EACH - failed) as usize;
     assert!(lost_arrived >= published, "{lost_arrived} of {published} arrived:\n{relay}");
     let twice = surplus(&world, &kept, EACH as usize) + lost_arrived - published;

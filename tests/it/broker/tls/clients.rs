@@ -47,8 +47,8 @@ fn a_certificate_alone_says_who_we_are_with_the_external_mechanism() {
     fs::write(&file, "[rabbitmq_auth_mechanism_ssl].\n").unwrap();
     listeners.rabbit.eval(&format!("rabbit_plugins:ensure(\"{}\").", file.display()));
     // The certificate's common name.
-    listeners.rabbit.ctl(&["add_user", "outboxd", "not used"]);
-    listeners.rabbit.ctl(&["set_permissions", "outboxd", ".*", ".*", ".*"]);
+    listeners.rabbit.add_user("outboxd", "not used");
+    listeners.rabbit.set_permissions("/", "outboxd", [".*", ".*", ".*"]);
     let mut world = world();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");

@@ -47,8 +47,8 @@ fn listeners() -> &'static Listeners {
         // With that alone, RabbitMQ 4 turns away clients without a certificate; RabbitMQ 3 lets them in.
         options.config.push("ssl_options.fail_if_no_peer_cert = false".to_owned());
         let rabbit = Rabbit::start(&options);
-        rabbit.ctl(&["add_user", "app", PASSWORD]);
-        rabbit.ctl(&["set_permissions", "app", ".*", ".*", ".*"]);
+        rabbit.add_user("app", PASSWORD);
+        rabbit.set_permissions("/", "app", [".*", ".*", ".*"]);
         let listen = |identity: &Identity, demands: &str| {
             let port = free_port();
             let [ca, certificate, key] =

@@ -11,7 +11,7 @@ use std::{env, fs, process, thread};
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Happening, Reason, Relay, RelayHandle, Stage1, Stop, Stopped};
 
-use crate::harness::{Proc, Proxy, Rabbit, RabbitOptions, wait_until};
+use crate::harness::{Proc, Proxy, breakable, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// A beat that no test waits for.
@@ -72,9 +72,9 @@ fn several_relays_in_one_process_do_not_know_of_each_other() {
 
 #[test]
 fn trouble_is_told_and_its_end_too() {
-    let mut rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let world = World::with_broker(&rabbit.url());
-    rabbit.stop();
+    rabbit.stop_app();
     let (tell, told) = mpsc::channel();
     let relay = Relay::new(config(&world)).observed_by(move |happening| {
         let word = match happening {
@@ -87,7 +87,7 @@ fn trouble_is_told_and_its_end_too() {
     let handle = relay.spawn().unwrap();
     let trouble = wait_until("the trouble shows", DEADLINE, || handle.status().trouble);
     assert!(trouble.error.to_string().contains("broker"), "{trouble:?}");
-    rabbit.restart();
+    rabbit.start_app();
     wait_until("the trouble is over", DEADLINE, || handle.status().trouble.is_none().then_some(()));
     assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(_)));
     let told: Vec<&str> = told.into_iter().collect();
@@ -182,7 +182,7 @@ fn a_panic_of_the_observer_ends_the_relay_and_not_the_host() {
 
 #[test]
 fn a_relay_whose_broker_is_frozen_stops_in_time_or_is_left_behind() {
-    let rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     let handle = Relay::start(config(&world)).unwrap();

@@ -9,7 +9,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Happening, Relay, RelayHandle, Stop, Stopped};
 
 use super::{config, free, has_ticked};
-use crate::harness::{Postgres, PostgresOptions, Rabbit, RabbitOptions, Servers, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 /// How much longer than asked for it may take on a machine that others use too.
@@ -131,7 +131,7 @@ fn while_it_purges() {
 
 #[test]
 fn while_a_broker_is_blocked_or_frozen() {
-    let rabbit = Rabbit::start(&RabbitOptions::default());
+    let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     for (number, dropped) in [(1, false), (2, true)] {

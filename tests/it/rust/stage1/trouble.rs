@@ -10,7 +10,7 @@ use outboxd::relay::{Answer, Stage1};
 use outboxd::{NewEvent, append_all};
 
 use super::{now, stage1, write};
-use crate::harness::{Postgres, PostgresOptions, Rabbit, RabbitOptions, Servers, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 /// How much later than its deadline a caller may have its answer, on a machine that others use too.
@@ -48,7 +48,7 @@ fn many(world: &mut World, queue: &str, count: usize) -> Vec<String> {
 
 #[test]
 fn a_blocked_a_frozen_and_a_dying_broker_keep_nobody_longer_than_asked() {
-    let mut rabbit = Rabbit::start(&RabbitOptions::default());
+    let mut rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
     let stage1 = stage1(&world);

@@ -1,8 +1,30 @@
-//! A database that ends sessions, restarts, or is busy with someone's DDL.
+//! A database that ends sessions, restarts or runs DDL during a drain of many claims.
 
-use super::{EVENTS, IN_FLIGHT, RUN, all_arrive, draining, goes_on, is_draining};
-use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
+use std::collections::BTreeSet;
+
+use crate::harness::{Message, Postgres, PostgresOptions, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, World, init};
+
+/// How many events a drain has that is to be met in the middle.
+const EVENTS: i64 = 6_000;
+
+/// Options of a relay whose drain takes long and has few messages in flight, with claims that hold many more. A
+/// relay that forgets the confirms of a lost claim sends far more than a window twice.
+const RUN: [&str; 10] = [
+    "--interval",
+    "200ms",
+    "--workers",
+    "2",
+    "--window",
+    "2",
+    "--batch-rows",
+    "1000",
+    "--publish-timeout",
+    "2s",
+];
+
+/// The most messages that such a relay has in flight.
+const IN_FLIGHT: usize = 4;
 
 const TERMINATE: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
     where datname = current_database() and application_name = 'outboxd'";
@@ -28,7 +50,7 @@ fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
 /// The rows of a lost claim are due again. What the broker has confirmed meanwhile must be written all the same.
 #[test]
 fn confirms_outlive_the_claim_whose_session_ended() {
-    let (mut world, queue, relay) = draining(Servers::shared().amqp_url());
+    let (mut world, queue, relay) = draining();
     let mut ended = 0;
     while ended < 5 && world.count("PUBLISHED") < EVENTS - 2000 {
         let sessions: i64 = world.client.query_one(TERMINATE, &[]).unwrap().get(0);
@@ -40,21 +62,16 @@ fn confirms_outlive_the_claim_whose_session_ended() {
 }
 
 #[test]
-fn a_database_that_restarts_in_a_drain_costs_nothing_but_time() {
-    let mut server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    let queue = world.queue();
-    world.insert_many(&queue, EVENTS);
-    let mut relay = world.start(&RUN);
-    is_draining(&mut world);
-    server.restart();
-    world.client = world.database.connect();
-    relay.wait_for_line("the database is usable again after", DEADLINE);
-    all_arrive(&mut world, &relay, &queue, IN_FLIGHT);
+fn a_database_that_restarts_in_a_drain_loses_nothing() {
+    is_ended_in_a_drain(Postgres::stop);
 }
 
 #[test]
 fn a_database_that_is_killed_in_a_drain_loses_nothing() {
+    is_ended_in_a_drain(Postgres::kill);
+}
+
+fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
     // A crash may take commits with it that were not flushed, and their events are sent again.
     let config = ["synchronous_commit = on".to_owned(), "full_page_writes = on".to_owned()];
     let options = PostgresOptions { config: config.into(), ..PostgresOptions::default() };
@@ -64,7 +81,7 @@ fn a_database_that_is_killed_in_a_drain_loses_nothing() {
     world.insert_many(&queue, EVENTS);
     let mut relay = world.start(&RUN);
     is_draining(&mut world);
-    server.kill();
+    end(&mut server);
     relay.wait_for_line("nothing is claimed and no attempt is spent until that is over", DEADLINE);
     server.restart();
     world.client = world.database.connect();
@@ -75,7 +92,7 @@ fn a_database_that_is_killed_in_a_drain_loses_nothing() {
 /// DDL waits for the open claims, and what comes after it waits behind it.
 #[test]
 fn ddl_behind_an_open_claim_goes_through_and_so_does_the_drain() {
-    let (mut world, queue, relay) = draining(Servers::shared().amqp_url());
+    let (mut world, queue, relay) = draining();
     let mut other = world.database.connect();
     for ddl in [
         "create index by_type on event_outbox (event_type)",
@@ -87,4 +104,48 @@ fn ddl_behind_an_open_claim_goes_through_and_so_does_the_drain() {
         assert!(done.is_ok(), "{ddl}: {done:?}\n{relay}");
     }
     all_arrive(&mut world, &relay, &queue, IN_FLIGHT * 4);
+}
+
+/// A world with due events, and a relay in the middle of draining them.
+fn draining() -> (World, String, Proc) {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, EVENTS);
+    let relay = world.start(&RUN);
+    is_draining(&mut world);
+    (world, queue, relay)
+}
+
+fn is_draining(world: &mut World) {
+    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+    assert!(world.count("PUBLISHED") < EVENTS, "all were sent before the fault");
+}
+
+/// Waits for more to be PUBLISHED, unless all are.
+fn goes_on(world: &mut World) {
+    let before = world.count("PUBLISHED");
+    wait_until("it goes on", DEADLINE, || {
+        let published = world.count("PUBLISHED");
+        (published > before || published == EVENTS).then_some(())
+    });
+}
+
+/// Waits until every event is PUBLISHED, and checks that each arrived, that at most `twice` came more than once,
+/// and that no attempt was counted.
+fn all_arrive(world: &mut World, relay: &Proc, queue: &str, twice: usize) {
+    // However slow the machine is: only a drain that stands still has failed.
+    while world.count("PUBLISHED") < EVENTS {
+        goes_on(world);
+    }
+    let unfair = "select count(*) from event_outbox where fail_count > 0";
+    assert_eq!(world.client.query_one(unfair, &[]).unwrap().get::<_, i64>(0), 0, "{relay}");
+    let arrived = world.broker.drain_ready(queue);
+    assert_eq!(ids(&arrived).len(), EVENTS as usize, "{relay}");
+    let surplus = arrived.len() - EVENTS as usize;
+    assert!(surplus <= twice, "{surplus} came twice, {twice} at most were in flight:\n{relay}");
+    assert!(!relay.output().1.contains("panic"), "{relay}");
+}
+
+fn ids(messages: &[Message]) -> BTreeSet<String> {
+    messages.iter().map(|message| message.id().to_owned()).collect()
 }
