@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use crate::config::TableName;
 
 /// The table that needs no `--table`.
-const DEFAULT_TABLE: &str = "event_outbox";
+pub(crate) const DEFAULT_TABLE: &str = "event_outbox";
 
 /// The flags that lead another command to this process's outbox, each with a space in front.
 pub(crate) struct Invocation {

@@ -13,6 +13,7 @@ use super::once::{self, Once};
 use super::operate::{self, Operate};
 use super::settings::CONFIG;
 use super::{check, config};
+use crate::config::TableName;
 use crate::connection_string::may_be_secret;
 
 /// A command line that was understood.
@@ -38,6 +39,8 @@ pub(crate) enum Action {
         /// Also the trigger that tells relays of commits.
         notify: bool,
     },
+    /// Prints a configuration for an application's own table.
+    Adopt(TableName),
     /// Relays until it is told to end.
     Run,
     /// Relays what is due and ends.
@@ -96,6 +99,7 @@ fn action(name: &str, matches: &ArgMatches) -> Option<Action> {
             inbox: matches.get_flag("inbox"),
             notify: matches.get_flag("notify"),
         },
+        "adopt" => Action::Adopt(matches.get_one("source").cloned()?),
         "run" => Action::Run,
         "once" => Action::Once(once::read(matches)),
         "check" => Action::Check { json: matches.get_flag("json") },
@@ -127,6 +131,7 @@ pub(crate) fn command() -> Command {
         .args(SETTINGS.iter().filter(|it| it.group == Group::Log).map(|it| flag(it).global(true)))
         .subcommands([
             init(),
+            adopt(),
             check::command(),
             config::command(),
             run(),
@@ -152,6 +157,16 @@ fn init() -> Command {
         .arg(switch("inbox", "the table of a consumer instead, event_inbox").conflicts_with("notify"))
         .arg(switch("notify", "also the trigger that tells a relay with --listen of commits"))
         .after_help(examples("outboxd init --print | psql", "outboxd init --table app.event_outbox"))
+}
+
+fn adopt() -> Command {
+    let name =
+        |text: &str| TableName::parse(text).filter(|_| !may_be_secret(text)).ok_or("expected [schema.]table");
+    let source = Arg::new("source").value_name("TABLE").required(true).value_parser(name);
+    settings(Command::new("adopt"), &["database_url", "table", "open_timeout"])
+        .about("Print a configuration that relays from your own outbox table; change nothing")
+        .arg(source.help("your table, as [schema.]table; * in the schema matches any characters"))
+        .after_help(examples("outboxd adopt outbox > outboxd.toml", "outboxd adopt 'tenant_*.outbox'"))
 }
 
 fn run() -> Command {

@@ -1,5 +1,6 @@
 //! From arguments and environment to a command, and from its end to an exit code. Knows no SQL and no AMQP.
 
+mod adopt;
 mod args;
 mod check;
 mod config;
@@ -93,6 +94,7 @@ fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsStrin
         Action::Run => config().map(|it| relay::run(it, Manager::of(&environment, std::process::id()))),
         Action::Once(asked) if asked.dry_run => config().map(|it| preview::preview(&it)),
         Action::Once(asked) => config().map(|it| once::once(it, asked)),
+        Action::Adopt(table) => database().map(|it| adopt::adopt(&it, table)),
         Action::Check { json } => Ok(check::check(settings::checked(matches, variables()), *json)),
         Action::Config { json } => config::show(matches, &environment, *json),
         Action::Status { json } => config().map(|it| status::status(it, *json)),

@@ -15,6 +15,7 @@
 //! session when it is first asked, and waits 20 s at most for each answer of the server, besides what opening takes. A
 //! [`Relay`](crate::relay::Relay::outbox) lends its own.
 
+pub(crate) mod adopt;
 mod append;
 mod bisect;
 mod claim;

@@ -10,6 +10,7 @@ use crate::error::Result;
 use crate::finding::Finding;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Fit, Run, quoted_table, values};
+use crate::shell;
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];
 const TIMES: &[&str] = &["timestamp with time zone", "timestamp without time zone"];
@@ -117,7 +118,7 @@ pub(crate) struct Shape {
 
 impl Shape {
     /// Reads the columns, and refuses a table whose names or types are not an outbox's.
-    pub(super) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
+    pub(crate) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
         let columns = within_limits(client, begin, "reading the table's columns", |client| {
             let rows = client.rows(sql::table::SHAPE, values![table = quoted_table(table)])?;
             rows.iter().map(Column::read).collect()
@@ -127,7 +128,8 @@ impl Shape {
         if !shape.exists() || reasons.is_empty() {
             return Ok(shape);
         }
-        Err(no_outbox(table, &reasons.join("; "), "name another one with --table, or fix it by hand"))
+        let remedy = format!("name another one with --table{}", or_adopt(table));
+        Err(no_outbox(table, &reasons.join("; "), &remedy))
     }
 
     pub(super) fn exists(&self) -> bool {
@@ -214,7 +216,17 @@ impl Home {
 
     /// `init` can complete plain tables only.
     pub(super) fn flaw(&self) -> Option<Finding> {
-        let what = format!("it is {}, which outboxd does not support", self.unsupported.as_ref()?);
-        Some(Finding::warning("table", what, "name a plain table with --table").fatal_if(true))
+        let kind = self.unsupported.as_ref()?;
+        let adopt = if kind == "partitioned" { or_adopt(&self.table) } else { String::new() };
+        let what = format!("it is {kind}, which outboxd does not support");
+        Some(
+            Finding::warning("table", what, format!("name a plain table with --table{adopt}")).fatal_if(true),
+        )
     }
+}
+
+fn or_adopt(table: &TableName) -> String {
+    // There, `--table` would name the relay's own outbox.
+    let flags = shell::flags("adopt", None).replacen(&shell::at(table), "", 1);
+    format!(", or relay from this one as it is: outboxd adopt {}{flags}", shell::word(&table.to_string()))
 }

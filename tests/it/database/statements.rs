@@ -12,6 +12,8 @@ const PARTS: Texts = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 /// A sample for each placeholder that the code fills in. `topic::name` stands for that statement. A key may begin with
 /// `topic.`, and then holds for that topic only.
 const SAMPLES: Texts = &[
+    ("adopt.pending", "true"),
+    ("adopt.states", "status"),
     ("append", "outbox_append"),
     ("applies", "{retryable} and {published_within}"),
     ("behind", "sequence::behind"),

@@ -1,5 +1,6 @@
 //! `docs/sources.md`: rows of an application's own table become events.
 
+mod adopt;
 mod concurrency;
 mod events;
 mod stuck;

@@ -1,0 +1,119 @@
+//! `outboxd adopt`, and the recipes of `docs/migrating.md`.
+
+use crate::harness::{Output, Proc, Servers};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+/// A database without an outbox, and a queue, which `QUEUE` in the SQL stands for.
+fn application(sql: &str) -> (World, String) {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    let queue = world.queue();
+    world.client.batch_execute(&sql.replace("QUEUE", &queue)).unwrap();
+    (world, queue)
+}
+
+/// As a role that can change nothing.
+fn adopt(world: &World, table: &str) -> Output {
+    let url = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
+    Proc::run(OUTBOXD, &["adopt", table], &[("DATABASE_URL", &url)], DEADLINE)
+}
+
+/// The payloads that arrive with this configuration.
+fn relayed(world: &World, queue: &str, configuration: &str) -> Vec<String> {
+    world.configure(configuration);
+    for command in ["init", "check", "once", "once"] {
+        let output = world.outboxd(&[command, "--config", world.config_path()]);
+        assert_eq!(output.code, Some(0), "{configuration}{output:?}");
+    }
+    world.broker.drain_ready(queue).iter().map(|it| it.text().to_owned()).collect()
+}
+
+#[test]
+fn the_printed_configuration_sends_only_the_pending_rows() {
+    let (world, queue) = application(
+        r#"create domain moment as timestamp;
+        create table "it's ""Odd""" ("Id" uuid default gen_random_uuid(), "Type" text default 'QUEUE', "Content" json,
+            "OccurredOnUtc" timestamp default '2020-01-01', "ProcessedOnUtc" moment, "Error" text,
+            primary key ("OccurredOnUtc", "Id")) partition by range ("OccurredOnUtc");
+        create table rest partition of "it's ""Odd""" default;
+        insert into rest ("Content", "ProcessedOnUtc") values ('1', now()), ('2', null)"#,
+    );
+    let output = adopt(&world, r#""it's ""Odd""""#);
+    for line in ["min_age = \"0s\"", "event_id = '\"Id\"'"] {
+        assert!(output.stdout.contains(line), "{output:?}");
+    }
+    for words in [": 1 row would be sent", "not used: \"Error\"\n", "outboxd init --config"] {
+        assert!(output.stderr.contains(words), "{output:?}");
+    }
+    assert_eq!(relayed(&world, &queue, &output.stdout), ["2"]);
+}
+
+#[test]
+fn statuses_are_counted_and_each_recipe_completes_the_file() {
+    let (mut world, queue) = application(
+        "create table outbox (payload text, status text, state int, published bool, sent_at timestamptz,
+            type text default 'QUEUE', attempts int default 0, send_at timestamptz default now());
+        insert into outbox values ('', 'NEW', 0), ('', 'NEW', 0), ('', 'SENT', 2)",
+    );
+    let output = adopt(&world, "outbox");
+    assert!(
+        output.stderr.contains(" 2 with (status, state, published, sent_at is null) = (NEW, 0, null, true)"),
+        "{output:?}"
+    );
+    world.configure(&output.stdout);
+    assert!(world.once(&[], 78).stderr.contains("pending of source 1"));
+
+    let (_, recipes) = include_str!("../../../docs/migrating.md").split_once("| `done` |\n").unwrap();
+    for recipe in recipes.lines().skip(1).take_while(|it| !it.is_empty()) {
+        let cells = Vec::from_iter(recipe.split('`'));
+        world.client.batch_execute("truncate outbox; insert into outbox values ('new', 'NEW', 0)").unwrap();
+        let filled = format!("{}pending = {:?}\ndone = {:?}", output.stdout, cells[1], cells[3]);
+        assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
+    }
+}
+
+#[test]
+fn init_and_check_point_to_adopt_which_avoids_the_taken_name() {
+    let (world, queue) = application(
+        "create table event_outbox (id serial primary key, topic text, body bytea, sent bool not null default false);
+        insert into event_outbox (topic, body) values ('QUEUE', 'x')",
+    );
+    assert!(world.outboxd(&["init"]).stderr.contains("outboxd adopt event_outbox"));
+    assert!(world.outboxd(&["check"]).stdout.contains("outboxd adopt event_outbox"));
+    assert_eq!(relayed(&world, &queue, &adopt(&world, "event_outbox").stdout), ["x"]);
+}
+
+#[test]
+fn tenants_are_counted_together_and_named_in_their_events() {
+    let (mut world, queue) = application(
+        r#"create schema tenant_0; create schema tenant_a; create schema tenant_b;
+        create table tenant_a.outbox (type text, payload text, aggregate_id int, headers json, sent bool);
+        create table tenant_b.outbox (like tenant_a.outbox);
+        insert into tenant_a.outbox values ('QUEUE', 'x', 7, null);
+        insert into tenant_b.outbox values ('QUEUE', 'x', 7, '{"h": 1}')"#,
+    );
+    let output = adopt(&world, "tenant_*.outbox");
+    assert!(output.stderr.contains("2 rows would be sent from 2 tables"), "{output:?}");
+    assert_eq!(relayed(&world, &queue, &output.stdout), ["x", "x"]);
+    let rows =
+        world.client.query("select concat(ordering_key, headers) from event_outbox order by 1", &[]).unwrap();
+    let expected = [r#"tenant_a/7{"tenant": "tenant_a"}"#, r#"tenant_b/7{"h": 1, "tenant": "tenant_b"}"#];
+    assert_eq!(Vec::from_iter(rows.iter().map(|it| it.get::<_, &str>(0))), expected);
+}
+
+#[test]
+fn a_wrong_name_gets_a_suggestion_and_hidden_rows_no_count() {
+    let (world, _) = application(
+        r#"create table "Outbox" (sent bool); alter table "Outbox" enable row level security;
+        create view seen as table "Outbox""#,
+    );
+    for name in ["outbox", "seen", "none_*.Outbox"] {
+        let output = adopt(&world, name);
+        assert_eq!((output.code, &*output.stdout), (Some(78), ""));
+        assert!(output.stderr.contains("did you mean public.Outbox?"), "{output:?}");
+    }
+    let output = adopt(&world, "Outbox");
+    assert!(
+        output.stderr.contains("not known how many") && output.stderr.contains("row-level"),
+        "{output:?}"
+    );
+}
