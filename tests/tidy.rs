@@ -132,6 +132,7 @@ fn nothing_is_decided_by_words_in_a_text() {
         // What people type.
         "settings/",
         "connection_string.rs",
+        "cli/installed.rs",
         "cli/settings.rs",
         // What the clients and servers report only as text.
         "outbox/connect/failure.rs",

@@ -50,7 +50,11 @@ pub(super) fn denied(path: &Path) -> Problem {
     };
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
     // What follows a flag for a password is secret too.
-    let mut words: Vec<_> = arguments.iter().take_while(|it| !may_be_secret(it)).map(|it| word(it)).collect();
+    let mut words: Vec<_> = arguments
+        .iter()
+        .take_while(|it| !may_be_secret(it) && !it.contains("password"))
+        .map(|it| word(it))
+        .collect();
     if words.len() < arguments.len() {
         words.push("...".into());
     }
