@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             }
             let _ = tell.send(event.event_id.clone());
         }
-        Happening::TroubleBegan(error) => println!("trouble: {error}"),
+        Happening::TroubleBegan(error) => println!("outage: {error}"),
         Happening::TroubleEnded => println!("all is well again"),
         _ => {}
     });
@@ -51,7 +51,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let event_id =
             outboxd::append(&mut tx, &NewEvent::new("note.written").payload(json!({ "text": line? })))?;
         tx.commit()?;
-        // Without a nudge the event would wait for the next beat.
+        // Without a nudge the event would wait for the next poll.
         handle.nudge();
         // This only keeps each result next to its input. A host need not wait.
         while told.recv_timeout(Duration::from_secs(5)).is_ok_and(|it| it != event_id) {}

@@ -1,6 +1,6 @@
 # Alerts for Prometheus: what is worth waking someone for (severity: page), and what may wait until morning (ticket).
-# The metrics are listed in docs/monitoring.md. Each alert says where to look first. A relay that runs tells its beat,
-# and gets the time of two beats more. Runs of cron do not: where they are more than some minutes apart, raise the limits
+# The metrics are listed in docs/monitoring.md. Each alert says where to look first. A relay that runs reports its interval,
+# and gets the time of two polls more. Runs of cron do not: where they are more than some minutes apart, raise the limits
 # of OutboxdLagging, OutboxdRefused and OutboxdNoSuccess above that.
 groups:
   - name: outboxd
@@ -11,7 +11,7 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "No outboxd is seen"
+          summary: "outboxd is down or not scraped"
           description: "None runs, or none is scraped: events may be sent by nobody. See: systemctl status outboxd"
 
       - alert: OutboxdLagging
@@ -44,8 +44,8 @@ groups:
         labels:
           severity: page
         annotations:
-          summary: "outboxd has not got through for {{ $value | humanizeDuration }}"
-          description: "No tick of run, or no run of once, ended without trouble. See: outboxd status, and its log"
+          summary: "outboxd has had no successful poll for {{ $value | humanizeDuration }}"
+          description: "No poll of run, or no run of once, ended without an error. See: outboxd status, and its log"
 
       - alert: OutboxdServerDown
         expr: outboxd_up == 0
@@ -80,7 +80,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $value }} dead events wait for a person"
-          description: "Mend the cause, then: outboxd retry --status dead; or give them up: outboxd skip --status dead"
+          description: "Fix the cause, then: outboxd retry --status dead; or give them up: outboxd skip --status dead"
 
       - alert: OutboxdNotWritten
         expr: >-
@@ -90,7 +90,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The table refuses to hold what became of {{ $value }} events"
+          summary: "The table refuses the status update of {{ $value }} events"
           description: "They may be sent again. See the log for the reason, and the table's triggers: outboxd check"
 
       - alert: OutboxdEventsGone
@@ -133,7 +133,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The last run of outboxd once met trouble"
+          summary: "The last run of outboxd once failed"
           description: "See the mail of cron, or: outboxd status"
 
       # The next two need `outboxd audit --metrics-file`, at least every hour: see docs/audit.md.

@@ -151,7 +151,7 @@ impl Demo {
         title("7. What the billing service receives");
         self.receive(&first);
 
-        title("8. One more order while the relay runs: its event leaves at the next beat");
+        title("8. One more order while the relay runs: its event is published at the next poll");
         let second = self.order(3, "commit");
         relay.show_until(" published=1");
         println!();

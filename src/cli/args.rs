@@ -127,7 +127,7 @@ pub(crate) fn command() -> Command {
                 .global(true)
                 .help("read settings from this TOML file [OUTBOXD_CONFIG]"),
         )
-        .arg(verbose.help("log ticks and retries, too; wins over RUST_LOG"))
+        .arg(verbose.help("also log polls and retries; overrides RUST_LOG"))
         .args(SETTINGS.iter().filter(|it| it.group == Group::Log).map(|it| flag(it).global(true)))
         .subcommands([
             init(),
@@ -154,8 +154,8 @@ fn init() -> Command {
     settings(Command::new("init"), &["database_url", "table", "open_timeout"])
         .about("Create the outbox table, or bring it up to date")
         .arg(switch("print", "print the SQL, change nothing"))
-        .arg(switch("inbox", "the table of a consumer instead, event_inbox").conflicts_with("notify"))
-        .arg(switch("notify", "also the trigger that tells a relay with --listen of commits"))
+        .arg(switch("inbox", "create a consumer's inbox table instead, event_inbox").conflicts_with("notify"))
+        .arg(switch("notify", "also create the NOTIFY trigger for --listen"))
         .after_help(examples("outboxd init --print | psql", "outboxd init --table app.event_outbox"))
 }
 
@@ -170,7 +170,7 @@ fn adopt() -> Command {
 }
 
 fn run() -> Command {
-    settings(Command::new("run"), &all()).about("Relay at a fixed rate until SIGTERM or SIGINT").after_help(
+    settings(Command::new("run"), &all()).about("Poll and publish until SIGTERM or SIGINT").after_help(
         examples("outboxd run --config /etc/outboxd.toml", "outboxd run --interval 5s --min-age 0s"),
     )
 }
@@ -179,7 +179,7 @@ fn once_command() -> Command {
     let mut names = all();
     names.retain(|name| !["interval", "listen", "listen_url", "metrics_addr"].contains(name));
     once::flags(settings(Command::new("once"), &names))
-        .about("Relay everything that is due, then end: for cron")
+        .about("Publish all due events, then exit: for cron")
         .after_help(examples(
             "outboxd once --config /etc/outboxd.toml",
             "outboxd once --max-duration 50s --json",
@@ -200,7 +200,7 @@ fn status() -> Command {
         "on_dead",
     ];
     settings(Command::new("status"), &names)
-        .about("Say what the outbox holds and whether both servers are there")
+        .about("Show the backlog, and whether both servers are reachable")
         .arg(switch("json", "print JSON"))
         .after_help(examples("outboxd status", "outboxd status --json --config /etc/outboxd.toml"))
 }

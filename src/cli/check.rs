@@ -13,7 +13,7 @@ use crate::finding::{Finding, State};
 /// Its command line.
 pub(super) fn command() -> Command {
     settings(Command::new("check"), &all())
-        .about("Say what could keep events from being sent, and what to do about it; send nothing")
+        .about("Check settings, servers, privileges and routes, and suggest fixes; send nothing")
         .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("print JSON"))
         .after_help(examples("outboxd check", "outboxd check --json --config /etc/outboxd.toml"))
 }

@@ -68,22 +68,19 @@ pub(super) fn command() -> Command {
         .arg(switch("raw", "take the payload as it is, even if it is not JSON"))
         .arg(
             valued("event_ordering_key", "ordering-key", "KEY")
-                .help("events with one key leave in order; routing keys can name it"),
+                .help("events with one key are published in order; routing keys can name it"),
         )
         .arg(
             switch("ordered", "wait for the key's lock, as outbox_append_ordered does")
                 .requires("event_ordering_key"),
         )
         .arg(valued("event_headers", "headers", "JSON").help("an object: the message's headers"))
-        .arg(valued("event_exchange", "exchange", "NAME").help("where it goes, whatever the routes say"))
-        .arg(
-            valued("event_routing_key", "routing-key", "KEY")
-                .help("its routing key, whatever the routes say"),
-        )
+        .arg(valued("event_exchange", "exchange", "NAME").help("its exchange; overrides the routes"))
+        .arg(valued("event_routing_key", "routing-key", "KEY").help("its routing key; overrides the routes"))
         .arg(time("event_expires_in", "expires-in").help("it expires if it is not sent by then"))
         .arg(time("event_delay", "delay").help("it is not due before then"))
         .next_help_heading("Message")
-        .arg(valued(CONTENT_TYPE, "content-type", "TYPE").help("its media type, whatever the routes say"))
+        .arg(valued(CONTENT_TYPE, "content-type", "TYPE").help("its media type; overrides the routes"))
         .arg(
             valued(CONTENT_ENCODING, "content-encoding", "NAME")
                 .help("how you have encoded the payload, such as gzip"),

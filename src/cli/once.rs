@@ -48,7 +48,7 @@ pub(super) fn flags(command: Command) -> Command {
     let events = valued(MAX_EVENTS, "max-events", "N").value_parser(value_parser!(u64).range(1..));
     command
         .arg(time.help("claim nothing once this time is over"))
-        .arg(events.help("claim at most so many events"))
+        .arg(events.help("claim at most N events"))
         .arg(switch("json", "print the summary as JSON"))
         .arg(preview::flag().conflicts_with_all([MAX_DURATION, MAX_EVENTS, "json"]))
 }

@@ -55,7 +55,7 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
                 now = once::nothing_due(&backlog, min_age).as_str();
-                "waiting: an event is sent at the first beat after it is min_age old"
+                "waiting: an event is sent at the first poll after it is min_age old"
             );
         };
         // Counting a large table must not hold the relay up. Without a thread the line is left out.

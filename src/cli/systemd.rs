@@ -129,13 +129,13 @@ impl Notifier {
 
     fn trouble(&mut self, error: &Error) {
         self.in_trouble = true;
-        self.tell(format!("in trouble: {error}"));
+        self.tell(format!("outage: {error}"));
     }
 
     fn ticked(&mut self, tally: &Tally) {
         let was_in_trouble = std::mem::take(&mut self.in_trouble);
         if was_in_trouble || self.status_at.elapsed() >= STATUS_EVERY {
-            self.tell(format!("{} published since the start; last tick: {tally}", self.published));
+            self.tell(format!("{} published since the start; last poll: {tally}", self.published));
         }
     }
 

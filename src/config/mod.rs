@@ -40,7 +40,7 @@ pub struct Config {
     pub routing: Routing,
     /// What a refusal leads to.
     pub retry: Retry,
-    /// The beat of the fixed rate.
+    /// The poll interval.
     pub interval: Duration,
     /// The longest time from the first SIGTERM to the end.
     pub grace: Duration,

@@ -72,9 +72,9 @@ fn nodes(Survey { usable, failed, .. }: &Survey) -> Vec<Finding> {
     if usable.len() + failed.len() < 2 {
         return Vec::new();
     }
-    let good = usable
-        .iter()
-        .map(|it| Finding::ok("broker_node", format!("{} lets us in, cluster {:?}", it.node, it.cluster)));
+    let good = usable.iter().map(|it| {
+        Finding::ok("broker_node", format!("{} accepts the login, cluster {:?}", it.node, it.cluster))
+    });
     let bad = failed.iter().map(|(node, error)| {
         let remedy = error.remedy().unwrap_or("see that node's log; the relay uses the others meanwhile");
         Finding::warning("broker_node", format!("{node} {}", error.what()), remedy)
@@ -142,7 +142,7 @@ fn reached(url: &str, took: Duration) -> Finding {
     let who = user.map_or("by its certificate".into(), |user| format!("as {user}"));
     let how = if is_encrypted { "over TLS" } else { "without TLS" };
     let address = publisher::describe_url(url);
-    Finding::ok("broker", format!("{address} lets us in {who}, {how}, after {}", text::duration(took)))
+    Finding::ok("broker", format!("{address} accepts the login {who}, {how}, after {}", text::duration(took)))
 }
 
 fn version(broker: &BrokerInfo) -> Finding {

@@ -22,10 +22,10 @@ pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Find
         Err(error) => return vec![Finding::of("notify", &error)],
     };
     let trigger = match told {
-        true => Finding::ok("trigger", "tells of each statement that writes events"),
+        true => Finding::ok("trigger", "sends a NOTIFY for each statement that writes events"),
         false => Finding::warning(
             "trigger",
-            "the table has no trigger that tells of commits: events wait for the next poll, unless their writer tells",
+            "the table has no NOTIFY trigger: events wait for the next poll, unless their writer notifies",
             format!("make it with: {}", shell::outboxd("init --notify", &database.table)),
         ),
     };

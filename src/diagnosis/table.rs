@@ -188,7 +188,7 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
     let mut findings: Vec<_> = found.rows.iter().take(NAMED_MAX).map(named).collect();
     if found.rows.len() > NAMED_MAX {
         let text = format!("at least {} more rows cannot be read", found.rows.len() - NAMED_MAX);
-        findings.push(Finding::warning("rows", text, "mend those above, then check again"));
+        findings.push(Finding::warning("rows", text, "fix those above, then check again"));
     } else if found.is_partial {
         findings
             .push(Finding::ok("rows", "there was only time to read the oldest unfinished and dead events"));

@@ -164,7 +164,7 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         // It is the application's role here, and not the relay's.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(
-            "grant the role insert on the table and execute on its function; see \"Rights\" in docs/deploy.md",
+            "grant the role insert on the table and execute on its function; see \"Privileges\" in docs/deploy.md",
         ),
         _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
             error_of.with_remedy("is the transaction read-only, or the server a standby?")

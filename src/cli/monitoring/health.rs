@@ -31,7 +31,7 @@ pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) ->
 pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String> {
     let errors = numbers.errors("table").chain(numbers.errors("sources")).map(Finding::to_string);
     let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
-    reason.or_else(|| numbers.last_tick.is_none().then(|| "the first tick has not ended".into()))
+    reason.or_else(|| numbers.last_tick.is_none().then(|| "the first poll has not ended".into()))
 }
 
 /// A server that is not usable explains a failed poll.
@@ -94,7 +94,7 @@ mod tests {
     fn readiness_needs_a_tick_and_both_servers() {
         let mut numbers = Numbers::new();
         let unreadiness = |it: &Numbers| unreadiness(it, &TableName::parse("t").unwrap());
-        assert_eq!(unreadiness(&numbers).as_deref(), Some("the first tick has not ended"));
+        assert_eq!(unreadiness(&numbers).as_deref(), Some("the first poll has not ended"));
         numbers.last_tick = Some(SystemTime::now());
         assert_eq!(unreadiness(&numbers), None);
         numbers.trouble = Some("the table is missing".into());

@@ -88,7 +88,7 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     log::info!("metrics, health and the status page are at http://{bound}/");
     if !bound.ip().is_loopback() {
         log::warn!(
-            "metrics_addr {bound} is open to others: whoever reaches it can read everything that is shown"
+            "metrics_addr {bound} is open to others: anyone who reaches it can read everything that is shown"
         );
     }
     Ok(listener)

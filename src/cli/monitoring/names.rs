@@ -22,14 +22,13 @@ const fn histogram(name: &'static str, help: &'static str) -> Metric {
 
 pub(super) const BUILD_INFO: Metric = gauge("outboxd_build_info", "Always 1; the version and its features.");
 
-pub(super) const INTERVAL: Metric =
-    gauge("outboxd_interval_seconds", "The beat of the fixed rate, as it is set.");
+pub(super) const INTERVAL: Metric = gauge("outboxd_interval_seconds", "The configured poll interval.");
 
-pub(super) const TICKS: Metric = counter("outboxd_ticks_total", "Ticks, by how they ended.");
-pub(super) const TICK_DURATION: Metric = histogram("outboxd_tick_duration_seconds", "How long a tick took.");
+pub(super) const TICKS: Metric = counter("outboxd_ticks_total", "Polls, by result.");
+pub(super) const TICK_DURATION: Metric = histogram("outboxd_tick_duration_seconds", "Duration of a poll.");
 pub(super) const LAST_SUCCESS: Metric = gauge(
     "outboxd_last_success_timestamp_seconds",
-    "When a tick, or a run of once, last met no trouble with a server.",
+    "When a poll, or a run of once, last ended without a server error.",
 );
 
 pub(super) const CLAIMED: Metric =
@@ -79,8 +78,7 @@ pub(super) const BROKER_BLOCKED: Metric =
     gauge("outboxd_broker_blocked", "Whether the broker blocks publishers (a memory or disk alarm).");
 pub(super) const RECONNECTS: Metric =
     counter("outboxd_reconnects_total", "How often a server was usable again after it had not been.");
-pub(super) const WAKEUPS: Metric =
-    counter("outboxd_wakeups_total", "How often a commit that was heard ended the wait for the next beat.");
+pub(super) const WAKEUPS: Metric = counter("outboxd_wakeups_total", "Polls that a NOTIFY started early.");
 
 pub(super) const EVENTS: Metric =
     gauge("outboxd_events", "Unfinished and dead events in the table, by status.");
@@ -108,7 +106,7 @@ pub(super) const RUN_TIMESTAMP: Metric =
 pub(super) const RUN_DURATION: Metric =
     gauge("outboxd_last_run_duration_seconds", "How long the last run of once took.");
 pub(super) const RUN_SUCCESS: Metric =
-    gauge("outboxd_last_run_success", "Whether the last run of once met no trouble with a server.");
+    gauge("outboxd_last_run_success", "Whether the last run of once ended without a server error.");
 pub(super) const RUN_EXIT_CODE: Metric =
     gauge("outboxd_last_run_exit_code", "The exit code of the last run of once.");
 pub(super) const RUN_EVENTS: Metric =

@@ -69,7 +69,7 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     if findings.is_empty() {
         findings.push(Finding::ok(
             "relay",
-            numbers.last_tick.map_or("the first tick has not ended yet", |_| "all is well"),
+            numbers.last_tick.map_or("the first poll has not ended yet", |_| "all is well"),
         ));
     }
     // Control characters show as their escapes, which hold nothing that HTML reads.

@@ -50,7 +50,7 @@ pub(super) fn command() -> Command {
                 .help_heading("Which events")
                 .help("with this routing key, * and # stand for anything; may be repeated"),
         )
-        .mut_arg("filter_limit", |arg| arg.help("stop after so many missing events"))
+        .mut_arg("filter_limit", |arg| arg.help("stop after N missing events"))
         .after_help(examples(
             "outboxd audit --consumer billing --type 'order.*' --since 1d",
             "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",

@@ -38,14 +38,14 @@ fn some_flags(command: Command, is_wanted: impl Fn(&str) -> bool) -> Command {
         flag("filter_key", "key", "KEY").help("with this ordering key"),
         many(flag("filter_status", "status", "STATUS").value_parser(status).value_delimiter(','))
             .help("with this status, or one of several: dead,failed"),
-        time("filter_older_than", "older-than").help("created at least so long ago"),
-        time("filter_newer_than", "newer-than").help("created at most so long ago"),
+        time("filter_older_than", "older-than").help("created at least this long ago"),
+        time("filter_newer_than", "newer-than").help("created at most this long ago"),
         moment("filter_since", "since").help("published then or later: so long ago, or 2026-01-31T12:00:00Z"),
         moment("filter_until", "until").help("published then or earlier"),
         flag("filter_error", "error", "TEXT").help("whose last error contains this text"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
-            .help("at most so many"),
+            .help("at most N events"),
     ];
     command.args(all.into_iter().filter(|arg| is_wanted(arg.get_id().as_str())))
 }
@@ -55,7 +55,7 @@ pub(super) fn json() -> Arg {
 }
 
 pub(super) fn after() -> Arg {
-    valued("after", "after", "ID").value_parser(row).help("go on after this row id")
+    valued("after", "after", "ID").value_parser(row).help("continue after this row id")
 }
 
 pub(super) fn rate() -> Arg {
@@ -63,7 +63,7 @@ pub(super) fn rate() -> Arg {
 }
 
 pub(super) fn all() -> Arg {
-    switch("all", "yes, all of them: needed when nothing else says which").help_heading("Which events")
+    switch("all", "all events; required if no filter is given").help_heading("Which events")
 }
 
 /// Replaces the names that were typed by their rows. Returns an error text for each name that no event has.

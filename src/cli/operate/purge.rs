@@ -19,7 +19,7 @@ pub(super) fn command() -> Command {
     )
     .about("Delete finished events: published, expired and skipped ones, dead ones only by --status dead");
     let command = filter::flags(command, &["filter_older_than"])
-        .mut_arg("filter_older_than", |arg| arg.help("finished at least so long ago"));
+        .mut_arg("filter_older_than", |arg| arg.help("finished at least this long ago"));
     change::flags(command).after_help(examples(
         "outboxd purge --older-than 30d",
         "outboxd purge --older-than 90d --status dead --limit 10000 --dry-run",

@@ -30,12 +30,12 @@ pub(super) fn command() -> Command {
     let command = flags::settings(Command::new("replay"), &[servers, sending].concat())
         .about("Send published events again, to one queue alone")
         .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
-        .arg(filter::rate().help("at most so many events a second"))
+        .arg(filter::rate().help("rate limit, in events per second"))
         .arg(switch("allow-nonempty", "begin although the queue holds messages"))
         .arg(switch("no-deadline", "send them without their deadline, even if it has passed"))
         .arg(switch("restart", "begin again, not where an interrupted run ended"))
         .arg(switch("dry-run", "send nothing, say what would be sent"))
-        .arg(switch("print-schema", "print the SQL of the bookmarks' table").conflicts_with("to"))
+        .arg(switch("print-schema", "print the SQL of the checkpoint table").conflicts_with("to"))
         .arg(filter::json());
     let ids = valued("ids", "ids", "FILE").value_parser(value_parser!(PathBuf)).conflicts_with("filter_id");
     filter::of_published(command, "filter_id")

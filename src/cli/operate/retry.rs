@@ -21,7 +21,7 @@ pub(super) fn command() -> Command {
         .about("Make events due again: dead ones and those that back off, or as --status says");
     let command = filter::flags(command, &filter::TIMES)
         .arg(filter::all())
-        .arg(filter::rate().help("spread them, so many events a second"))
+        .arg(filter::rate().help("rate limit, in events per second"))
         .arg(
             valued("retry_expires_in", "expires-in", "TIME")
                 .value_parser(filter::duration)

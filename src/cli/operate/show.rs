@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
         "routing_key",
     ];
     settings(Command::new("show"), &names)
-        .about("Say everything about one event, and why it is or is not due now")
+        .about("Show one event, and why it is or is not due now")
         // Or it would take the event for its value.
         .mut_arg("listen", |it| it.require_equals(true))
         .arg(

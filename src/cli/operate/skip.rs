@@ -14,7 +14,7 @@ use crate::cli::print;
 pub(super) fn command() -> Command {
     let command =
         settings(Command::new("skip"), &["database_url", "table", "time_zone", "open_timeout", "on_dead"])
-            .about("Give unfinished events up: they are never sent");
+            .about("Skip unfinished events: they are never sent");
     let command = filter::flags(command, &["filter_older_than", "filter_newer_than"])
         .arg(filter::all())
         .arg(

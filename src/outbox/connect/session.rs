@@ -67,7 +67,7 @@ impl Opening {
         database: &Database,
         started: Instant,
     ) -> Result<DatabaseSession> {
-        let what = format!("opening a session on database {address}");
+        let what = format!("connecting to database {address}");
         let (mut failures, mut passed_over) = (Vec::new(), Vec::new());
         let count = address.places.len();
         for (n, place) in address.places.iter().enumerate() {

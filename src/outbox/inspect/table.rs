@@ -96,7 +96,7 @@ impl Inspector {
     /// Like [`Inspector::grants`], with the name of the right that each statement in `missing` gives.
     pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<(Grants, Vec<String>)>> {
         let (table, role) = (self.database.table.clone(), role.to_owned());
-        self.ask("looking at the role's rights", move |client| {
+        self.ask("looking at the role's privileges", move |client| {
             let (read, written) = (shape::column_names(), WRITTEN);
             let rows = client.rows(
                 sql::inspect::PRIVILEGES,

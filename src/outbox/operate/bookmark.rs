@@ -14,7 +14,7 @@ use crate::outbox::connect::session::{DatabaseSession, Opening};
 use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_replays, quoted_table, schema, values};
 use crate::shell;
 
-const WHAT: &str = "keeping the replay's bookmark";
+const WHAT: &str = "keeping the replay's checkpoint";
 const LOCKING: &str = "holding the replay's lock";
 
 /// Which replay a bookmark belongs to.
@@ -83,7 +83,7 @@ impl Outbox {
         Ok(is_ours.then_some(QueueLock(session)))
     }
 
-    /// Whether the bookmarks' table exists. Fails if the role may not use it.
+    /// Whether the checkpoint table exists. Fails if the role may not use it.
     fn has_bookmarks(&mut self) -> Result<bool> {
         let table = quoted_replays(self.table());
         let parameters = values![table = table.clone()];
@@ -98,10 +98,10 @@ impl Outbox {
         }
     }
 
-    /// Creates the bookmarks' table if it is missing.
+    /// Creates the checkpoint table if it is missing.
     pub(crate) fn prepare_bookmarks(&mut self) -> Result<()> {
         if !self.has_bookmarks()? {
-            let create = Query::new("creating the table for bookmarks", schema!("0011_replays"), values![]);
+            let create = Query::new("creating the checkpoint table", schema!("0011_replays"), values![]);
             create.writing().after(sql::replay::TABLE_LOCK).rows(self).map_err(|error| {
                 match error.kind() {
                     Kind::Denied(_) => {

@@ -11,7 +11,7 @@ use crate::text;
 /// What keeps an event from being sent now, if anything does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Standing {
-    /// Nothing: the next tick takes it.
+    /// Nothing: the next poll takes it.
     Due,
     /// Another session holds its row.
     Sending,
@@ -115,7 +115,7 @@ impl Standing {
     #[doc(hidden)]
     pub fn sentence(&self, at_table: &str) -> String {
         match self {
-            Self::Due => "due now: the next tick takes it, if a relay runs".into(),
+            Self::Due => "due now: the next poll takes it, if a relay runs".into(),
             Self::Sending => "being sent right now: another session holds its row".into(),
             Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
             Self::BackingOff(moment) => format!("not due: backs off after its last attempt, due {moment}"),
@@ -125,7 +125,7 @@ impl Standing {
                 because.sentence(at_table)
             ),
             Self::Ending { status, because } => {
-                format!("not sent any more: {because}; the next tick marks it {status}")
+                format!("not sent any more: {because}; the next poll marks it {status}")
             }
             Self::Dead { id, blocks_key } => {
                 let blocks = if *blocks_key { " and holds its key back" } else { "" };
@@ -179,9 +179,9 @@ mod tests {
             ("WAITING", "young", "younger than min_age, due at T (in 1m 30s)"),
             ("FAILED", "backing_off", "backs off after its last attempt, due at T"),
             ("FAILED", "scheduled", "its available_at is to come"),
-            ("FAILED", "expired", "the next tick marks it EXPIRED"),
-            ("WAITING", "over_max_age", "older than max_age; the next tick marks it EXPIRED"),
-            ("FAILED", "at_limit", "the next tick marks it DEAD"),
+            ("FAILED", "expired", "the next poll marks it EXPIRED"),
+            ("WAITING", "over_max_age", "older than max_age; the next poll marks it EXPIRED"),
+            ("FAILED", "at_limit", "the next poll marks it DEAD"),
             ("DEAD", "due", "dead: fix the cause, then outboxd retry --id row:7 --table t,"),
             ("PUBLISHED", "expired", "finished: PUBLISHED"),
             ("waiting", "due", "none of outboxd's"),

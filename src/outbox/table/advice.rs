@@ -113,7 +113,11 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let what = format!(
         "table {table} holds times without a zone ({columns}), which are read as those of the session's zone {zone}"
     );
-    Ok(Some(Finding::warning("time_zone", what, "set time_zone to the zone of whoever writes them")))
+    Ok(Some(Finding::warning(
+        "time_zone",
+        what,
+        "set time_zone to the zone of the application that writes them",
+    )))
 }
 
 fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {

@@ -200,7 +200,7 @@ impl ListenLoop {
         let channel = self.listener.channel();
         if heard {
             return format!(
-                "the session that listens on {channel} has gone deaf: a NOTIFY from another session did not arrive within \
+                "the session that listens on {channel} gets no notifications: a NOTIFY from another session did not arrive within \
                  {TEST_MAX:?}; listening on a new one"
             );
         }
@@ -232,7 +232,7 @@ impl ListenLoop {
     fn check_trigger(&mut self, has_trigger: bool) {
         if !has_trigger && !self.trigger_checked {
             log::warn!(
-                "listening on {}, but no trigger of the table tells of commits: run {}",
+                "listening on {}, but the table has no NOTIFY trigger: run {}",
                 self.listener.channel(),
                 shell::outboxd("init --notify", self.listener.table())
             );

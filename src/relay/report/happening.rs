@@ -74,7 +74,7 @@ pub enum Happening<'a> {
         /// What became of it.
         contact: Contact<'a>,
     },
-    /// A nudge has ended the wait for the next beat.
+    /// A nudge has ended the wait for the next poll.
     Woken,
     /// The relay goes on, working or waiting. Said at least every second, except while it waits for a server to answer.
     Alive,

@@ -150,10 +150,10 @@ mod tests {
         let began = |error: &str| format!("{BEGAN} error={error}");
         assert_eq!(words(database(), false), [began("refused")]);
         assert_eq!(words(broker(), false), [began("gone")]);
-        assert_eq!(words(database(), false), ["still in trouble error=refused"]);
-        let back = "the broker is usable again after trouble";
-        assert_eq!(words(database(), true), [back, "still in trouble error=refused"]);
-        assert_eq!(words(None, true), ["the database is usable again after trouble"]);
+        assert_eq!(words(database(), false), ["outage continues error=refused"]);
+        let back = "the broker is usable again after an outage";
+        assert_eq!(words(database(), true), [back, "outage continues error=refused"]);
+        assert_eq!(words(None, true), ["the database is usable again after an outage"]);
         assert_eq!(words(None, true), Vec::<String>::new());
     }
 }

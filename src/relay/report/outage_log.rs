@@ -12,7 +12,7 @@ use super::line::Line;
 /// Most reasons that are told of one trouble: some hold a number that grows.
 const REASONS_MAX: usize = 8;
 
-pub(crate) const BEGAN: &str = "trouble began: nothing is claimed and no attempt is spent until that is over";
+pub(crate) const BEGAN: &str = "outage began: nothing is claimed and no attempt is spent until that is over";
 
 /// What was logged of one server. If it comes and goes, each reason is logged once a minute.
 #[derive(Debug, Default)]
@@ -33,8 +33,8 @@ impl OutageLog {
         let is_new = self.reasons.len() < REASONS_MAX && self.reasons.iter().all(|(it, _)| *it != error);
         let (level, words) = match (is_new, self.is_told) {
             (true, false) => (Level::Error, BEGAN),
-            (true, true) => (Level::Warn, "the trouble has another reason now"),
-            (false, _) => (Level::Debug, "still in trouble"),
+            (true, true) => (Level::Warn, "the outage has another reason now"),
+            (false, _) => (Level::Debug, "outage continues"),
         };
         if is_new {
             self.is_told = true;
@@ -52,9 +52,9 @@ impl OutageLog {
 
 fn ended(kind: Kind) -> &'static str {
     match kind.server() {
-        _ if kind == Kind::Internal => "the relay is usable again after trouble",
-        Server::Broker => "the broker is usable again after trouble",
-        Server::Database => "the database is usable again after trouble",
+        _ if kind == Kind::Internal => "the relay is usable again after an outage",
+        Server::Broker => "the broker is usable again after an outage",
+        Server::Database => "the database is usable again after an outage",
     }
 }
 
@@ -73,16 +73,16 @@ mod tests {
         let (mut report, start) = (OutageLog::default(), Instant::now());
         let mut words = |what: &str, after: u32| report.met(&error(what), start + SECOND * after).to_string();
         assert_eq!(words("refused", 0), format!("{BEGAN} error=refused"));
-        assert_eq!(words("refused", 5), "still in trouble error=refused");
-        assert_eq!(words("denied", 10), "the trouble has another reason now error=denied");
+        assert_eq!(words("refused", 5), "outage continues error=refused");
+        assert_eq!(words("denied", 10), "the outage has another reason now error=denied");
         for after in 11..1000 {
             let what = if after % 2 == 0 { "refused" } else { "denied" };
-            assert_eq!(words(what, after), format!("still in trouble error={what}"));
+            assert_eq!(words(what, after), format!("outage continues error={what}"));
         }
         let told = (0..1000).filter(|n| !words(&format!("{n} of them"), 1000).starts_with("still"));
         assert_eq!(told.count(), REASONS_MAX - 2);
         let end = report.ended(&error("denied"), SECOND * 1000).map(|line| line.to_string());
-        assert_eq!(end.as_deref(), Some("the broker is usable again after trouble lasted=\"16m 40s\""));
+        assert_eq!(end.as_deref(), Some("the broker is usable again after an outage lasted=\"16m 40s\""));
     }
 
     #[test]

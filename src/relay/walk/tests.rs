@@ -134,7 +134,7 @@ fn it_goes_on_behind_the_last_row_and_over_the_table_again_at_its_end() {
     walk.took(8, &[], Some(9));
     assert_eq!(walk.look_beside(&[]), walked(9, &[]));
     walk.took(10, &[], None);
-    // What came in meanwhile must not wait for the next beat.
+    // What came in meanwhile must not wait for the next poll.
     assert_eq!(walk.look_beside(&[]), began(4, &[]));
     assert!(!walk.is_over());
     walk.found_nothing();

@@ -133,11 +133,11 @@ fn an_old_snapshot_is_told_with_what_ends_it() {
 fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
     let world = World::new();
     let told = Told::of(&world, &["--listen"]);
-    told.ends(0).is("trigger", "warning", &["no trigger", "outboxd init --notify"]);
+    told.ends(0).is("trigger", "warning", &["no NOTIFY trigger", "outboxd init --notify"]);
     told.is("notify", "ok", &["outboxd_", "was heard after"]);
     let made = Proc::run(OUTBOXD, &["init", "--notify"], &[("DATABASE_URL", &world.database.url)], DEADLINE);
     assert_eq!(made.code, Some(0), "{made:?}");
-    Told::of(&world, &["--listen"]).ends(0).is("trigger", "ok", &["tells"]);
+    Told::of(&world, &["--listen"]).ends(0).is("trigger", "ok", &["NOTIFY"]);
     Told::of(&world, &[]).lacks("trigger").lacks("notify");
 }
 

@@ -100,7 +100,7 @@ fn everything_in_order_is_ok_and_ends_with_0() {
         ("indexes", "all four"),
         ("settle", "no trigger, rule or policy"),
         ("plan", "goes along the index event_outbox_unfinished"),
-        ("broker", "lets us in as guest, without TLS"),
+        ("broker", "accepts the login as guest, without TLS"),
         ("broker_version", &format!("RabbitMQ {rabbit}; outboxd is tested on")),
         ("alarms", "none"),
         ("events", "none is dead"),

@@ -156,7 +156,7 @@ fn an_address_that_is_wrong_or_missing_does_not_hide_the_other_server() {
     ] {
         let told = Told::by(&[], &[variables, &[("AMQP_URL", &world.amqp_url)]].concat());
         told.ends(78).is("configuration", "error", &[words]);
-        told.is("broker", "ok", &["lets us in"]).is("alarms", "ok", &[]).lacks("database");
+        told.is("broker", "ok", &["accepts the login"]).is("alarms", "ok", &[]).lacks("database");
     }
     let told = Told::by(&[], &[("DATABASE_URL", &world.database.url)]);
     told.ends(78).is("configuration", "error", &["amqp_url: missing; give it as --amqp-url or AMQP_URL"]);

@@ -72,7 +72,7 @@ fn a_signal_beside_a_database_that_no_longer_answers_ends_it_with_its_summary() 
     assert_eq!(found, (&true.into(), &serde_json::Value::Null, &69.into(), &true.into()), "{document}");
 }
 
-/// Both servers are well.
+/// Both servers are healthy.
 #[test]
 fn a_trigger_that_takes_long_is_left_at_the_end_of_grace_and_named_as_what_it_may_be() {
     let mut world = World::new();

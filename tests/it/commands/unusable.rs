@@ -41,7 +41,7 @@ fn an_unreachable_database_ends_with_69() {
     let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url)];
     let output = ends(69, &["once"], &environment);
     let last = output.stderr.lines().last().unwrap();
-    assert!(last.starts_with("outboxd: opening a session on database 127.0.0.1:"), "{output:?}");
+    assert!(last.starts_with("outboxd: connecting to database 127.0.0.1:"), "{output:?}");
     assert!(last.contains("Connection refused") && last.contains("(since 20"), "{last}");
     for arguments in [&["init"][..], &["enqueue", "x"], &["status"]] {
         ends(69, arguments, &environment);

@@ -38,7 +38,7 @@ fn a_relay_waits_for_room_and_sends_nothing_twice() {
     world.insert_many(&queue, EVENTS);
     fill(&mut world, "53100");
     let mut relay = world.start(&["--interval", "200ms"]);
-    relay.wait_for_line("still in trouble", DEADLINE);
+    relay.wait_for_line("outage continues", DEADLINE);
     assert_eq!(world.broker.queue_len(&queue) as usize, FIRST_ROWS);
     world.client.batch_execute("drop function fill cascade").unwrap();
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));

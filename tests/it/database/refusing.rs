@@ -68,7 +68,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
         let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
         assert!(line.contains("not this one") && line.contains(&format!("id={bad} ")), "{line}");
         assert!(line.contains("fix that, or the row"), "{line}");
-        assert_eq!(lines(&relay, "trouble"), 0, "{relay}");
+        assert_eq!(lines(&relay, "outage"), 0, "{relay}");
         // What is told is also in the row, if that takes it.
         let noted = world.row(bad).last_error.is_some_and(|it| it.contains("not this one"));
         assert_eq!(noted, refusal == 2, "{:?}", world.row(bad));
@@ -264,7 +264,7 @@ fn a_row_that_fails_as_a_busy_or_absent_server_does_is_no_trouble_with_it() {
         }
         let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
         assert!(line.contains(code) && line.contains(&format!("id={bad} ")), "{line}");
-        assert_eq!(lines(&relay, "trouble"), 0, "{relay}");
+        assert_eq!(lines(&relay, "outage"), 0, "{relay}");
         assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 3, "{relay}");
         world.client.batch_execute(MEND).unwrap();
         published(&mut world, &relay, EVENTS + 1 + 3);

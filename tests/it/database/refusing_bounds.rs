@@ -32,7 +32,7 @@ fn a_trigger_that_hangs_on_a_row_costs_neither_the_claim_nor_the_others() {
         let line = relay.wait_for_line(words, DEADLINE * 2);
         assert!(line.contains(&format!("id={id} ")) && line.contains("57014"), "{line}");
     }
-    assert_eq!(lines(&relay, "did not answer") + lines(&relay, "trouble"), 0, "{relay}");
+    assert_eq!(lines(&relay, "did not answer") + lines(&relay, "outage"), 0, "{relay}");
     assert_eq!(world.arrivals(&queue).len() as i64, MANY + 1, "{relay}");
 }
 
@@ -121,7 +121,7 @@ fn a_rule_that_does_something_instead_is_trouble_and_no_rows_fault() {
         format!("create rule kept as on update to event_outbox where old.id = {id} do instead nothing");
     world.client.batch_execute(&rule).unwrap();
     let mut relay = world.start(&RUN);
-    let line = relay.wait_for_line("trouble", DEADLINE);
+    let line = relay.wait_for_line("outage", DEADLINE);
     assert!(line.contains("0A000") && line.contains("make it a trigger"), "{line}");
     world.insert(&queue, "{}");
     world.client.batch_execute("drop rule kept on event_outbox").unwrap();
@@ -171,7 +171,7 @@ fn a_grant_that_is_missing_is_trouble_and_no_rows_fault() {
         url.set_password(Some("w")).unwrap();
         world.database.url = url.into();
         let mut relay = world.start(&[&RUN[..], &["--batch-rows", "2"]].concat());
-        let line = relay.wait_for_line("trouble", DEADLINE);
+        let line = relay.wait_for_line("outage", DEADLINE);
         assert!(line.contains("42501") && line.contains("outboxd check says which grant it needs"), "{line}");
         world.client.batch_execute(&format!("grant update ({column}) on event_outbox to {role}")).unwrap();
         published(&mut world, &relay, 3);

@@ -74,7 +74,7 @@ fn a_session_at_rest_behind_a_black_hole_is_replaced() {
     database.swallow(Direction::ToServer, true);
     database.swallow(Direction::ToClient, true);
     let line = relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
-    assert!(line.contains("opening a session on database"), "{line}");
+    assert!(line.contains("connecting to database"), "{line}");
     database.heal();
     database.reset();
     goes_on(&mut world, &queue, &relay);

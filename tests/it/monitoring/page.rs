@@ -37,7 +37,7 @@ fn people_see_what_is_wrong_and_what_to_do() {
         response.body.contains("Blocked keys").then_some(response.body)
     });
     for text in [
-        "<title>outboxd: needs a look</title>",
+        "<title>outboxd: warning</title>",
         "1 dead event waits for a person</b><p>Cause: &lt;script&gt;",
         "1 key is blocked by its first event",
         "it's &lt;b&gt;",

@@ -76,7 +76,7 @@ fn a_head_is_skipped_once_and_healthy_events_never() {
         assert_eq!(json(&world, &line)["examples"][0]["id"], head);
         let again = says(&world, &line);
         let why = format!(
-            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: the next tick takes it, if a relay runs\n",
+            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: the next poll takes it, if a relay runs\n",
             followers[0]
         );
         assert_eq!(again, why);

@@ -171,7 +171,7 @@ fn what_a_role_may_not_see_is_not_left_out() {
         &environment,
         crate::world::DEADLINE,
     );
-    assert!(shown.stdout.ends_with("due now: the next tick takes it, if a relay runs\n"), "{shown:?}");
+    assert!(shown.stdout.ends_with("due now: the next poll takes it, if a relay runs\n"), "{shown:?}");
     drop(watcher);
     let sql = format!("drop owned by {role}; drop role {role}");
     world.client.batch_execute(&sql).unwrap();

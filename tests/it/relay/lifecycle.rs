@@ -32,7 +32,7 @@ fn new_events_are_picked_up_at_the_beats_and_not_between() {
     let mut first = None;
     for sent in 1..=EVENTS {
         world.insert(&queue, "{}");
-        // The tick that sent it has ended, so the next event has to wait for the next beat.
+        // The tick that sent it has ended, so the next event has to wait for the next poll.
         wait_until("a tick has sent it", DEADLINE, || {
             let (_, log) = relay.output();
             (log.matches("msg=ticked claimed=1 published=1 ").count() == sent as usize).then_some(())
@@ -190,12 +190,12 @@ fn a_relay_that_starts_before_its_broker_waits_for_it() {
     let mut relay = world.start(&["--interval", "200ms", "-v"]);
     // Three more tries, which are told to those who debug.
     wait_until("it has tried again", DEADLINE, || {
-        (count(&relay, "level=debug msg=\"still in trouble\"") >= 3).then_some(())
+        (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
     });
     assert_eq!(count(&relay, "level=error "), 1, "{relay}");
     assert_eq!(
         count(&relay, "connecting to broker"),
-        count(&relay, "level=debug msg=\"still in trouble\"") + 1,
+        count(&relay, "level=debug msg=\"outage continues\"") + 1,
         "{relay}"
     );
     assert_eq!(event_ids(&mut world, "last_retried_at is not null or status <> 'WAITING'"), BTreeSet::new());
@@ -215,7 +215,7 @@ fn a_relay_that_starts_before_its_database_waits_for_it() {
     server.stop();
     let mut relay = world.start(&["--interval", "200ms", "-v"]);
     wait_until("it has tried again", DEADLINE, || {
-        (count(&relay, "level=debug msg=\"still in trouble\"") >= 3).then_some(())
+        (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
     });
     assert_eq!(count(&relay, "level=error "), 1, "{relay}");
     server.restart();
@@ -234,7 +234,7 @@ fn a_relay_that_starts_before_its_table_waits_for_it() {
         relay.wait_for_line("table event_outbox does not exist: create it with: outboxd init", DEADLINE);
     assert!(line.contains("level=error "), "{line}");
     wait_until("it has tried again", DEADLINE, || {
-        (count(&relay, "level=debug msg=\"still in trouble\"") >= 3).then_some(())
+        (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
     });
     assert_eq!(count(&relay, "level=error "), 1, "{relay}");
     init(&world.database.url);

@@ -7,9 +7,9 @@ use crate::finding::{Finding, State};
 /// What a browser's tab shows.
 pub(super) fn title(findings: &[Finding]) -> &'static str {
     match findings {
-        [Finding { state: State::Ok, .. }] => "outboxd: well",
-        _ if findings.iter().any(Finding::is_error) => "outboxd: trouble",
-        _ => "outboxd: needs a look",
+        [Finding { state: State::Ok, .. }] => "outboxd: healthy",
+        _ if findings.iter().any(Finding::is_error) => "outboxd: error",
+        _ => "outboxd: warning",
     }
 }
 

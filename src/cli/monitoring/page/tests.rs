@@ -62,13 +62,17 @@ fn numbers() -> Numbers {
 #[test]
 fn a_relay_that_is_well_says_so() {
     let page = html(&deployment(), &numbers());
-    for text in
-        ["All is well", "<title>outboxd: well</title>", "db:5432/app", "mq:5672/shop", "None since the start"]
-    {
+    for text in [
+        "All is well",
+        "<title>outboxd: healthy</title>",
+        "db:5432/app",
+        "mq:5672/shop",
+        "None since the start",
+    ] {
         assert!(page.contains(text), "{text:?} in {page}");
     }
     assert!(!page.contains("hunter2"));
-    assert!(html(&deployment(), &Numbers::new()).contains("The first tick has not ended yet"));
+    assert!(html(&deployment(), &Numbers::new()).contains("The first poll has not ended yet"));
 }
 
 /// What it shows is old then, however well it looks.
@@ -76,7 +80,7 @@ fn a_relay_that_is_well_says_so() {
 fn a_relay_that_is_stuck_is_not_called_well() {
     let deployment = Deployment { silence_max: Duration::ZERO, ..deployment() };
     let page = html(&deployment, &numbers());
-    for text in ["<title>outboxd: trouble</title>", "The relay is stuck", "no sign of life for 0 s"] {
+    for text in ["<title>outboxd: error</title>", "The relay is stuck", "no sign of life for 0 s"] {
         assert!(page.contains(text), "{text:?} in {page}");
     }
     assert!(!page.contains("All is well"), "{page}");
@@ -93,7 +97,7 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
     (numbers.unmarked, numbers.not_marked) = (2, Some("a trigger refuses".into()));
     let page = html(&deployment(), &numbers);
     for text in [
-        "<title>outboxd: trouble</title>",
+        "<title>outboxd: error</title>",
         "The broker blocks publishers",
         "rabbitmq-diagnostics alarms",
         "The database is not usable",
@@ -165,7 +169,7 @@ fn a_queue_that_is_full_is_not_called_well() {
     let settlement =
         Settlement::Failed { fail_count: 1, backoff: Duration::ZERO, reason: "the queue is full".into() };
     numbers.record(Happening::Decided { event: &Event::new(1, "01", "t"), settlement: &settlement });
-    for (age, title) in [(20, "needs a look"), (400, "trouble")] {
+    for (age, title) in [(20, "warning"), (400, "error")] {
         let oldest_refused = Some(Duration::from_secs(age));
         let backlog = Some(Backlog { backing_off: 20, oldest_refused, ..Backlog::default() });
         numbers.figures = Some(Figures {

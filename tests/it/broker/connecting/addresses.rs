@@ -128,7 +128,7 @@ fn each_address_of_a_name_is_a_node() {
     let names = Names::new("::1 mq\n127.0.0.2 mq\n127.0.0.3 mq\n127.0.0.4 mq\n", "");
     let url = changed(&super::with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
     let told = names.run(&[OUTBOXD, "check"], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
-    for words in ["(127.0.0.2) lets us in", "(127.0.0.3) lets us in", "(127.0.0.4) failed"] {
+    for words in ["(127.0.0.2) accepts the login", "(127.0.0.3) accepts the login", "(127.0.0.4) failed"] {
         assert!(told.stdout.contains(&format!("mq:{port} {words}")), "{told:?}");
     }
     assert!(!told.stdout.contains("(::1)"), "a broker need not listen on IPv6: {told:?}");

@@ -159,7 +159,7 @@ fn recovers(behaviour: Behaviour) {
     // One that is left in the middle of its login cannot know why, and says that too.
     let told = if behaviour == Behaviour::StallAfterStart { 2 } else { 1 };
     assert!(
-        (1..=told).contains(&log.matches("level=error msg=\"trouble began").count()),
+        (1..=told).contains(&log.matches("level=error msg=\"outage began").count()),
         "{behaviour:?}: told once\n{log}"
     );
     assert_discreet(&log);

@@ -219,7 +219,7 @@ fn tries_against_a_dead_broker_slow_down_and_are_told_once() {
     dead.refuse(false);
     let healed = Instant::now();
     relay.wait_for_line(UP, DEADLINE);
-    // It did not wait for the next beat, which is much further away than the longest pause.
+    // It did not wait for the next poll, which is much further away than the longest pause.
     assert!(healed.elapsed() < Duration::from_secs(15), "{:?} to return:\n{relay}", healed.elapsed());
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
     assert_eq!(world.arrivals(&queue).len(), 10);

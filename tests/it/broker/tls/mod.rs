@@ -156,7 +156,7 @@ fn each_host_of_a_list_is_verified_under_its_own_name() {
     let nodes: Vec<_> = told.stdout.lines().filter(|it| it.contains("broker_node")).collect();
     assert_eq!((told.code, nodes.len()), (Some(0), 2), "{told:?}");
     assert!(nodes[0].contains(" 127.1:") && nodes[0].contains("certificate verify failed"), "{told:?}");
-    assert!(nodes[1].contains(" localhost:") && nodes[1].contains("lets us in"), "{told:?}");
+    assert!(nodes[1].contains(" localhost:") && nodes[1].contains("accepts the login"), "{told:?}");
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn a_long_drain_is_full_of_signs_of_life_and_ends_in_a_status() {
     manager.until("READY=1");
     let began = Instant::now();
     let messages =
-        manager.until("STATUS=5000 published since the start; last tick: claimed 5000: published 5000");
+        manager.until("STATUS=5000 published since the start; last poll: claimed 5000: published 5000");
     // One for each fifth of a second, but for what a busy machine takes.
     let expected = began.elapsed().as_secs().max(1);
     assert!(signs_of_life(&messages) as u64 >= expected, "{expected} expected: {messages:?}");
@@ -114,13 +114,10 @@ fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
     let world = World::new();
     let url = format!("postgres://nobody@127.0.0.1:{}/nowhere", free_port());
     let mut relay = manager.start(&world, &[], &[("DATABASE_URL", &url)]);
-    let messages = manager.until("STATUS=in trouble: ");
+    let messages = manager.until("STATUS=outage: ");
     assert!(messages[0].starts_with("READY=1\n"), "{messages:?}");
     let status = messages.last().unwrap();
-    assert!(
-        status.contains("opening a session on database 127.0.0.1:") && !status.contains('\n'),
-        "{status}"
-    );
+    assert!(status.contains("connecting to database 127.0.0.1:") && !status.contains('\n'), "{status}");
     manager.until("WATCHDOG=1");
     assert!(relay.is_running());
 }
@@ -148,7 +145,7 @@ fn whoever_is_not_asked_tells_nothing() {
     let manager = Manager::new();
     let world = World::new();
     let mut others = manager.start(&world, &["--interval", "100ms"], &[("WATCHDOG_PID", "1")]);
-    let mut messages = manager.until("last tick: claimed 0");
+    let mut messages = manager.until("last poll: claimed 0");
     assert_eq!(messages[0], "READY=1\nSTATUS=started");
     others.signal("TERM");
     messages.extend(manager.until("STOPPING=1"));

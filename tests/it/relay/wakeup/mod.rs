@@ -111,13 +111,13 @@ fn a_listener_that_has_gone_deaf_is_found_said_and_replaced() {
     // Another table of that name has another channel.
     world.client.batch_execute("drop table event_outbox").unwrap();
     init_notify(&world.database.url);
-    relay.wait_for_line("has gone deaf", DEADLINE);
+    relay.wait_for_line("gets no notifications", DEADLINE);
     // The next two are told on the new channel; the first may still be found by the nudge of the new listener.
     for _ in 0..2 {
         let id = write(&mut world, &queue);
         is_published(&mut world, id, &relay);
     }
-    assert_eq!(relay.output().1.matches("has gone deaf").count(), 1, "{relay}");
+    assert_eq!(relay.output().1.matches("gets no notifications").count(), 1, "{relay}");
 }
 
 /// The same database behind a transaction pooler, where LISTEN is taken and nothing is ever heard.
