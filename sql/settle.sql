@@ -206,11 +206,11 @@ where outbox.id = any($ids)
 -- $ids int8[]
 -- $retried text[]: last_error at the claim, if it showed a retry
 -- $ages float8[]: how long ago the event was last known to be ours, in seconds
--- $identities int8[]: null where unknown
+-- $identities int8[]: 0 where unknown
 -- $marks text[]: for all events, the LIKE patterns that show a retry
 from {table} as outbox
 join unnest($ids, $retried, $ages, $identities) as confirmed (id, retried, age, identity) on confirmed.id = outbox.id
-where coalesce({identity} = confirmed.identity, true)
+where confirmed.identity in (0, {identity})
     and outbox.status in ('WAITING', 'FAILED')
     and case
         -- See `claim/unreadable.rs`. Reading it here would fail all late confirms.

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 
 use crate::event::{Event, Payload};
+use crate::last_error::was_retried;
 
 /// Which event a row holds: the number that the SQL part `identity` makes of it. Row ids are given out again after a restore
 /// or a failover, so whatever is remembered of a row beyond its claim is remembered with this.
@@ -22,7 +23,22 @@ pub(crate) struct Row {
     pub(crate) unreadable: Option<String>,
 }
 
+/// What a confirm is good for: one event, and no later retry of it by an operator.
+#[derive(Debug, Clone)]
+pub(crate) struct Version {
+    pub(crate) identity: Identity,
+    /// `last_error` at the claim, if it showed a retry.
+    pub(crate) retried: Option<String>,
+}
+
 impl Row {
+    pub(crate) fn version(&self) -> Version {
+        Version {
+            identity: self.identity,
+            retried: self.last_error.clone().filter(|it| was_retried(Some(it))),
+        }
+    }
+
     /// Moves the payload out, for the row's message.
     pub(crate) fn take_payload(&mut self) -> Payload {
         std::mem::replace(&mut self.payload, Payload::Missing)

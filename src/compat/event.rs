@@ -6,9 +6,11 @@ use crate::config::Retry;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::{Event, Outcome, Payload};
-use crate::outbox::{Area, Batch, Chain, Claim, Left, Outbox, Settled, Wanted, confirms};
+use crate::outbox::{
+    self, Area, Batch, Chain, Claim, Late, LateConfirm, Left, Outbox, Settled, Store, Wanted,
+};
 use crate::policy::{self, Settlement};
-use crate::row::Row;
+use crate::row::{Row, Version};
 use crate::settings::Settings;
 
 /// Where a claim looks for due events.
@@ -57,6 +59,19 @@ pub struct Claimed<C = Claim> {
     pub withheld: Option<i64>,
 }
 
+/// A confirm that is not in the table yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Confirmed {
+    /// The event's row.
+    pub row: i64,
+    /// The confirm.
+    pub receipt: Receipt,
+    /// The row's `last_error` at the claim, if it showed an operator's retry.
+    pub retried: Option<String>,
+    /// When the event was last known to be ours.
+    pub since: Instant,
+}
+
 /// A claim whose settle failed. Its rows are unchanged, and others may send them.
 #[derive(Debug)]
 pub struct LostClaim {
@@ -97,6 +112,21 @@ impl Outbox {
         Ok(Look { claimed, barred, unasked, left, more_after })
     }
 
+    /// Writes confirms by row id alone. The caller must know that these rows still hold the events that were confirmed.
+    ///
+    /// # Errors
+    /// The database cannot be reached, or takes no update. Nothing is written then.
+    #[doc(hidden)]
+    pub fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {
+        let late = |Confirmed { row, receipt, retried, since }| LateConfirm {
+            row,
+            receipt,
+            since,
+            version: Version { identity: 0, retried },
+        };
+        outbox::write_confirms(self, &Vec::from_iter(confirmed.iter().cloned().map(late)))
+    }
+
     /// Writes the settlements and commits. Rows that the table refuses do not keep the others from being written.
     ///
     /// # Errors
@@ -107,8 +137,8 @@ impl Outbox {
         claim: Claim,
         settlements: Vec<(i64, Settlement)>,
     ) -> std::result::Result<Settled, LostClaim> {
-        let confirmed = confirms(&settlements);
-        let mut settling = claim.begin_settle(settlements);
+        let confirmed = outbox::confirms(&settlements);
+        let mut settling = Self::begin_settle(claim, settlements);
         // The session's own deadline ends this.
         loop {
             if let Some(result) = self.settled(&mut settling, Instant::now() + Duration::from_secs(1)) {

@@ -29,6 +29,7 @@ mod pool;
 mod settle;
 pub(crate) mod source;
 mod sql;
+mod store;
 mod table;
 
 use std::sync::Arc;
@@ -48,7 +49,7 @@ pub use table::schema::{Initialised, init, init_notify, notify_sql, schema_sql};
 #[doc(hidden)]
 pub use {
     crate::compat::check::Suggestion,
-    crate::compat::event::{Claimed, Look, LostClaim, Scope},
+    crate::compat::event::{Claimed, Confirmed, Look, LostClaim, Scope},
     append::enqueue,
     claim::batch::Left,
     claim::lease::Claim,
@@ -61,7 +62,7 @@ pub use {
         SNAPSHOT_TRANSACTIONS,
     },
     settle::apart::{Settled, Unsettled},
-    settle::late::{Confirmed, Late},
+    settle::late::Late,
     table::advice::advice,
 };
 
@@ -69,8 +70,8 @@ pub(crate) use claim::batch::{Area, Batch, PassedOver, Trial, Wanted};
 pub(crate) use claim::lease::Hold;
 pub(crate) use claim::search::BARRED_MAX;
 pub(crate) use operate::{Bookmark, QueueLock, ReplayName, Span};
-pub(crate) use pool::Task;
-pub(crate) use settle::{Settling, apart::confirms};
+pub(crate) use settle::{apart::confirms, late::LateConfirm, late::write_confirms};
+pub(crate) use store::{Store, Taken};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;

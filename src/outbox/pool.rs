@@ -93,7 +93,7 @@ impl Outbox {
 
     /// A second outbox with one of the sessions at rest, if that leaves another.
     pub(crate) fn split_off(&mut self) -> Option<Self> {
-        let has_two = self.has_session() && self.pool.resting.len() > 1;
+        let has_two = self.pool.has_session() && self.pool.resting.len() > 1;
         let resting = vec![has_two.then(|| self.pool.resting.remove(0))?];
         let (members, facts) = (Arc::clone(&self.pool.members), self.pool.facts.clone());
         Some(Self { pool: Pool { resting, members, facts, ..Pool::default() }, ..Self::with(&self.config) })
@@ -129,11 +129,6 @@ impl Outbox {
         work(&mut ready).map(|done| (ready, done))
     }
 
-    /// Whether a claim could begin without opening a session first.
-    pub(crate) fn has_session(&mut self) -> bool {
-        self.pool.has_session()
-    }
-
     /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
     pub(super) fn open_spares(&mut self) {
         let pool = &mut self.pool;
@@ -157,7 +152,7 @@ impl Outbox {
 }
 
 impl Pool {
-    fn has_session(&mut self) -> bool {
+    pub(super) fn has_session(&mut self) -> bool {
         while let Some(received) = self.spares.as_ref().map(Receiver::try_recv) {
             match received {
                 Ok(spare) => drop(self.add(spare)),

@@ -8,25 +8,25 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::Result;
-use crate::outbox::{Hold, Wanted};
+use crate::outbox::{Hold, Store, Taken, Wanted};
 use crate::publisher::Heard;
 use crate::settings::Settings;
 
 use super::Stop;
+use super::broker::{Broker, Connection};
 use super::cursor::Cursor;
 use super::engine::Engine;
 use super::flight::Flight;
 use super::leases::Leases;
 use super::phase::{End, Phase};
 use super::report::Report;
-use super::servers::{Broker, Connection, Table, Taken};
 
 /// How long a stop waits for a claim that is being taken, in order to hand its rows back.
 const STOP_MAX: Duration = Duration::from_millis(250);
 
 /// If the process dies in here, the server rolls back the open claims. Their events are due again, and those that the
 /// broker had taken arrive twice.
-pub(super) fn drain<T: Table, B: Broker>(
+pub(super) fn drain<T: Store, B: Broker>(
     engine: &mut Engine<T, B>,
     cursor: &mut dyn Cursor,
     stop: &Stop,
@@ -43,7 +43,7 @@ pub(super) fn drain<T: Table, B: Broker>(
     drain.end(stop)
 }
 
-pub(super) struct Drain<'a, T: Table, C> {
+pub(super) struct Drain<'a, T: Store, C> {
     pub(super) config: &'a Settings,
     pub(super) leases: &'a mut Leases<T>,
     pub(super) broker: &'a mut C,
@@ -57,7 +57,7 @@ pub(super) struct Drain<'a, T: Table, C> {
     pub(super) began: Instant,
 }
 
-impl<T: Table, C: Connection> Drain<'_, T, C> {
+impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// Takes one more claim, if there is room for it and something is due.
     fn claim(&mut self, stop: &Stop) -> bool {
         let Some(rows_max) = self.room() else { return false };

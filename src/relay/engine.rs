@@ -7,17 +7,17 @@ use std::time::Duration;
 use crate::clock;
 use crate::diagnosis::split;
 use crate::error::Result;
-use crate::outbox::Outbox;
+use crate::outbox::{Outbox, Store};
 use crate::publisher::{CLOSE_MAX, Heard, State};
 use crate::settings::Settings;
 
+use super::broker::{Broker, Connection, Rabbit};
 use super::cursor::Cursor;
 use super::drain::{Drain, drain};
 use super::leases::Leases;
 use super::owed::given_up;
 use super::phase::{End, Phase};
 use super::report::Report;
-use super::servers::{Broker, Connection, Rabbit, Table};
 use super::{Stop, Tick, Trouble};
 use link::Link;
 
@@ -31,7 +31,7 @@ const LATE_MAX: Duration = Duration::from_secs(2);
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-pub(super) struct Engine<T: Table = Outbox, B: Broker = Rabbit> {
+pub(super) struct Engine<T: Store = Outbox, B: Broker = Rabbit> {
     pub(super) config: Settings,
     pub(super) leases: Leases<T>,
     pub(super) report: Report,
@@ -64,7 +64,7 @@ impl Engine {
     }
 }
 
-impl<T: Table, B: Broker> Engine<T, B> {
+impl<T: Store, B: Broker> Engine<T, B> {
     pub(super) fn on(table: T, broker: B, mut config: Settings) -> Self {
         config.interval = config.interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let leases = Leases::new(table, &config);
@@ -138,7 +138,8 @@ impl<T: Table, B: Broker> Engine<T, B> {
 
     /// Whether confirms are owed to the table, or may still come.
     pub(super) fn owes_confirms(&self) -> bool {
-        self.leases.owed.has_confirms() || self.link.connection.as_ref().is_some_and(Connection::awaits_late)
+        self.leases.owed.confirms.len() > 0
+            || self.link.connection.as_ref().is_some_and(Connection::awaits_late)
     }
 
     /// Writes the confirms that are owed by now.
@@ -169,7 +170,7 @@ impl<T: Table, B: Broker> Engine<T, B> {
 }
 
 /// Takes in confirms that came after their claim was settled, such as those that an alarm held back.
-fn hear_late<T: Table>(broker: &mut impl Connection, leases: &mut Leases<T>, limit: Duration) {
+fn hear_late<T: Store>(broker: &mut impl Connection, leases: &mut Leases<T>, limit: Duration) {
     let deadline = clock::after(limit);
     while let Some(heard) = broker.hear(if broker.awaits_late() { deadline } else { clock::now() }) {
         if let Heard::Late(job, receipt) = heard {
@@ -177,6 +178,6 @@ fn hear_late<T: Table>(broker: &mut impl Connection, leases: &mut Leases<T>, lim
         }
     }
     if !broker.awaits_late() {
-        leases.owed.expect_nothing();
+        leases.owed.confirms.expected.clear();
     }
 }

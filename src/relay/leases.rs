@@ -10,17 +10,17 @@ use std::time::Instant;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::Tally;
-use crate::outbox::{Area, Hold, Wanted};
+use crate::outbox::{Area, Hold, Store, Taken, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 use crate::settings::Settings;
 
 use super::budget::Budget;
-use super::owed::{ClaimedRows, Owed};
+use super::claimed::ClaimedRows;
+use super::owed::Owed;
 use super::report::Report;
-use super::servers::{Table, Taken};
 
-pub(super) struct Leases<T: Table> {
+pub(super) struct Leases<T: Store> {
     pub(super) table: T,
     pub(super) owed: Owed,
     pub(super) budget: Budget,
@@ -29,21 +29,16 @@ pub(super) struct Leases<T: Table> {
     last_number: u64,
 }
 
-enum Lease<T: Table> {
+enum Lease<T: Store> {
     Held(T::Claim),
     Settling(T::Settling),
     Lost(Error),
 }
 
-impl<T: Table> Leases<T> {
+impl<T: Store> Leases<T> {
     pub(super) fn new(table: T, config: &Settings) -> Self {
-        Self {
-            table,
-            owed: Owed::new(config),
-            budget: Budget::new(config),
-            open: BTreeMap::new(),
-            last_number: 0,
-        }
+        let (owed, budget) = (Owed::new(config), Budget::new(config));
+        Self { table, owed, budget, open: BTreeMap::new(), last_number: 0 }
     }
 
     /// Begins to claim due events, but none whose outcome is owed.
@@ -62,9 +57,11 @@ impl<T: Table> Leases<T> {
         let Some(claim) = claim else { return (None, batch) };
         let rows = ClaimedRows::of(&batch, began);
         if let Area::Events(_) = area {
-            self.owed.leave_out_sent(&mut batch, |row| self.open.values().any(|(_, rows)| rows.has(row)));
+            self.owed.leave_out_sent(&mut batch, |row| {
+                self.open.values().any(|(_, rows)| rows.versions.contains_key(&row))
+            });
         }
-        self.budget.claimed(rows.len());
+        self.budget.claimed(rows.versions.len());
         self.last_number += 1;
         self.open.insert(self.last_number, (Lease::Held(claim), rows));
         (Some(self.last_number), batch)
@@ -73,7 +70,8 @@ impl<T: Table> Leases<T> {
     /// Begins to write a claim's settlements, and does not wait for it.
     pub(super) fn begin_settle(&mut self, number: u64, settlements: Vec<(i64, Settlement)>) {
         let Some((mut lease, mut rows)) = self.open.remove(&number) else { return };
-        self.owed.settling(number, &mut rows, &settlements);
+        rows.settling(&settlements);
+        self.owed.confirms.expect_late(number, &rows, &settlements);
         if let Lease::Held(claim) = lease {
             lease = Lease::Settling(T::begin_settle(claim, settlements));
         }
@@ -83,28 +81,24 @@ impl<T: Table> Leases<T> {
     /// The result of a claim's settle, if it is known by `until`. What was not written is owed from then on.
     pub(super) fn settled(
         &mut self,
-        number: u64,
+        claim: u64,
         until: Instant,
         report: &mut Report,
     ) -> Option<Result<Tally>> {
-        let result = match &mut self.open.get_mut(&number)?.0 {
+        let result = match &mut self.open.get_mut(&claim)?.0 {
             Lease::Held(_) => return None,
             Lease::Settling(settling) => self.table.settled(settling, until)?,
             Lease::Lost(error) => Err(error.clone()),
         };
-        let (_, rows) = self.open.remove(&number)?;
-        self.budget.ended(rows.len(), rows.decided);
-        let (settled, took) = match result {
-            Ok(settled) => settled,
-            Err(error) => {
-                self.owed.keep_confirms_of_lost(&rows);
-                return Some(Err(error));
-            }
-        };
-        let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
-        self.budget.written(&tally, rows.pace, took);
-        report.settled(&tally, &settled.refused, took);
-        Some(self.owed.settled(&rows, settled).map(|()| tally))
+        let (_, rows) = self.open.remove(&claim)?;
+        self.budget.ended(rows.versions.len(), rows.decided);
+        let result = result.inspect_err(|_| self.owed.confirms.keep_all_of(&rows));
+        Some(result.and_then(|(settled, took)| {
+            let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
+            self.budget.written(&tally, rows.pace, took);
+            report.settled(&tally, &settled.refused, took);
+            self.owed.settled(&rows, settled).map(|()| tally)
+        }))
     }
 
     /// Keeps the server from ending a claim. Fails when it finds it lost.
@@ -116,10 +110,12 @@ impl<T: Table> Leases<T> {
 
     /// Takes a confirm that came after the wait for it was given up.
     pub(super) fn confirmed_late(&mut self, job: JobId, receipt: Receipt) {
-        self.owed.confirmed_late(job, receipt, self.open.get(&job.claim).map(|(_, rows)| rows));
+        self.owed.confirms.keep_late(job, receipt, self.open.get(&job.claim).map(|(_, rows)| rows));
     }
 
     pub(super) fn drop_claims(&mut self) {
-        std::mem::take(&mut self.open).into_values().for_each(|(_, rows)| self.budget.ended(rows.len(), 0));
+        std::mem::take(&mut self.open)
+            .into_values()
+            .for_each(|(_, rows)| self.budget.ended(rows.versions.len(), 0));
     }
 }

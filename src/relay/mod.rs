@@ -34,14 +34,15 @@ mod flight;
 mod leases;
 
 // Beside it: where and how much to claim, order per key, faults, and who is told.
+mod broker;
 mod budget;
+mod claimed;
 mod cursor;
 mod engine;
 mod followers;
 mod owed;
 mod phase;
 mod report;
-mod servers;
 mod sources;
 mod walk;
 
@@ -307,13 +308,13 @@ impl Relay {
 
     /// Ticks as long as `again` says so. Returns the last tick, with the tally of all.
     fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &Engine) -> bool) -> Tick {
-        self.engine.leases.owed.begin_run();
+        self.engine.leases.owed.confirms.begin_run();
         let mut total = Tally::default();
         loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
             if !again(&tick, &self.engine) {
-                return Tick { tally: self.engine.leases.owed.end_run(total), ..tick };
+                return Tick { tally: self.engine.leases.owed.confirms.end_run(total), ..tick };
             }
         }
     }

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::outbox::{Area, Hold};
+use crate::outbox::{Area, Hold, Store};
 use crate::publisher::{State, blocked, lost};
 
 use super::Stop;
+use super::broker::Connection;
 use super::drain::Drain;
 use super::flight::Flight;
-use super::servers::{Connection, Table};
 
 /// The longest wait, before the drain looks after its claims and the request to stop.
 const PATROL: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ pub(super) enum End {
     TimeUp,
 }
 
-impl<T: Table, C: Connection> Drain<'_, T, C> {
+impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// Looks after the stop, the claims and the broker. Breaks when there is nothing more to do.
     pub(super) fn watch(&mut self, stop: &Stop) -> ControlFlow<()> {
         let grace = self.config.grace;
@@ -181,7 +181,7 @@ impl<T: Table, C: Connection> Drain<'_, T, C> {
 }
 
 /// A host may catch its observer's panic and keep the relay. The rows must not stay locked then.
-impl<T: Table, C> Drop for Drain<'_, T, C> {
+impl<T: Store, C> Drop for Drain<'_, T, C> {
     fn drop(&mut self) {
         self.leases.drop_claims();
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use crate::error::Result;
 
 use super::Outbox;
+use super::settle::late::identities;
 use ask::Asker;
 use batch::{Batch, Trial, Wanted};
 use lease::Claim;
@@ -23,7 +24,7 @@ impl Outbox {
     ///
     /// If the process dies before the claim is settled, the server rolls back and the rows are due as before.
     pub(crate) fn claim_batch(&mut self, mut wanted: Wanted) -> Result<(Option<Claim>, Batch)> {
-        let unfinished = self.identities(wanted.passed_over.identities.keys().copied().collect())?;
+        let unfinished = identities(self, wanted.passed_over.identities.keys().copied().collect())?;
         let stale = wanted.passed_over.drop_stale(&unfinished);
         let (config, search) = (self.config.clone(), Search::new(&wanted, &self.config, self.rows_fitting));
         let (ready, mut batch) = self.take_session(|ready| {

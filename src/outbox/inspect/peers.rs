@@ -11,16 +11,6 @@ use crate::outbox::{Outbox, Ready};
 pub(crate) type Peer = (String, Vec<bool>);
 
 impl Outbox {
-    /// What sessions show from now on. Those that show something already keep it for the rest of their short life.
-    pub(crate) fn show_to_peers(&mut self, facts: Vec<String>) {
-        self.pool.facts = facts;
-    }
-
-    /// What was seen, if a session has looked since the last call.
-    pub(crate) fn peers(&mut self) -> Option<Vec<Peer>> {
-        self.pool.peers.take()
-    }
-
     pub(in crate::outbox) fn meet_peers(&mut self, ready: &mut Ready) -> Result<()> {
         if self.pool.facts.is_empty() || std::mem::replace(&mut ready.has_met_peers, true) {
             return Ok(());

@@ -17,47 +17,32 @@ use crate::policy::Settlement;
 use super::connect::failure::failure;
 use super::connect::session::Pending;
 use super::sql::{self, Run, Statements, Values, values};
-use super::{Claim, Outbox, Ready};
+use super::{Claim, Ready};
 use apart::Settled;
 
 const WHAT: &str = "settling events";
 
 /// A settle that runs on its session's own thread. Its result comes with the time that it took.
 pub(crate) struct Settling {
-    ready: Option<Ready>,
-    result: Pending<(Settled, Duration)>,
+    pub(super) ready: Option<Ready>,
+    pub(super) result: Pending<(Settled, Duration)>,
 }
 
-impl Claim {
-    /// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
-    pub(crate) fn begin_settle(self, settlements: Vec<(i64, Settlement)>) -> Settling {
-        let Self { mut ready, claimed, rows, .. } = self;
-        let statements = Arc::clone(&ready.statements);
-        let result = ready.session.start(WHAT, move |client| {
-            let mut settle = Settle { client, statements: &statements, began: Instant::now() };
-            // A trigger or a constraint may refuse one row. The others are then written without it.
-            let settled = settle
-                .together(&settlements)
-                .or_else(|why| settle.apart(settlements, claimed, rows, why))
-                // The result may not be looked at for a while, and the locks must not stay until then.
-                .inspect_err(|_| drop(settle.execute("rollback")))?;
-            Ok((settled, settle.began.elapsed()))
-        });
-        Settling { ready: Some(ready), result }
-    }
-}
-
-impl Outbox {
-    /// The result of a settle, if it is known by `until`. After an error nobody knows whether it was committed.
-    pub(crate) fn settled(
-        &mut self,
-        settling: &mut Settling,
-        until: Instant,
-    ) -> Option<Result<(Settled, Duration), Error>> {
-        let result = settling.result.wait(until)?;
-        self.pool.resting.extend(settling.ready.take().filter(|_| result.is_ok()));
-        Some(result)
-    }
+/// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
+pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settling {
+    let Claim { mut ready, claimed, rows, .. } = claim;
+    let statements = Arc::clone(&ready.statements);
+    let result = ready.session.start(WHAT, move |client| {
+        let mut settle = Settle { client, statements: &statements, began: Instant::now() };
+        // A trigger or a constraint may refuse one row. The others are then written without it.
+        let settled = settle
+            .together(&settlements)
+            .or_else(|why| settle.apart(settlements, claimed, rows, why))
+            // The result may not be looked at for a while, and the locks must not stay until then.
+            .inspect_err(|_| drop(settle.execute("rollback")))?;
+        Ok((settled, settle.began.elapsed()))
+    });
+    Settling { ready: Some(ready), result }
 }
 
 /// A transaction that holds the locks of the rows that it is to write.

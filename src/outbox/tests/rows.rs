@@ -10,7 +10,7 @@ use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
 use crate::settings::Settings;
 use crate::testing::simulated::Chance;
 
-use crate::outbox::{Confirmed, Late, Unsettled};
+use crate::outbox::{Late, LateConfirm, Unsettled};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Status {
@@ -253,12 +253,12 @@ impl Rows {
     }
 
     /// `sql::settle::LATE_LOCK`, what follows it, and `sql::settle::LATE_OPEN`.
-    pub(super) fn settle_late(&mut self, confirmed: &[Confirmed]) -> Late {
+    pub(super) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Late {
         let (mut late, now) = (Late::default(), self.now);
         for it in confirmed {
             let Some(row) = self.get_mut(it.row).filter(|row| row.is_unfinished()) else { continue };
             let retried = row.last_error.as_deref().filter(|it| was_retried(Some(it)));
-            if retried.is_some() && retried != it.retried.as_deref() {
+            if retried.is_some() && retried != it.version.retried.as_deref() {
                 continue;
             }
             let since = now.saturating_sub(micros(clock::since(it.since)));

@@ -15,7 +15,7 @@ use super::rows::{Backend, Rows, kept};
 use super::statements::Asker;
 use crate::outbox::claim::search::Search;
 use crate::outbox::claim::take;
-use crate::outbox::{Batch, Confirmed, Late, Settled, Wanted};
+use crate::outbox::{Batch, Late, LateConfirm, Settled, Wanted};
 
 /// The way to the database.
 #[derive(Clone)]
@@ -222,7 +222,7 @@ impl<'y> Table<'y> {
         Ok(unfinished)
     }
 
-    pub(crate) fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {
+    pub(crate) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Result<Late> {
         let (session, late) =
             self.with_session(|it| it.wire.ask(it.number, |rows| rows.settle_late(confirmed)))?;
         self.rest(session);

@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use crate::clock;
 use crate::error::Result;
 use crate::publisher::{CLOSE_MAX, Order, State, Term, blocked};
-use crate::relay::servers::{Broker, Connection};
+use crate::relay::broker::{Broker, Connection};
 use crate::settings::Settings;
 
 pub(super) struct Link<B: Broker> {

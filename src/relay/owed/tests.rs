@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use super::*;
-use crate::confirm::{Ledger, Verdict};
-use crate::row::Row;
+use crate::confirm::{Ledger, Receipt, Verdict};
+use crate::event::Event;
+use crate::last_error;
+use crate::outbox::Late;
+use crate::publisher::JobId;
 use crate::settings::Settings;
 use crate::testing::simulated::set_clock;
 
@@ -46,8 +49,12 @@ fn owing(count: i64) -> Owed {
 
 fn lose(owed: &mut Owed, batch: &Batch) {
     let mut rows = ClaimedRows::of(batch, clock::now());
-    owed.settling(1, &mut rows, &[(batch.events[0].id, Settlement::Published(receipt()))]);
-    owed.keep_confirms_of_lost(&rows);
+    rows.settling(&[(batch.events[0].id, Settlement::Published(receipt()))]);
+    owed.confirms.keep_all_of(&rows);
+}
+
+fn due(owed: &Owed, refused: bool) -> Vec<Identity> {
+    owed.due(refused).iter().map(|it| it.version.identity).collect()
 }
 
 fn wait(time: Duration) {
@@ -72,7 +79,7 @@ fn try_all(owed: &mut Owed, written: &[i64], refused: &[i64], open: &[i64]) -> (
         refused: refused.iter().copied().map(confirm).collect(),
         open: open.into(),
     };
-    let tally = owed.tried(&[owed.due(false).0, owed.due(true).0].concat(), &late);
+    let tally = owed.confirms.tried(&[owed.due(false), owed.due(true)].concat(), &late);
     (tally.claimed, tally.published, tally.unwritten)
 }
 
@@ -96,9 +103,9 @@ fn what_was_refused_before_is_tried_apart_and_in_its_turn() {
     refuse(&mut owed, Unsettled { alone: false, ..confirm(2) }).unwrap();
     assert_eq!(owed.refused(), (2, Some(&error())));
     owed.refused_turn = Some(clock::after(SECOND));
-    assert_eq!((owed.due(false).1, owed.due(true).1), (vec![0, 3], vec![]));
+    assert_eq!((due(&owed, false), due(&owed, true)), (vec![0, 3], vec![]));
     wait(SECOND);
-    assert_eq!((owed.due(false).1, owed.due(true).1), (vec![0, 3], vec![1, 2]));
+    assert_eq!((due(&owed, false), due(&owed, true)), (vec![0, 3], vec![1, 2]));
 }
 
 #[test]
@@ -106,19 +113,19 @@ fn each_event_is_counted_once() {
     let mut owed = owing(5);
     // Its settle has counted this one. Another relay has finished 4, and holds 3.
     refuse(&mut owed, confirm(0)).unwrap();
-    assert_eq!((try_all(&mut owed, &[2], &[0, 1], &[0, 1, 3]), owed.recovered), ((2, 1, 1), 0));
+    assert_eq!((try_all(&mut owed, &[2], &[0, 1], &[0, 1, 3]), owed.confirms.recovered), ((2, 1, 1), 0));
     assert_eq!(owed.passed_over().free, [0, 1, 3]);
-    assert_eq!((try_all(&mut owed, &[0, 1, 3], &[], &[]), owed.recovered), ((1, 3, 0), 2));
-    assert!(!owed.has_confirms());
+    assert_eq!((try_all(&mut owed, &[0, 1, 3], &[], &[]), owed.confirms.recovered), ((1, 3, 0), 2));
+    assert_eq!(owed.confirms.len(), 0);
 }
 
 #[test]
 fn what_another_run_counted_as_unwritten_is_not_taken_from_this_one() {
     let mut owed = owing(0);
     refuse(&mut owed, confirm(0)).unwrap();
-    owed.begin_run();
+    owed.confirms.begin_run();
     assert_eq!(try_all(&mut owed, &[], &[0], &[0]), (0, 0, 0));
-    assert_eq!((try_all(&mut owed, &[0], &[], &[]), owed.recovered), ((0, 1, 0), 0));
+    assert_eq!((try_all(&mut owed, &[0], &[], &[]), owed.confirms.recovered), ((0, 1, 0), 0));
 }
 
 #[test]
@@ -138,15 +145,15 @@ fn a_confirm_is_good_for_one_event_and_one_retry() {
 fn a_late_confirm_is_of_the_event_that_its_own_claim_had() {
     let mut owed = owing(0);
     let unconfirmed = [(1, Settlement::Unconfirmed { backoff: None, reason: String::new() })];
-    owed.settling(
+    owed.confirms.expect_late(
         1,
-        &mut ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED)), clock::now()),
+        &ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED)), clock::now()),
         &unconfirmed,
     );
-    owed.settling(2, &mut ClaimedRows::of(&batch(1, 8, None), clock::now()), &unconfirmed);
-    owed.confirmed_late(JobId { claim: 1, row: 1 }, receipt(), None);
-    assert_eq!(owed.due(false).1, [7]);
-    assert_eq!(owed.due(false).0[0].retried.as_deref(), Some(last_error::RETRIED));
+    owed.confirms.expect_late(2, &ClaimedRows::of(&batch(1, 8, None), clock::now()), &unconfirmed);
+    owed.confirms.keep_late(JobId { claim: 1, row: 1 }, receipt(), None);
+    assert_eq!(due(&owed, false), [7]);
+    assert_eq!(owed.due(false)[0].version.retried.as_deref(), Some(last_error::RETRIED));
 }
 
 #[test]

@@ -10,13 +10,13 @@ use corosensei::{Coroutine, Yielder};
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
 use crate::outbox::tests::sessions::{Claim, Claiming, Settling, Table as ModelledTable, Wire};
-use crate::outbox::{Hold, Late, Settled, Wanted};
+use crate::outbox::{Hold, Late, LateConfirm, Settled, Store, Taken, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};
-use crate::publisher::{Heard, Job, State};
+use crate::publisher::{Heard, Job, Order, State};
 use crate::relay::Stop;
+use crate::relay::broker::{Broker, Connection};
 use crate::relay::engine::Engine;
-use crate::relay::servers::{Broker, Confirms, Connection, Table, Taken};
 use crate::relay::walk::Walk;
 use crate::settings::Settings;
 use crate::testing::simulated::{Pause, Wish};
@@ -32,10 +32,10 @@ pub(super) type Life = Coroutine<(), Wish, ()>;
 
 /// Begins a relay's life.
 pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop) -> Life {
-    let (servers, config, stop) = (servers.clone(), config.clone(), stop.clone());
+    let (servers, config, stop) = (servers.clone(), Box::new(config.clone()), stop.clone());
     Coroutine::new(move |yielder: &Yielder<(), Wish>, ()| {
         let pause = |wish| yielder.suspend(wish);
-        run(relay, servers, config, &stop, &pause);
+        run(relay, servers, *config, &stop, &pause);
     })
 }
 
@@ -62,7 +62,7 @@ fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pa
     }
 }
 
-impl<'y> Table for ModelledTable<'y> {
+impl<'y> Store for ModelledTable<'y> {
     type Claim = Claim<'y>;
     type Claiming = Claiming<'y>;
     type Settling = Settling<'y>;
@@ -95,17 +95,21 @@ impl<'y> Table for ModelledTable<'y> {
         Self::settled(self, settling, until)
     }
 
-    fn write_late(&mut self, due: Confirms, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
+    fn write_late(&mut self, due: Vec<LateConfirm>, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
         // The model gives no id out twice, so a row's id is its identity.
-        assert!(due.0.iter().map(|it| &it.row).eq(&due.1));
-        Some(self.settle_late(&due.0))
+        assert!(due.iter().all(|it| it.row == it.version.identity));
+        Some(self.settle_late(&due))
+    }
+
+    fn peers(&mut self) -> Option<Vec<(String, Vec<bool>)>> {
+        None
     }
 }
 
 impl<'y> Broker for Door<'y> {
     type Connection = Session<'y>;
 
-    fn open(&self, config: &Settings) -> Result<Session<'y>> {
+    fn open_in(&self, config: &Settings, _: Order) -> Result<Session<'y>> {
         Self::open(self, config)
     }
 }

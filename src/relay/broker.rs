@@ -1,0 +1,108 @@
+//! What the relay needs of the broker, as traits, so that the simulation can put a model in its place. The real one is the
+//! publisher's [`Session`], where each method is documented.
+
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::error::Result;
+use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
+use crate::settings::Settings;
+
+pub(super) trait Broker {
+    type Connection: Connection;
+
+    fn open_in(&self, config: &Settings, order: Order) -> Result<Self::Connection>;
+
+    /// Opens on another thread, if there is one to be had.
+    fn open_aside(&self, _config: &Settings, _order: Order) -> Option<JoinHandle<Result<Self::Connection>>> {
+        None
+    }
+}
+
+pub(super) trait Connection: Sized {
+    fn state(&mut self) -> &State;
+    fn publish(&mut self, jobs: Vec<Job>);
+    fn hear(&mut self, deadline: Instant) -> Option<Heard>;
+    fn answers(&mut self) -> Vec<Duration>;
+    fn recall(&mut self);
+    fn forsake(&mut self, reason: &str);
+    fn awaits_late(&self) -> bool;
+
+    fn site(&self) -> Option<&Site> {
+        None
+    }
+
+    fn term(&mut self) -> Option<&mut Term> {
+        None
+    }
+
+    /// Whether its token ends soon. The drain then takes no more claims, so that the connection can be replaced.
+    fn needs_renewal(&mut self) -> bool {
+        self.term().is_some_and(|term| clock::now() >= term.renew_at)
+    }
+
+    fn close(self, _limit: Duration) {}
+}
+
+/// RabbitMQ, as `publisher` speaks to it.
+#[derive(Debug)]
+pub(super) struct Rabbit;
+
+impl Broker for Rabbit {
+    type Connection = Session;
+
+    fn open_in(&self, config: &Settings, order: Order) -> Result<Session> {
+        Session::open_in(config, order)
+    }
+
+    fn open_aside(&self, config: &Settings, order: Order) -> Option<JoinHandle<Result<Session>>> {
+        let config = config.clone();
+        thread::Builder::new()
+            .name("outboxd-broker-open".into())
+            .spawn(move || Session::open_in(&config, order))
+            .ok()
+    }
+}
+
+impl Connection for Session {
+    fn state(&mut self) -> &State {
+        Self::state(self)
+    }
+
+    fn publish(&mut self, jobs: Vec<Job>) {
+        Self::publish(self, jobs);
+    }
+
+    fn hear(&mut self, deadline: Instant) -> Option<Heard> {
+        Self::hear(self, deadline)
+    }
+
+    fn answers(&mut self) -> Vec<Duration> {
+        Self::answers(self)
+    }
+
+    fn recall(&mut self) {
+        Self::recall(self);
+    }
+
+    fn forsake(&mut self, reason: &str) {
+        Self::forsake(self, reason);
+    }
+
+    fn awaits_late(&self) -> bool {
+        Self::awaits_late(self)
+    }
+
+    fn site(&self) -> Option<&Site> {
+        Some(&self.site)
+    }
+
+    fn term(&mut self) -> Option<&mut Term> {
+        self.term.as_mut()
+    }
+
+    fn close(self, limit: Duration) {
+        Self::close(self, limit);
+    }
+}
