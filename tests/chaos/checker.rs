@@ -11,8 +11,14 @@
 )]
 
 mod check;
+mod defects;
 mod ledger;
 mod setting;
+
+#[test]
+fn each_known_defect_still_applies_to_the_code() {
+    assert!(!defects::patched().is_empty());
+}
 
 #[test]
 fn the_ledger_gives_back_what_was_put_in() {

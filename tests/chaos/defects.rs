@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-use crate::world::OUTBOXD;
-
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The variable that names the defect which the copy is to have.
@@ -58,36 +56,41 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "let handled = inbox.handled(",
         r#"if crate::defect("audit-skips-a-row") { rows.pop(); }"#,
     ),
+    (
+        "relay/drain.rs",
+        "let _ = self.watch(stop);",
+        r#"if crate::defect("claim-blocks-settle") { continue; }"#,
+    ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (
         "relay/leases.rs",
-        "self.owed.settling(",
+        "rows.settling(",
         "crate::UNSETTLED.lock().unwrap().push((number, settlements.clone()));",
     ),
     (
         "relay/leases.rs",
-        "self.budget.ended(rows.len(), rows.decided);",
-        r#"crate::UNSETTLED.lock().unwrap().retain(|(claim, settlements)| {
-            if *claim == number && result.is_err() && crate::defect("refusals-without-claim") {
+        "self.budget.ended(rows.versions.len(), rows.decided);",
+        r#"crate::UNSETTLED.lock().unwrap().retain(|(number, settlements)| {
+            if *number == claim && result.is_err() && crate::defect("refusals-without-claim") {
                 self.table.write_unclaimed(settlements);
             }
-            *claim != number
+            *number != claim
         });"#,
     ),
     (
-        "relay/servers.rs",
+        "outbox/store.rs",
         "type Settling;",
         "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]);",
     ),
     (
-        "relay/servers.rs",
+        "outbox/store.rs",
         "type Settling = Settling;",
         "fn write_unclaimed(&mut self, settlements: &[(i64, Settlement)]) { self.unclaimed(settlements) }",
     ),
     (
         "outbox/settle/mod.rs",
         "impl Settle<'_> {",
-        "impl Outbox {
+        "impl super::Outbox {
             pub(crate) fn unclaimed(&mut self, settlements: &[(i64, Settlement)]) {
                 let _ = self.with_session(|ready| {
                     let (settlements, statements) = (settlements.to_vec(), Arc::clone(&ready.statements));
@@ -115,7 +118,11 @@ pub fn patched() -> BTreeMap<&'static str, String> {
 
 /// The copy's binary. It has another name, so that nobody takes it for the relay.
 pub fn binary() -> PathBuf {
-    Path::new(OUTBOXD).parent().unwrap().with_file_name("debug").join("examples/defective-relay")
+    Path::new(env!("CARGO_BIN_EXE_outboxd"))
+        .parent()
+        .unwrap()
+        .with_file_name("debug")
+        .join("examples/defective-relay")
 }
 
 pub fn build() {

@@ -46,6 +46,7 @@ pub enum Kind {
     QueueGone,
     RowsHeld,
     IndexBuilt,
+    Migration,
     Once,
     Operator,
     BrokerNode(NodeFault),
@@ -99,6 +100,7 @@ impl Kind {
             QueueGone,
             RowsHeld,
             IndexBuilt,
+            Migration,
             Once,
             Operator,
         ];
@@ -238,6 +240,7 @@ impl Injector<'_> {
                 }
                 (None, start)
             }
+            Kind::Migration => (None, migrate(world, short)),
             Kind::Once => {
                 let start = now();
                 let mut words =
@@ -341,6 +344,25 @@ impl Injector<'_> {
         let _ = client.batch_execute("rollback");
         is_done
     }
+}
+
+/// Quick migrations, one after another for so long. Each waits for the open claims, and the writers wait behind it.
+/// Returns when they began.
+pub fn migrate(world: &World, time: Duration) -> u64 {
+    let migrations = [
+        "alter table event_outbox add column note text; alter table event_outbox drop column note",
+        "create index migrated on event_outbox (id) where false; drop index migrated",
+        "alter table event_outbox add constraint migrated check (id > 0) not valid; \
+         alter table event_outbox drop constraint migrated",
+    ];
+    let (start, until) = (now(), Instant::now() + time);
+    let Ok(mut client) = world.connect() else { return start };
+    for migration in migrations.iter().cycle().take_while(|_| Instant::now() < until) {
+        // Another fault may have taken the database away, or hold the table.
+        let _ = client.batch_execute(&format!("set lock_timeout = '6s'; {migration}"));
+        thread::sleep(Duration::from_millis(50));
+    }
+    start
 }
 
 fn on_the_road(proxy: &Proxy, trouble: Trouble, time: Duration) {

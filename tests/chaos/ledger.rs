@@ -19,6 +19,8 @@ pub enum Entry {
     Attempt(Attempt),
     /// How a transaction ended, as far as its writer knows.
     Ended { tx: u64, outcome: Outcome, at: Millis },
+    /// How long the statements of a writer's transaction took, up to its commit.
+    Waited { from: Millis, to: Millis },
     /// A message came out of a queue; noted before it is acknowledged.
     Receipt(Receipt),
     /// Something that was done to the system, noted when it was over.

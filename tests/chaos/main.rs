@@ -58,8 +58,6 @@ fn main() -> ExitCode {
         println!("chaos: test");
         return ExitCode::SUCCESS;
     }
-    // Every run notices when a known defect no longer fits the sources.
-    defects::patched();
     let seed = number("SEED").unwrap_or_else(by_chance);
     let faults = Duration::from_secs(number("SECONDS_MAX").unwrap_or(SECONDS));
     match words.iter().map(String::as_str).find(|word| !word.starts_with("--")) {

@@ -28,7 +28,7 @@ struct Mutant {
 }
 
 /// The last one is the relay as it is, under the faults of all the others: it must not be caught.
-const MUTANTS: [Mutant; 10] = [
+const MUTANTS: [Mutant; 11] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -103,6 +103,14 @@ const MUTANTS: [Mutant; 10] = [
         long_percent: 0,
     },
     Mutant {
+        name: "claim-blocks-settle",
+        what: "no claim is settled while the next one waits for the database",
+        breaks: &["I15"],
+        kinds: &[Kind::Migration],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
         name: "none",
         what: "no defect",
         breaks: &[],
@@ -111,6 +119,7 @@ const MUTANTS: [Mutant; 10] = [
             Kind::BrokerCloses,
             Kind::BrokerFreeze,
             Kind::ExchangeGone,
+            Kind::Migration,
             RelayFreeze,
             DatabaseCloses,
             BrokerRoad(Reset),

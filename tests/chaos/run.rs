@@ -11,9 +11,9 @@ use crate::check::{Change, Facts, Logs, Violations};
 use crate::cluster::NODE_FAULTS;
 use crate::consumers::consume;
 use crate::dice::Dice;
-use crate::faults::{Injector, Kind, clean_up, restore};
+use crate::faults::{Injector, Kind, clean_up, migrate, restore};
 use crate::fleet::Fleet;
-use crate::ledger::{Entry, Ledger, Millis, now};
+use crate::ledger::{Entry, Fault, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS};
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
@@ -158,6 +158,11 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         scope.spawn(|| fleet.watch(&healed, &end_watching));
 
         thread::sleep(CALM);
+        if plan.kinds.contains(&Kind::Migration) {
+            // Once alone, so that each run has waits of writers which no other fault excuses.
+            let (kind, start) = (Kind::Migration.name(), migrate(world, Duration::from_secs(2)));
+            ledger.append(&[Entry::Fault(Fault { kind, relay: None, start, healed: now() })]);
+        }
         let until = Instant::now() + plan.faults;
         let met = Mutex::default();
         let mut deck = plan.kinds.clone();

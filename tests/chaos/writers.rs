@@ -105,12 +105,14 @@ impl Writer<'_> {
     fn transaction(&mut self, client: &mut Client, road: &Proxy) -> Fallible<()> {
         let tx = self.transactions.fetch_add(1, Ordering::Relaxed);
         let mut transaction = client.transaction()?;
+        let from = now();
         let attempts = match self.dice.below(10) {
             0 => self.append_by_sql(&mut transaction, tx)?,
             1 => self.append_by_rust(&mut transaction, tx)?,
             _ => self.lock_and_insert(&mut transaction, tx)?,
         };
-        self.ledger.append(&attempts.into_iter().map(Entry::Attempt).collect::<Vec<_>>());
+        let waited = Entry::Waited { from, to: now() };
+        self.ledger.append(&attempts.into_iter().map(Entry::Attempt).chain([waited]).collect::<Vec<_>>());
         let outcome = match self.dice.below(100) {
             0..10 => transaction.rollback().map(|()| Outcome::RolledBack),
             chance => {

@@ -17,6 +17,7 @@
 //! | I12 | a server that is down is left alone as the back-off says | `processes` |
 //! | I13 | a relay whose node is gone soon publishes through another one | `failover` |
 //! | I14 | `outboxd audit` names exactly what was published and not handled | `audit` |
+//! | I15 | beside a migration no writer waits for long | `waits` |
 
 pub mod audit;
 pub mod changes;
@@ -29,6 +30,7 @@ pub mod recovery;
 pub mod report;
 #[cfg(test)]
 mod samples;
+pub mod waits;
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -58,6 +60,8 @@ pub struct Facts {
     /// What came that nobody had attempted.
     pub strangers: Vec<Receipt>,
     pub faults: Vec<Fault>,
+    /// When each writer's transaction began, and when it was ready to commit.
+    pub waits: Vec<(Millis, Millis)>,
     pub samples: Vec<Sample>,
     pub lives: Vec<Life>,
     pub audits: Vec<Audit>,
@@ -109,6 +113,7 @@ impl Facts {
                     facts.events.insert(event.attempt.event_id.clone(), event);
                 }
                 Entry::Ended { tx, outcome, .. } => drop(outcomes.insert(tx, outcome)),
+                Entry::Waited { from, to } => facts.waits.push((from, to)),
                 Entry::Receipt(receipt) => receipts.push(receipt),
                 Entry::Fault(fault) => facts.faults.push(fault),
                 Entry::Sample(sample) => facts.samples.push(sample),
@@ -149,6 +154,7 @@ impl Facts {
         processes::judge(self, &mut violations);
         failover::judge(self, &mut violations);
         audit::judge(self, &mut violations);
+        waits::judge(self, &mut violations);
         violations
     }
 

@@ -10,7 +10,7 @@ use super::copies::{bound, copies};
 use super::delivery::is_kept;
 use super::order::compared;
 use super::processes::memory;
-use super::{Facts, Violations, recovery};
+use super::{Facts, Violations, recovery, waits};
 
 /// How many kinds of faults a run has to meet, of so many that could be drawn; one that met fewer proves too little.
 pub fn kinds_least(kinds: usize) -> usize {
@@ -45,6 +45,8 @@ pub struct Report {
     pub faults: BTreeMap<String, Vec<Option<u64>>>,
     /// The longest time from SIGTERM to a relay's end, in milliseconds.
     pub longest_end_ms: u64,
+    /// The longest wait of a writer beside a migration, in milliseconds.
+    pub longest_wait_ms: u64,
     /// Of each relay: its memory before the first fault, and at rest after the last one, in KiB.
     pub memory: Vec<(u64, u64)>,
     pub failovers: Vec<Failover>,
@@ -59,6 +61,7 @@ impl Report {
                 .map(|way| received().filter(|it| it.attempt.event_type == way).count()),
             bound: bound(&facts.faults),
             compared: compared(facts),
+            longest_wait_ms: waits::beside_migrations(facts).map(|(from, to)| to - from).max().unwrap_or(0),
             unhandled: facts.audits.iter().map(|audit| audit.missing.len()).sum(),
             failovers: facts.failovers.clone(),
             memory: (0..RELAYS).filter_map(|relay| memory(relay, facts)).collect(),
@@ -151,6 +154,7 @@ impl fmt::Display for Report {
         )?;
         writeln!(f, "unhandled    {:>7}   named by `outboxd audit`", self.unhandled)?;
         writeln!(f, "stuck        {:>7}", self.stuck)?;
+        writeln!(f, "writers      waited at most {} ms beside a migration", self.longest_wait_ms)?;
         let ends: Vec<String> = self.ends.iter().map(|(end, count)| format!("{count} {end}")).collect();
         writeln!(
             f,

@@ -1,0 +1,43 @@
+//! I15: beside a migration, the relays keep no writer waiting for long.
+
+use crate::ledger::{Fault, Millis};
+
+use super::{Facts, Violations};
+
+/// A claim that waits for the broker gives way after two seconds. The rest is for a slow machine.
+const WAIT_MAX: Millis = 3_500;
+
+pub fn judge(facts: &Facts, violations: &mut Violations) {
+    for (from, to) in beside_migrations(facts).filter(|(from, to)| to - from > WAIT_MAX) {
+        violations.add("I15", format!("a writer waited {} ms beside a migration, from {from} on", to - from));
+    }
+}
+
+/// The writers' waits that met a migration, and no fault that holds locks which no relay can release.
+pub fn beside_migrations(facts: &Facts) -> impl Iterator<Item = (Millis, Millis)> {
+    facts.waits.iter().copied().filter(|(from, to)| {
+        let met = || facts.faults.iter().filter(|it| it.start <= *to && *from <= it.healed);
+        met().any(|it| it.kind == "Migration") && !met().any(holds_locks)
+    })
+}
+
+fn holds_locks(fault: &Fault) -> bool {
+    ["Database", "RelayFreeze", "RowsHeld", "IndexBuilt"].iter().any(|kind| fault.kind.starts_with(kind))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::samples::verdict;
+    use super::*;
+
+    #[test]
+    fn a_long_wait_beside_a_migration_is_found_unless_another_fault_holds_the_locks() {
+        for (wait, other, expected) in
+            [(4000, "BrokerAlarm", "I15"), (300, "Once", ""), (4000, "RelayFreeze", "")]
+        {
+            let fault = |kind: &str| Fault { kind: kind.into(), relay: None, start: 900, healed: 6000 };
+            let (faults, waits) = (vec![fault("Migration"), fault(other)], vec![(1000, 1000 + wait)]);
+            assert_eq!(verdict(judge, &Facts { faults, waits, ..Facts::default() }), expected, "{other}");
+        }
+    }
+}
