@@ -107,6 +107,8 @@ select
     least(nullif(event_id.atttypmod, -1) - 4, 255)::text as event_id_max,
     (source.relhastriggers or source.relhassubclass)::text as has_triggers,
     case source.relkind when 'p' then '' else 'concurrently ' end as concurrently,
+    -- Whose policies can hide a row from this role, besides those of SELECT. Locking a row counts as an update.
+    case when has_any_column_privilege(source.oid, 'update') then 'update' else 'select' end as command,
     -- Yields a condition that finds the row.
     coalesce(
         (
@@ -163,7 +165,7 @@ from (
 select pg_try_advisory_xact_lock(hashtext('outboxd source'), $source::regclass::oid::int4)
 
 -- name: examine
--- Locks the given rows, unless {row_lock} is empty, and says for each whether it can become an event.
+-- Locks the given rows, unless {row_lock} is empty, and says for each whether it can become an event. A null is no row.
 -- Index: the outbox's on event_id.
 select
     case
@@ -181,7 +183,6 @@ select
                     is distinct from (event.event_type, event.payload::text, event.ordering_key, event.headers,
                         event.exchange, event.routing_key) then 'id_taken'
                 when earlier.status::text in ('WAITING', 'FAILED') then 'unfinished'
-                when earlier.status::text = 'DEAD' then 'dead'
                 else 'finished'
             end
             from {table} as earlier
@@ -200,24 +201,23 @@ left join lateral (
 ) as event on true
 order by outboxd_number
 
--- name: forget
--- Makes room for events that are sent again. They get new row ids, so that their order is the source's.
--- $event_ids text[]
-delete from {table} where event_id::text = any ($event_ids) and status::text not in ('WAITING', 'FAILED', 'DEAD')
-
--- name: revive
--- A DEAD event keeps its place instead, because later events of its key may be waiting for it.
--- $event_ids text[]
+-- name: resend
+-- Makes room for events that are sent again: `append` gives them new row ids, so that their order is the source's.
+-- A DEAD event becomes due in its place instead, because later events of its key may be waiting for it.
+-- $sent_before text[]: event ids
 -- $resent text: for last_error
+with deleted as (
+    delete from {table} where event_id::text = any ($sent_before) and status::text not in ('WAITING', 'FAILED', 'DEAD')
+)
 update {table}
 set status = 'FAILED', fail_count = 0, available_at = null, last_retried_at = null, last_error = left($resent, {last_error_max})
-where event_id::text = any ($event_ids) and status::text = 'DEAD'
+where event_id::text = any ($sent_before) and status::text = 'DEAD'
 
 -- name: append
 -- Appends the events of locked rows, in their order.
 -- $rows text[]: row versions
 -- $event_ids text[]: one for each row
--- $sent_before text[]: some of them
+-- $sent_before text[]: some of them; those that `resend` has kept are left out
 -- $resent text: their last_error
 insert into {table} (
     event_id, event_type, payload, status, fail_count, ordering_key, headers, exchange, routing_key,
@@ -228,6 +228,7 @@ select
     created_at, available_at, expired_at, case when outboxd_id = any ($sent_before) then left($resent, {last_error_max}) end
 from unnest($rows, $event_ids) with ordinality as outboxd_given (outboxd_row, outboxd_id, outboxd_number)
 cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
+where outboxd_id <> all ($sent_before) or not exists (select from {table} where event_id::text = outboxd_id offset 0)
 order by outboxd_number
 
 -- name: update

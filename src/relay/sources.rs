@@ -103,12 +103,12 @@ impl Sources {
 
     fn record(&mut self, engine: &mut Engine, began: Instant, moved: Moved) {
         engine.report.found("sources", self.mover.findings().take(FINDINGS_MAX).cloned().collect());
-        if let (count @ 1.., event_id) = &moved.again {
+        if let Some(event_id) = moved.repeats.first() {
             let line = Line::new(
                 Level::Warn,
                 "pending rows equal earlier events, and are sent again with their ids",
             );
-            line.with("count", *count).with("event_id", event_id.as_str()).log();
+            line.with("count", moved.repeats.len() as u64).with("event_id", event_id.as_str()).log();
         }
         self.ahead = moved.rows as u64;
         engine.leases.budget.moved(self.ahead);

@@ -14,12 +14,10 @@ use crate::outbox::sql::{Run, columns, source, values};
 use crate::outbox::table::widen_event_id;
 
 /// What a batch does with a row.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(super) enum Outcome {
-    Moved {
-        event_id: String,
-        earlier: Option<Earlier>,
-    },
+    /// With its event id, and whether the outbox has had that event before.
+    Moved(String, bool),
     /// It is locked, or behind a row of its key that stays.
     Held,
     /// It was set back to pending while its event is unfinished.
@@ -29,95 +27,59 @@ pub(super) enum Outcome {
     Stuck(Option<Error>),
 }
 
-/// The same event, from before its row was set back to pending.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Earlier {
-    Finished,
-    Dead,
-}
-
 pub(super) struct Batch {
     /// In order, each with its outcome if that is known beforehand.
     pub(super) rows: Vec<(Row, Option<Outcome>)>,
     pub(super) rows_max: usize,
-    pub(super) bytes_max: usize,
 }
 
 columns!(Examined: state, event_id, bytes);
-columns!(Marked: version, is_pending, marked);
 
 impl Batch {
     /// Returns the outcomes of the first rows, at least of one. The others did not fit.
     pub(super) fn move_rows(&self, client: &mut Client, table: &Table) -> Tried<Vec<Outcome>> {
-        if !client.value::<bool>(source::TAKE_TURN, values![source = table.quoted()])? {
+        if !client.value::<bool>(source::TAKE_TURN, table.names())? {
             return Err(Fault::Busy);
         }
-        let lock =
-            if table.source.deletes() { "for update skip locked" } else { "for no key update skip locked" };
-        let outcomes = self.examine(client, table, lock)?;
-        let (mut moved, mut rows, mut event_ids, mut sent_before, mut dead) =
-            (vec![], vec![], vec![], vec![], vec![]);
+        let strength = if table.source.deletes() { "update" } else { "no key update" };
+        let outcomes = self.examine(client, table, &format!("for {strength} skip locked"))?;
+        let (mut rows, mut event_ids, mut sent_before) = (Vec::new(), Vec::new(), Vec::new());
         for ((row, _), outcome) in self.rows.iter().zip(&outcomes) {
-            let Outcome::Moved { event_id, earlier } = outcome else { continue };
-            moved.push(&row.version);
-            if *earlier == Some(Earlier::Dead) {
-                dead.push(event_id);
-                continue;
-            }
-            rows.push(&row.version);
+            let Outcome::Moved(event_id, is_repeat) = outcome else { continue };
+            rows.push(row.version.as_str());
             event_ids.push(event_id);
-            sent_before.extend(earlier.map(|_| event_id));
+            sent_before.extend(is_repeat.then_some(event_id));
         }
-        if moved.is_empty() {
+        if rows.is_empty() {
             return Ok(outcomes);
         }
-        if !sent_before.is_empty() {
-            client.changed(&table.sql(source::FORGET), values![event_ids = &sent_before])?;
+        let shared = values![rows = &rows, event_ids, sent_before = &sent_before, resent = RESENT];
+        let mut changed = |sql| client.changed(&table.sql(sql), values![].or(&shared));
+        let revived = if sent_before.is_empty() { 0 } else { changed(source::RESEND)? };
+        if revived + changed(source::APPEND)? < rows.len() as u64 {
+            return Err(Fault::SomeRow(refusal("the outbox skipped its event", "check its triggers")));
         }
-        let mut events = client
-            .changed(&table.sql(source::APPEND), values![rows, event_ids, sent_before, resent = RESENT])?;
-        if !dead.is_empty() {
-            events +=
-                client.changed(&table.sql(source::REVIVE), values![event_ids = dead, resent = RESENT])?;
-        }
-        if events < moved.len() as u64 {
-            return Err(Fault::SomeRow(refusal(
-                "the outbox skipped its event",
-                "look at the outbox's triggers",
-            )));
-        }
-        mark(client, table, &moved)?;
-        Ok(outcomes)
+        mark(client, table, &rows).map(|()| outcomes.clone())
     }
 
     /// Decides the outcomes, and writes nothing.
-    pub(super) fn examine(&self, client: &mut Client, table: &Table, row_lock: &str) -> Tried<Vec<Outcome>> {
-        let rows: Vec<_> = self.rows.iter().filter(|it| it.1.is_none()).map(|it| &it.0.version).collect();
-        let examined =
-            client.rows(&table.sql_with(source::EXAMINE, &[("row_lock", row_lock)]), values![rows])?;
-        let at = examined.first().map(Examined::of);
-        let mut examined = examined.iter();
+    pub(super) fn examine(&self, client: &mut Client, table: &Table, lock: &str) -> Tried<Vec<Outcome>> {
+        let rows =
+            Vec::from_iter(self.rows.iter().map(|(row, known)| known.is_none().then_some(&row.version)));
+        let examined = client.rows(&table.sql_with(source::EXAMINE, &[("row_lock", lock)]), values![rows])?;
+        let Some(at) = examined.first().map(Examined::of) else { return Ok(Vec::new()) };
         let (mut outcomes, mut held, mut taken, mut bytes) = (Vec::new(), HashSet::new(), HashSet::new(), 0);
-        let mut new_id = Ulid::generate();
-        for (row, known) in &self.rows {
-            let (mut outcome, size) = match known {
-                Some(outcome) => (outcome.clone(), 0),
-                None => {
-                    let Some((found, at)) = examined.next().zip(at.as_ref()) else { break };
-                    new_id = Ulid(new_id.0 + 1);
-                    let event_id = found
-                        .try_get::<_, Option<String>>(at.event_id)?
-                        .unwrap_or_else(|| new_id.to_string());
-                    (outcome(found.try_get(at.state)?, event_id, table), found.try_get::<_, i64>(at.bytes)?)
-                }
-            };
+        for (((row, known), found), new_id) in self.rows.iter().zip(&examined).zip(Ulid::generate().0..) {
+            let (state, event_id): (_, Option<_>) = (found.try_get(at.state)?, found.try_get(at.event_id)?);
+            let event_id = event_id.unwrap_or_else(|| Ulid(new_id).to_string());
+            let mut outcome = known.clone().unwrap_or_else(|| outcome(state, event_id, table));
             if row.key.is_some_and(|key| held.contains(&key)) {
                 outcome = Outcome::Held;
             }
-            if let Outcome::Moved { event_id, .. } = &outcome {
-                bytes += size.unsigned_abs();
-                let is_full =
-                    !taken.is_empty() && (taken.len() >= self.rows_max || bytes > self.bytes_max as u64);
+            if let Outcome::Moved(event_id, _) = &outcome {
+                bytes += found.try_get::<_, i64>(at.bytes)?.unsigned_abs();
+                let is_full = !taken.is_empty()
+                    && (taken.len() >= self.rows_max || bytes > table.config.batch_bytes as u64);
                 // A repeated id begins the next batch, which compares its row with the event of this one.
                 if is_full || !taken.insert(event_id.clone()) {
                     break;
@@ -134,16 +96,16 @@ impl Batch {
 fn outcome(state: Option<&str>, event_id: String, table: &Table) -> Outcome {
     let stuck = |what: &str, remedy: &str| Outcome::Stuck(Some(refusal(what, remedy)));
     match state {
-        None => Outcome::Moved { event_id, earlier: None },
-        Some("finished") => Outcome::Moved { event_id, earlier: Some(Earlier::Finished) },
-        Some("dead") => Outcome::Moved { event_id, earlier: Some(Earlier::Dead) },
+        None | Some("finished") => Outcome::Moved(event_id, state.is_some()),
         Some("unfinished") => Outcome::Early,
         Some("changed") => Outcome::Changed,
         Some("no_type") => stuck("event_type is null or empty", FIX_ROW),
         Some("no_payload") => stuck("payload is null", FIX_ROW),
         Some("long_key") => stuck("ordering_key has more than 1024 bytes", FIX_ROW),
         Some("long_id") => stuck("event_id has more than 255 bytes", FIX_ROW),
-        Some("narrow_id") => stuck("event_id is too long for the outbox", &widen_event_id(&table.outbox)),
+        Some("narrow_id") => {
+            stuck("event_id is too long for the outbox", &widen_event_id(&table.config.database.table))
+        }
         Some("id_taken") => stuck(
             &format!("the outbox has a different event with event_id {event_id:?}"),
             "give the row another id, or leave event_id out of the [[source]]",
@@ -153,25 +115,21 @@ fn outcome(state: Option<&str>, event_id: String, table: &Table) -> Outcome {
 }
 
 /// Applies `done`, and makes sure that no row is pending afterwards: it would be sent for ever.
-pub(super) fn mark(client: &mut Client, table: &Table, rows: &[&String]) -> Tried<()> {
-    let refused =
-        |what| refusal(format!("{what}, so the move was rolled back"), "`done` must make `pending` false");
-    let (mut pending, mut marked) = (HashMap::<&str, bool>::new(), Vec::new());
+pub(super) fn mark(client: &mut Client, table: &Table, rows: &[&str]) -> Tried<()> {
+    let refused = |what| refusal(what, "the move was rolled back; `done` must make `pending` false");
     let changed = client.rows(&table.done(), values![rows])?;
-    if let Some(at) = changed.first().map(Marked::of) {
-        for row in &changed {
-            pending.insert(row.try_get(at.version)?, row.try_get(at.is_pending)?);
-            marked.extend(row.try_get::<_, Option<&str>>(at.marked)?);
-        }
+    let mut faults: HashMap<_, _> =
+        rows.iter().map(|it| (*it, "a trigger or a policy skips `done`")).collect();
+    let mut marked = Vec::new();
+    for row in &changed {
+        match (row.try_get("version")?, row.try_get("is_pending")?) {
+            (version, true) => faults.insert(version, "`done` leaves the row pending"),
+            (version, false) => faults.remove(version),
+        };
+        marked.extend(row.try_get::<_, Option<&str>>("marked")?);
     }
-    let fault = |row: &&String| match pending.get(row.as_str()) {
-        Some(false) => None,
-        Some(true) => Some((row.to_string(), refused("`done` leaves the row pending"))),
-        None => Some((row.to_string(), refused("a trigger or a policy skips `done`"))),
-    };
-    let faults: Vec<_> = rows.iter().filter_map(fault).collect();
     if !faults.is_empty() {
-        return Err(Fault::Rows(faults));
+        return Err(Fault::Rows(faults.into_iter().map(|(row, why)| (row.into(), refused(why))).collect()));
     }
     if !marked.is_empty() && client.value(&table.sql(source::IS_UNDONE), values![rows = marked])? {
         return Err(Fault::SomeRow(refused("a trigger makes the row pending again")));

@@ -1,17 +1,18 @@
 //! Gives the tables of all sources their turns, on one of the outbox's sessions. One table's outage is no other's.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::fault::{Fault, Tried};
+use super::fault::Fault;
 use super::held::Held;
 use super::table::{Table, are_idle};
-use super::turn::{Limits, Moved, Turn};
-use crate::config::{Source, TableName};
+use super::turn::{Moved, Turn};
 use crate::error::Result;
 use crate::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::pool::Ready;
+use crate::settings::Settings;
 
 /// After this time no further table begins its turn before the next drain.
 const MOVING_MAX: Duration = Duration::from_millis(500);
@@ -22,9 +23,9 @@ const SHARE_MIN: usize = 100;
 /// A table that is locked for longer has an outage.
 const LOCKED_MAX: Duration = Duration::from_secs(2);
 
-/// A table whose turn fails only after this time rests for so many times as long, so that it does not slow the others.
+/// A table whose turn fails only after this time rests for a while, so that it does not slow the others.
 const SLOW: Duration = Duration::from_secs(5);
-const SLOW_REST: u32 = 4;
+const SLOW_REST: Duration = Duration::from_secs(60);
 
 /// The number of a source, and the name of one of its tables.
 type Name = (usize, String);
@@ -58,21 +59,30 @@ impl Mover {
         rows: usize,
         goes_on: &dyn Fn(usize) -> bool,
     ) -> Result<Moved> {
-        let (name, sources) = (outbox.table().clone(), outbox.config.sources.clone());
-        let limits =
-            Limits { rows, batch_rows: outbox.config.batch_rows, batch_bytes: outbox.config.batch_bytes };
-        let (mut ready, tables) = outbox.take_session(|ready| self.find(ready, &name, &sources))?;
+        let config = outbox.config.clone();
+        let (mut ready, tables) = outbox.take_session(|ready| self.find(ready, &config))?;
         if self.round.is_empty() {
             self.begin_round(&mut ready, tables)?;
         }
         let (mut moved, began) = (Moved::default(), Instant::now());
-        while moved.rows < limits.rows && began.elapsed() < MOVING_MAX && goes_on(moved.rows) {
+        while moved.rows < rows && began.elapsed() < MOVING_MAX && goes_on(moved.rows) {
             let Some((name, table)) = self.round.pop_front() else { break };
-            let left = limits.rows - moved.rows;
-            let limits = Limits { rows: (left / (self.round.len() + 1)).max(SHARE_MIN).min(left), ..limits };
+            let left = rows - moved.rows;
+            let share = (left / (self.round.len() + 1)).max(SHARE_MIN).min(left);
             let (state, began) = (self.states.entry(name).or_default(), Instant::now());
-            match state.turn(&mut ready, &table, limits, &mut moved, goes_on) {
-                Ok(()) => (state.outage, state.locked_since) = (None, None),
+            let taken = table.described(&mut ready).and_then(|ref table| {
+                let (ready, held, moved) = (&mut ready, &mut state.held, &mut moved);
+                let mut turn = Turn { ready, table, held, moved, dry_run: None };
+                let is_through = turn.take(share, goes_on)?;
+                // Beside an endless backlog, held rows get another try whenever moving has been most of the work.
+                let starts_over = is_through || turn.held.moved > turn.held.skipped;
+                if starts_over || state.stuck.is_empty() {
+                    state.stuck = turn.findings()?;
+                }
+                Ok((starts_over && state.held.start_over()) || !is_through)
+            });
+            match taken {
+                Ok(has_more) => (state.has_more, state.outage, state.locked_since) = (has_more, None, None),
                 Err(fault) => state.failed(&table, fault, began)?,
             }
         }
@@ -90,11 +100,11 @@ impl Mover {
         self.states.values().flat_map(|it| &it.outage).chain(self.states.values().flat_map(|it| &it.stuck))
     }
 
-    fn find(&self, ready: &mut Ready, outbox: &TableName, sources: &[Source]) -> Result<Vec<(Name, Table)>> {
+    fn find(&self, ready: &mut Ready, config: &Arc<Settings>) -> Result<Vec<(Name, Table)>> {
         let mut all = Vec::new();
-        for (number, source) in sources.iter().enumerate() {
+        for (number, source) in config.sources.iter().enumerate() {
             let tables =
-                Table::all(ready, outbox, source, |it| self.states.contains_key(&(number, it.to_string())))?;
+                Table::all(ready, config, source, |it| self.states.contains_key(&(number, it.to_string())))?;
             all.extend(tables.into_iter().map(|it| ((number, it.found.name.to_string()), it)));
         }
         Ok(all)
@@ -111,48 +121,21 @@ impl Mover {
             }
         }
         let idle = are_idle(ready, &quiet.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
-        // They come before the backlogs, which get what they leave of their share.
-        quiet
-            .into_iter()
-            .zip(idle)
-            .rev()
-            .filter(|(_, is_idle)| !is_idle)
-            .for_each(|(it, _)| self.round.push_front(it));
+        self.round.extend(quiet.into_iter().zip(idle).filter_map(|(it, is_idle)| (!is_idle).then_some(it)));
+        // Backlogs come last, and get what the others leave of their shares.
+        self.round.make_contiguous().sort_by_key(|(name, _)| self.states.get(name).map(|it| it.has_more));
         Ok(())
     }
 }
 
 impl State {
-    fn turn(
-        &mut self,
-        ready: &mut Ready,
-        table: &Table,
-        limits: Limits,
-        moved: &mut Moved,
-        goes_on: &dyn Fn(usize) -> bool,
-    ) -> Tried<()> {
-        let (table, before) = (&table.described(ready)?, moved.rows);
-        let mut turn = Turn { ready, table, held: &mut self.held, moved, dry_run: None };
-        let is_through = turn.take(limits, goes_on)?;
-        // Beside an endless backlog, held rows get another try whenever moving has been the greater part of the work.
-        turn.held.moved += turn.moved.rows - before;
-        let starts_over = is_through || turn.held.moved > turn.held.skipped;
-        if starts_over || self.stuck.is_empty() {
-            self.stuck = turn.findings()?;
-        }
-        self.has_more = (starts_over && self.held.start_over()) || !is_through;
-        Ok(())
-    }
-
     fn failed(&mut self, table: &Table, fault: Fault, began: Instant) -> Result<()> {
         self.held.start_over();
         self.locked_since = matches!(fault, Fault::Locked(_)).then(|| self.locked_since.unwrap_or(began));
         self.has_more = self.locked_since.is_some_and(|since| since.elapsed() < LOCKED_MAX);
         if !self.has_more {
             self.outage = fault.outage()?.map(|error| table.outage(error));
-            self.rests_until = Some(began.elapsed())
-                .filter(|took| *took > SLOW)
-                .map(|took| Instant::now() + took * SLOW_REST);
+            self.rests_until = (began.elapsed() > SLOW).then(|| Instant::now() + SLOW_REST);
         }
         Ok(())
     }

@@ -6,20 +6,20 @@ use postgres::Client;
 use serde_json::Value;
 
 use super::batch::{Batch, Outcome, mark};
-use super::fault::{Fault, Tried};
+use super::fault::{Fault, Tried, refusal};
 use super::held::{Held, Row};
-use super::table::{Table, are_idle};
-use super::turn::{Limits, Moved, Turn};
+use super::table::{READ, SCAN, Table, WRITE, are_idle};
+use super::turn::{Moved, Turn};
 use crate::config::Source;
-use crate::error::{Error, Kind, Result, Server};
+use crate::error::{Kind, Result, Server};
 use crate::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::{self, StoredBytes};
 use crate::outbox::pool::Ready;
-use crate::outbox::sql::{Run, claim_values, inspect, quoted_table, source, values};
+use crate::outbox::sql::{Run, claim_values, inspect, source, values};
 
 /// How many rows of each table are tried. Stuck rows gather at the front.
-const SAMPLE: Limits = Limits { rows: 200, batch_rows: 200, batch_bytes: usize::MAX };
+const SAMPLE: usize = 200;
 
 const DENIED: Kind = Kind::Denied(Server::Database);
 
@@ -39,7 +39,7 @@ pub(crate) struct Survey {
 pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Survey>> {
     each_table(outbox, sources, false, |ready, table, survey| {
         let (table, _) = survey.add(ready, table)?;
-        match table.on_rows(ready, false, plan_done) {
+        match table.transact(ready, READ, plan_done) {
             Err(Fault::Table(error)) if error.kind() == DENIED => Ok(()),
             planned => planned,
         }
@@ -56,20 +56,14 @@ pub(crate) fn preview(
     let (shared, mut left) = (claim_values(&outbox.config), limit);
     each_table(outbox, sources, false, |ready, table, survey| {
         let (table, rows) = survey.add(ready, table)?;
+        let id = format!("coalesce(({})::text, repeat('0', 26))", table.sql("{event_id}"));
+        let too_old = table.sql("{state} = 'over_max_age'");
+        let sql = table.sql_with(source::PREVIEW, &[("event_id", &id), ("over_max_age", &too_old)]);
         // One at a time, as payloads may be large.
         for row in rows.into_iter().take(left) {
-            let values = values![rows = vec![row.version]].or(&shared);
-            let events = table.on_rows(ready, false, move |client, table| {
-                let sql = table
-                    .sql_with(source::PREVIEW, &[("over_max_age", &table.sql("{state} = 'over_max_age'"))]);
-                Ok(client.rows(&sql, values)?.first().map(fetch::reader()).transpose()?)
-            })?;
-            if let Some(mut row) = events {
-                if row.event_id.is_empty() {
-                    row.event.event_id = ulid::Ulid::nil().to_string();
-                }
-                each(row);
-            }
+            let (sql, values) = (sql.clone(), values![rows = vec![row.version]].or(&shared));
+            let due = table.transact(ready, READ, move |client, _| Ok(client.rows(&sql, values)?))?;
+            due.iter().try_for_each(|row| fetch::reader()(row).map(&mut each))?;
             left -= 1;
         }
         Ok(())
@@ -78,19 +72,16 @@ pub(crate) fn preview(
 
 /// Everything that would keep rows from being moved, or slow it.
 pub(crate) fn trial(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Finding>> {
-    let has_zone = outbox.database.time_zone.is_some();
     let surveys = each_table(outbox, sources, true, |ready, table, survey| {
         if table.found.exists {
-            table.scan(ready, privileges)?;
+            table.transact(ready, SCAN, privileges)?;
         }
         let (table, rows) = survey.add(ready, table)?;
-        survey
-            .findings
-            .extend(table.on_rows(ready, false, move |client, table| advice(client, table, has_zone))?);
-        table.on_rows(ready, false, plan_done)?;
+        survey.findings.extend(table.transact(ready, READ, advice)?);
+        table.transact(ready, READ, plan_done)?;
         // A rollback does not undo all that a trigger may do.
         let row = rows.into_iter().next().filter(|_| table.sql("{has_triggers}") == "false");
-        row.map_or(Ok(()), |row| table.on_rows(ready, true, |client, table| try_done(client, table, row)))
+        row.map_or(Ok(()), |row| table.transact(ready, WRITE, |client, table| try_done(client, table, row)))
     })?;
     let findings = |it: Survey| {
         let well = Finding::ok("source", format!("source {}: {} pending", it.name, it.pending));
@@ -105,9 +96,10 @@ fn each_table(
     also_idle: bool,
     mut look: impl FnMut(&mut Ready, &Table, &mut Survey) -> Tried<()>,
 ) -> Result<Vec<Survey>> {
-    let (name, mut surveys) = (outbox.table().clone(), Vec::new());
+    let (config, mut surveys) = (outbox.config.clone(), Vec::new());
     for source in sources {
-        let (mut ready, tables) = outbox.take_session(|ready| Table::all(ready, &name, source, |_| false))?;
+        let (mut ready, tables) =
+            outbox.take_session(|ready| Table::all(ready, &config, source, |_| false))?;
         let mut survey = Survey { name: source.get("table").unwrap_or_default().into(), ..Survey::default() };
         let idle = are_idle(&mut ready, &Vec::from_iter(&tables))?;
         for (table, _) in tables.iter().zip(idle).filter(|(_, is_idle)| also_idle || !is_idle) {
@@ -125,18 +117,13 @@ impl Survey {
     /// Adds a table. Returns it described, and the first rows that would be moved.
     fn add(&mut self, ready: &mut Ready, table: &Table) -> Tried<(Table, Vec<Row>)> {
         let (table, mut held, mut rows) = (table.described(ready)?, Held::default(), Vec::new());
-        let mut turn = Turn {
-            ready,
-            table: &table,
-            held: &mut held,
-            moved: &mut Moved::default(),
-            dry_run: Some(&mut rows),
-        };
+        let (moved, dry_run) = (&mut Moved::default(), Some(&mut rows));
+        let mut turn = Turn { ready, table: &table, held: &mut held, moved, dry_run };
         let findings = turn.take(SAMPLE, &|_| true).and_then(|_| turn.findings());
         // Rows are counted also while an expression fails, as they pile up then.
         let mut count = |further: &[(&str, &str)]| {
             let (sql, failing) = (table.sql_with(source::COUNT, further), held.failing.clone());
-            table.scan(ready, move |client, _| Ok(client.row(&sql, values![failing])?))
+            table.transact(ready, SCAN, move |client, _| Ok(client.row(&sql, values![failing])?))
         };
         let counted = count(&[]).or_else(|_| count(&[("created_at", "null")]))?;
         let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
@@ -148,17 +135,11 @@ impl Survey {
 }
 
 fn privileges(client: &mut Client, table: &Table) -> Tried<()> {
-    let values = values![
-        source = table.quoted(),
-        outbox = quoted_table(&table.outbox),
-        schema = &table.found.name.schema,
-        deletes = table.source.deletes(),
-        has_ids = table.source.get("event_id").is_some(),
-    ];
-    let grants: Option<String> = client.value(source::GRANTS, values)?;
-    grants.map_or(Ok(()), |it| {
-        Err(Fault::Table(Error::new(DENIED, "the role lacks privileges").with_remedy(it)))
-    })
+    let values = values![deletes = table.source.deletes(), has_ids = table.source.get("event_id").is_some()];
+    let Some(grants): Option<String> = client.value(source::GRANTS, values.or(&table.names()))? else {
+        return Ok(());
+    };
+    Err(Fault::Table(refusal("the role lacks privileges", grants).of_kind(DENIED)))
 }
 
 fn plan_done(client: &mut Client, table: &Table) -> Tried<()> {
@@ -167,34 +148,28 @@ fn plan_done(client: &mut Client, table: &Table) -> Tried<()> {
 }
 
 fn try_done(client: &mut Client, table: &Table, row: Row) -> Tried<()> {
-    let batch = Batch { rows: vec![(row.clone(), None)], rows_max: 1, bytes_max: 0 };
-    if let [Outcome::Moved { .. }] = batch.examine(client, table, "for update skip locked")?.as_slice() {
+    let batch = Batch { rows: vec![(row.clone(), None)], rows_max: 1 };
+    if let [Outcome::Moved(..)] = batch.examine(client, table, "for update skip locked")?.as_slice() {
         mark(client, table, &[&row.version])?;
     }
     Ok(client.batch_execute("rollback and chain")?)
 }
 
-fn advice(client: &mut Client, table: &Table, has_zone: bool) -> Tried<Vec<Finding>> {
+fn advice(client: &mut Client, table: &Table) -> Tried<Vec<Finding>> {
     let mut advice = Vec::new();
-    let mut warn = |what: &str, remedy| {
-        advice.push(Finding::warning("source", format!("source {}: {what}", table.found.name), remedy))
-    };
     let plan: StoredBytes = client.value(&table.sql(source::PENDING_PLAN), values![])?;
     let plan: Value = serde_json::from_slice(&plan.0).unwrap_or_default();
     if !table.source.deletes() && plan.pointer("/0/Plan").is_some_and(scans) {
         let columns = table.source.get("order_by").unwrap_or("(1)");
-        let index = table.sql_with(source::PENDING_INDEX, &[("index_columns", columns)]);
-        warn(
-            "no index finds the pending rows, so each poll reads the whole table",
-            index.trim().replace('\n', " "),
-        );
+        let index = table.sql_with(source::PENDING_INDEX, &[("index_columns", columns)]).replace('\n', " ");
+        advice.push(refusal("no index serves `pending`, so each poll reads the whole table", index.trim()));
     }
     let zoneless: String = client.value(&table.sql(source::ZONELESS), values![])?;
-    if !has_zone && !zoneless.is_empty() {
+    if table.config.database.time_zone.is_none() && !zoneless.is_empty() {
         let what = format!("times without a zone are read in the session's zone ({zoneless})");
-        warn(&what, "set time_zone to the application's, or write: COLUMN at time zone 'UTC'".into());
+        advice.push(refusal(what, "set time_zone to the application's, or write: COLUMN at time zone 'UTC'"));
     }
-    Ok(advice)
+    Ok(advice.into_iter().map(|it| table.warning(it)).collect())
 }
 
 fn scans(plan: &Value) -> bool {

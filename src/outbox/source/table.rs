@@ -9,20 +9,27 @@ use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::{HELD_MAX, Row};
 use crate::config::{Source, TableName};
 use crate::error::{Error, Result};
-use crate::finding::Finding;
+use crate::finding::{Finding, State};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words;
 use crate::outbox::pool::Ready;
-use crate::outbox::sql::{Run, Statements, quoted_table, session, source, values};
+use crate::outbox::sql::{Run, Statements, Values, quoted_table, session, source, values};
+use crate::outbox::table::{Queried, init_command};
+use crate::settings::Settings;
 
 /// How many tables one round trip asks for pending rows. It holds a lock on each, and on their indexes.
 const ASKED_MAX: usize = 50;
+
+/// How a transaction begins: for statements that may scan the table, and for those that read or write given rows.
+pub(super) const SCAN: &[&str] = &[source::READ_ONLY];
+pub(super) const READ: &[&str] = &[source::READ_ONLY, source::BY_CTID];
+pub(super) const WRITE: &[&str] = &[session::READ_WRITE, source::BY_CTID];
 
 #[derive(Clone)]
 pub(super) struct Table {
     pub(super) source: Arc<Source>,
     pub(super) found: Found,
-    pub(super) outbox: TableName,
+    pub(super) config: Arc<Settings>,
     statements: Arc<Statements>,
     values: Vec<(String, String)>,
 }
@@ -38,10 +45,7 @@ pub(crate) struct Found {
 }
 
 /// The tables of a name that may have `*` in its schema.
-pub(crate) fn tables(
-    client: &mut Client,
-    name: &TableName,
-) -> std::result::Result<Vec<Found>, postgres::Error> {
+pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<Found>> {
     let found = |row: &postgres::Row| {
         Ok(Found {
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
@@ -50,30 +54,8 @@ pub(crate) fn tables(
             schema_literal: row.try_get("literal")?,
         })
     };
-    client
-        .rows(source::TABLES, values![schema = &name.schema, name = &name.name])?
-        .iter()
-        .map(found)
-        .collect()
-}
-
-/// Does `work` in a transaction, which a fault rolls back.
-fn transact<T: Send + 'static>(
-    ready: &mut Ready,
-    settings: &[&str],
-    work: impl FnOnce(&mut Client) -> Tried<T> + Send + 'static,
-) -> Tried<T> {
-    const WHAT: &str = "reading a source";
-    let begin = [&[&*ready.session.begin(), source::LIMITS], settings].concat().join(";\n");
-    let tried = ready.session.call(WHAT, move |client| {
-        client.batch_execute(&begin).map_err(|error| failure(WHAT, &error))?;
-        let tried = work(client).and_then(|done| Ok(client.batch_execute("commit").map(|()| done)?));
-        if tried.is_err() {
-            client.batch_execute("rollback").map_err(|error| failure(WHAT, &error))?;
-        }
-        Ok(tried)
-    });
-    tried.map_err(Fault::Session)?
+    let rows = client.rows(source::TABLES, values![schema = &name.schema, name = &name.name])?;
+    rows.iter().map(found).collect()
 }
 
 /// For each table, whether it certainly has no pending row.
@@ -81,7 +63,8 @@ pub(super) fn are_idle(ready: &mut Ready, tables: &[&Table]) -> Result<Vec<bool>
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
         let questions = tables.iter().map(|it| it.sql(source::HAS_PENDING)).collect::<Vec<_>>().join(";\n");
-        match transact(ready, &[source::READ_ONLY], move |client| Ok(client.simple_query(&questions)?)) {
+        let Some(first) = tables.first() else { break };
+        match first.transact(ready, SCAN, move |client, _| Ok(client.simple_query(&questions)?)) {
             Ok(answers) => idle.extend(answers.iter().filter_map(|it| match it {
                 SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("f")))),
                 _ => None,
@@ -97,7 +80,7 @@ impl Table {
     /// one. If nothing is left, the result is one table that does not exist.
     pub(super) fn all(
         ready: &mut Ready,
-        outbox: &TableName,
+        config: &Arc<Settings>,
         source: &Source,
         had: impl Fn(&TableName) -> bool,
     ) -> Result<Vec<Self>> {
@@ -118,19 +101,16 @@ impl Table {
             };
             let given = Source::keys().filter(|key| *key != "table").map(|key| (key.into(), value(key)));
             let values = given.chain([("source".into(), quoted_table(&found.name))]).collect();
-            Self {
-                source: Arc::clone(&source),
-                found,
-                outbox: outbox.clone(),
-                statements: Arc::clone(&ready.statements),
-                values,
-            }
+            let statements = ready.statements.clone();
+            Self { source: source.clone(), found, config: config.clone(), statements, values }
         };
         Ok(all.into_iter().map(table).collect())
     }
 
-    pub(super) fn quoted(&self) -> String {
-        quoted_table(&self.found.name)
+    /// The parameters that several statements have.
+    pub(super) fn names(&self) -> Values<'_> {
+        let (source, outbox) = (self.sql("{source}"), self.sql("{table}"));
+        values![].or(&values![source, outbox, schema = &self.found.name.schema])
     }
 
     pub(super) fn sql(&self, text: &str) -> String {
@@ -150,44 +130,43 @@ impl Table {
         Finding::of("source", &error.after(&format!("source {}", self.found.name)))
     }
 
-    /// A transaction for statements that may have to scan the table.
-    pub(super) fn scan<T: Send + 'static>(
-        &self,
-        ready: &mut Ready,
-        work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
-    ) -> Tried<T> {
-        let table = self.clone();
-        transact(ready, &[], move |client| work(client, &table))
+    pub(super) fn warning(&self, error: Error) -> Finding {
+        Finding { state: State::Warning, ..self.outage(error) }
     }
 
-    /// A transaction for statements about given rows.
-    pub(super) fn on_rows<T: Send + 'static>(
+    /// Does `work` in a transaction, which a fault rolls back.
+    pub(super) fn transact<T: Send + 'static>(
         &self,
         ready: &mut Ready,
-        writes: bool,
+        kind: &[&str],
         work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
     ) -> Tried<T> {
-        let (table, access) = (self.clone(), if writes { session::READ_WRITE } else { source::READ_ONLY });
-        transact(ready, &[access, source::BY_CTID], move |client| work(client, &table))
+        const WHAT: &str = "reading a source";
+        let (table, begin) =
+            (self.clone(), [&[&*ready.session.begin(), source::LIMITS], kind].concat().join(";\n"));
+        let tried = ready.session.call(WHAT, move |client| {
+            client.batch_execute(&begin).map_err(|error| failure(WHAT, &error))?;
+            let tried =
+                work(client, &table).and_then(|done| Ok(client.batch_execute("commit").map(|()| done)?));
+            if tried.is_err() {
+                client.batch_execute("rollback").map_err(|error| failure(WHAT, &error))?;
+            }
+            Ok(tried)
+        });
+        tried.map_err(Fault::Session)?
     }
 
     /// Adds what the catalog says, which all statements but `has_pending` need.
     pub(super) fn described(&self, ready: &mut Ready) -> Tried<Self> {
-        let refused = |what| {
-            Fault::Table(refusal(what, "name the application's table in the [[source]]; letter case counts"))
-        };
+        let refused = |what| Fault::Table(refusal(what, "check `table` of the [[source]]; case counts"));
         if !self.found.exists {
             return Err(refused("the table does not exist"));
         }
-        self.scan(ready, move |client, table| {
-            let order_by = table.source.get("order_by").unwrap_or_default();
-            let rows = client.rows(
-                source::DESCRIBE,
-                values![source = table.quoted(), outbox = quoted_table(&table.outbox), order_by],
-            )?;
-            let row = rows
-                .first()
-                .ok_or_else(|| refused("it is a view, a foreign table or the relay's own outbox"))?;
+        self.transact(ready, SCAN, move |client, table| {
+            let row =
+                client.rows(source::DESCRIBE, table.names().with("order_by", table.sql("{order_by}")))?.pop();
+            let row =
+                row.ok_or_else(|| refused("it is a view, a foreign table or the relay's own outbox"))?;
             let mut table = table.clone();
             for column in row.columns() {
                 table.values.push((column.name().into(), row.try_get(column.name())?));
@@ -211,14 +190,14 @@ impl Table {
             self.source.get(key).map(|_| (key, self.sql(&sql)))
         };
         let input = json!({
-            "source": self.quoted(),
+            "source": self.sql("{source}"),
             "pending": self.sql("{pending}"),
             "key": self.sql("{key_hash}"),
             "expressions": Source::keys().filter_map(expression).collect::<Vec<_>>(),
             "rows": rows,
             "rows_max": HELD_MAX,
         });
-        self.on_rows(ready, false, move |client, table| {
+        self.transact(ready, READ, move |client, table| {
             client.row(source::FAILING_INPUT, values![input = input.to_string()])?;
             client.batch_execute(&table.sql(source::FAILING))?;
             let read = |row: &postgres::Row| {
@@ -234,7 +213,7 @@ impl Table {
         if (setting, code) != ("payload", "22021") {
             return refusal(format!("`{setting}` fails: {} (SQLSTATE {code})", words::value(code)), FIX_ROW);
         }
-        let init = crate::outbox::table::init_command(&self.outbox);
+        let init = init_command(&self.config.database.table);
         refusal(
             "payload is not UTF-8 text",
             format!("let the outbox take any bytes with: {}; then run: {init}", self.sql(source::TAKE_BYTES)),

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::batch::{Batch, Outcome};
 use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::{HELD_MAX, Held, Row};
-use super::table::Table;
+use super::table::{READ, SCAN, Table, WRITE};
 use crate::error::Error;
-use crate::finding::{Finding, State};
+use crate::finding::Finding;
 use crate::outbox::pool::Ready;
 use crate::outbox::row_security;
 use crate::outbox::sql::{Run, bigint, columns, source, values};
@@ -19,23 +19,19 @@ pub(crate) const LISTED_MAX: usize = 40_000;
 /// Payloads are computed before their size is known, so batches begin small, and double while they fit.
 const BATCH_FIRST: usize = 128;
 
+/// They also stop growing once they take this long, and longer than four listings: a migration waits for them.
+const BATCH_TIME: Duration = Duration::from_millis(150);
+
 /// A turn ends after this time, or after so many times what its listing took, if that is longer.
 const TURN_MAX: Duration = Duration::from_secs(2);
 const TURN_LISTINGS: u32 = 10;
-
-#[derive(Clone, Copy)]
-pub(super) struct Limits {
-    pub(crate) rows: usize,
-    pub(crate) batch_rows: usize,
-    pub(crate) batch_bytes: usize,
-}
 
 /// What turns have done.
 #[derive(Default)]
 pub(crate) struct Moved {
     pub(crate) rows: usize,
-    /// How many of them had been moved before, and the last one's event id.
-    pub(crate) again: (u64, String),
+    /// The event ids of those that had been moved before.
+    pub(crate) repeats: Vec<String>,
     /// The time spent on finding them.
     pub(crate) listing: Duration,
 }
@@ -53,26 +49,28 @@ columns!(Listed: version, key);
 
 impl Turn<'_> {
     /// Returns whether it has come to the last pending row.
-    pub(super) fn take(&mut self, limits: Limits, goes_on: &dyn Fn(usize) -> bool) -> Tried<bool> {
-        let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
-        let asked = (limits.rows + self.held.skipped + self.held.known.len() + 1).min(LISTED_MAX);
+    pub(super) fn take(&mut self, rows: usize, goes_on: &dyn Fn(usize) -> bool) -> Tried<bool> {
+        let (began, goal) = (Instant::now(), self.moved.rows + rows);
+        let asked = (rows + self.held.skipped + self.held.known.len() + 1).min(LISTED_MAX);
         let listed = self.list(asked)?;
         self.moved.listing += began.elapsed();
         if listed.is_empty() {
             // Shows a renamed column before any row has to wait for it.
-            self.run(Batch { rows: Vec::new(), rows_max: 0, bytes_max: 0 })?;
+            self.run(Batch { rows: Vec::new(), rows_max: 0 })?;
         }
         let until = Instant::now() + TURN_MAX.max(began.elapsed() * TURN_LISTINGS);
+        let batch_time = BATCH_TIME.max(began.elapsed() * 4);
         let (mut rest, mut size, mut faults) = (listed.as_slice(), BATCH_FIRST, HashMap::new());
         // How many of the next rows have had their expressions tried.
         let mut tried = 0;
         while !rest.is_empty() && goes_on(self.moved.rows) {
-            size = size.min(limits.batch_rows).min(rest.len()).max(1);
+            size = size.min(self.table.config.batch_rows).min(rest.len()).max(1);
             let rows = rest.iter().take(size).map(|row| (row.clone(), self.known(row, &faults))).collect();
-            let batch = Batch { rows, rows_max: goal - self.moved.rows, bytes_max: limits.batch_bytes };
+            let batch = Batch { rows, rows_max: goal - self.moved.rows };
+            let began = Instant::now();
             let outcomes = match self.run(batch) {
                 Ok(outcomes) => {
-                    size = outcomes.len() * 2;
+                    size = outcomes.len() * if began.elapsed() < batch_time { 2 } else { 1 };
                     outcomes
                 }
                 Err(Fault::Rows(rows)) => {
@@ -82,12 +80,8 @@ impl Turn<'_> {
                 Err(Fault::SomeRow(_)) if tried < size => {
                     tried = size.max(BATCH_FIRST);
                     let rows = rest.iter().take(tried).map(|it| it.version.clone()).collect();
-                    faults.extend(
-                        self.table
-                            .failing(self.ready, Some(rows))?
-                            .into_iter()
-                            .map(|(row, why)| (row.version, why)),
-                    );
+                    let failing = self.table.failing(self.ready, Some(rows))?;
+                    faults.extend(failing.into_iter().map(|(row, why)| (row.version, why)));
                     continue;
                 }
                 // So a write fails: `done`, a trigger or a constraint. Halving finds the row.
@@ -135,7 +129,7 @@ impl Turn<'_> {
             failing = self.held.failing.clone(),
             rows_max = bigint(rows_max),
         ];
-        self.table.scan(self.ready, move |client, table| {
+        self.table.transact(self.ready, SCAN, move |client, table| {
             let rows = client.rows(&table.sql(source::LIST), values)?;
             let Some(at) = rows.first().map(Listed::of) else { return Ok(Vec::new()) };
             rows.into_iter()
@@ -154,26 +148,20 @@ impl Turn<'_> {
 
     fn run(&mut self, batch: Batch) -> Tried<Vec<Outcome>> {
         match self.dry_run {
-            None => self.table.on_rows(self.ready, true, move |client, table| batch.move_rows(client, table)),
-            Some(_) => {
-                self.table.on_rows(self.ready, false, move |client, table| batch.examine(client, table, ""))
-            }
+            None => self.table.transact(self.ready, WRITE, move |client, it| batch.move_rows(client, it)),
+            _ => self.table.transact(self.ready, READ, move |client, it| batch.examine(client, it, "")),
         }
     }
 
     fn record(&mut self, row: &Row, outcome: Outcome) {
-        self.held.may_clear |= match outcome {
-            Outcome::Changed => true,
-            Outcome::Early => self.moved.rows > 0,
-            _ => false,
-        };
+        self.held.may_clear |=
+            outcome == Outcome::Changed || (outcome == Outcome::Early && self.held.moved > 0);
         match outcome {
-            Outcome::Moved { event_id, earlier } => {
+            Outcome::Moved(event_id, is_repeat) => {
                 self.moved.rows += 1;
+                self.held.moved += 1;
+                self.moved.repeats.extend(is_repeat.then_some(event_id));
                 self.dry_run.iter_mut().for_each(|rows| rows.push(row.clone()));
-                if earlier.is_some() {
-                    self.moved.again = (self.moved.again.0 + 1, event_id);
-                }
             }
             Outcome::Stuck(why) => self.held.stick(row, why),
             Outcome::Held | Outcome::Early | Outcome::Changed => self.held.hold(row),
@@ -183,29 +171,20 @@ impl Turn<'_> {
     /// Names the stuck rows, and row security that may hide others.
     pub(super) fn findings(&mut self) -> Tried<Vec<Finding>> {
         let (named, stuck) = (self.held.named.clone(), self.held.stuck.len());
-        let is_moving = self.dry_run.is_none();
         if stuck == 0 && !self.table.found.has_row_security {
             return Ok(Vec::new());
         }
-        self.table.on_rows(self.ready, false, move |client, table| {
-            let warning = |why| Finding { state: State::Warning, ..table.outage(why) };
-            let commands = ["select", "update", if table.source.deletes() { "delete" } else { "update" }];
-            let commands = if is_moving { &commands[..] } else { &["select"] };
-            let mut findings =
-                Vec::from_iter(row_security::hidden_from(client, &table.found.name, commands)?);
-            let rows: Vec<_> = named.iter().map(|(version, _)| version).collect();
-            for (row, (_, why)) in
-                client.rows(&table.sql(source::ROW_NAMES), values![rows])?.iter().zip(&named)
-            {
-                let name: Option<&str> = row.try_get("name")?;
-                findings.extend(
-                    name.map(|name| {
-                        warning(why.clone().after(&format!("the row with {name} stays pending")))
-                    }),
-                );
+        self.table.transact(self.ready, READ, move |client, table| {
+            let hidden =
+                row_security::hidden_from(client, &table.found.name, &["select", &table.sql("{command}")])?;
+            let (mut findings, rows) = (Vec::from_iter(hidden), Vec::from_iter(named.iter().map(|it| &it.0)));
+            let names = client.rows(&table.sql(source::ROW_NAMES), values![rows])?;
+            for (row, (_, why)) in names.iter().zip(named) {
+                let Some(name): Option<&str> = row.try_get("name")? else { continue };
+                findings.push(table.warning(why.after(&format!("the row with {name} stays pending"))));
             }
-            if stuck > named.len() {
-                findings.push(warning(refusal("further rows stay pending", FIX_ROW)));
+            if stuck > names.len() {
+                findings.push(table.warning(refusal("further rows stay pending", FIX_ROW)));
             }
             Ok(findings)
         })
