@@ -30,19 +30,19 @@ select
     pg_advisory_xact_lock(hashtextextended(concat_ws(' ', 'outboxd replay', to_regclass($table)::oid, $vhost, $queue), 0))
 
 -- name: table
--- Whether this role may keep bookmarks; null if their table is missing.
+-- Whether this role may keep checkpoints; null if their table is missing.
 -- Locks: none.
 -- $table text: its quoted name
 select bool_and(has_table_privilege(to_regclass($table), privilege)) as is_usable
 from unnest(array['select', 'insert', 'update', 'delete']) as privilege
 
 -- name: table_lock
--- Lets one replay at a time create the bookmarks' table: `create table if not exists` fails beside another one.
+-- Lets one replay at a time create the checkpoints' table: `create table if not exists` fails beside another one.
 -- Locks: an advisory one, until the transaction ends; waited for.
 select pg_advisory_xact_lock(hashtextextended('outboxd init replays', 0))
 
 -- name: read
--- The bookmark of an unfinished replay.
+-- The checkpoint of an unfinished replay.
 -- Index: primary key. Locks: none.
 -- $vhost text
 -- $queue text
@@ -52,7 +52,7 @@ from {replays}
 where (vhost, queue, selection) = ($vhost, $queue, $selection)
 
 -- name: save
--- Writes a replay's bookmark.
+-- Writes a replay's checkpoint.
 -- Index: primary key. Locks: its row.
 -- $vhost text
 -- $queue text
@@ -70,7 +70,7 @@ set began_at = excluded.began_at, after_id = $after_id, last_id = $last_id,
     refused = $refused, held_back = $held_back, held_keys = $held_keys
 
 -- name: finish
--- Deletes the bookmark of a replay that has ended.
+-- Deletes the checkpoint of a replay that has ended.
 -- Index: primary key. Locks: its row.
 -- $vhost text
 -- $queue text
@@ -78,7 +78,7 @@ set began_at = excluded.began_at, after_id = $after_id, last_id = $last_id,
 delete from {replays} where (vhost, queue, selection) = ($vhost, $queue, $selection)
 
 -- name: forget
--- Deletes all bookmarks of a queue that is gone.
+-- Deletes all checkpoints of a queue that is gone.
 -- Index: primary key. Locks: their rows.
 -- $vhost text
 -- $queue text

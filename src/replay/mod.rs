@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use crate::config::{Config, TableName};
 use crate::error::Result;
-use crate::outbox::{Bookmark, Filter};
+use crate::outbox::{Filter, checkpoint};
 use crate::settings::Settings;
 
 pub use rows::Rows;
@@ -51,7 +51,7 @@ pub struct Replay {
     pub allow_nonempty: bool,
     /// Sends events without their deadline, even if it has passed.
     pub no_deadline: bool,
-    /// Begins again, and ignores the bookmark of an interrupted run.
+    /// Begins again, and ignores the checkpoint of an interrupted run.
     pub restart: bool,
     /// Only counts. Sends and writes nothing.
     pub dry_run: bool,
@@ -112,25 +112,17 @@ pub enum Stopped {
 impl Replay {
     /// A replay of all PUBLISHED events to this queue.
     pub fn to(queue: impl Into<String>) -> Self {
-        Self {
-            queue: queue.into(),
-            filter: Filter::default(),
-            rows: None,
-            rate: None,
-            allow_nonempty: false,
-            no_deadline: false,
-            restart: false,
-            dry_run: false,
-        }
+        let (filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run) = Default::default();
+        Self { queue: queue.into(), filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run }
     }
 
     /// Sends the events through the default exchange, as possible duplicates. Events of one key keep their order.
     ///
-    /// After each [`window`](crate::config::Broker::window) it writes a bookmark into the table of [`schema_sql`], and
+    /// After each [`window`](crate::config::Broker::window) it writes a checkpoint into the table of [`schema_sql`], and
     /// `go_on` may end it. The same replay goes on from there after any interruption, so at most one window arrives twice.
     ///
     /// # Errors
-    /// A server cannot be reached or refuses, or the queue does not exist. Only a missing queue loses its bookmarks.
+    /// A server cannot be reached or refuses, or the queue does not exist. Only a missing queue loses its checkpoints.
     pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
         self.run_with(&config.clone().into(), go_on)
     }
@@ -151,7 +143,7 @@ impl Replayed {
     }
 }
 
-/// The SQL that creates the checkpoint table for this outbox. The first replay runs it, if its role may.
+/// The SQL that creates the checkpoints' table for this outbox. The first replay runs it, if its role may.
 pub fn schema_sql(table: &TableName) -> String {
-    Bookmark::schema_sql(table)
+    checkpoint::schema_sql(table)
 }

@@ -29,7 +29,7 @@ impl Rows {
         self.name.is_some()
     }
 
-    /// Which bookmark a replay of these rows has.
+    /// Which checkpoint a replay of these rows has.
     pub(super) fn selection(&self, filter: &Filter) -> String {
         match &self.name {
             Some(name) => filter.selection("named".bytes().chain(name.bytes())),
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_rows_or_the_same_name_share_a_bookmark() {
+    fn only_the_same_rows_or_the_same_name_share_a_checkpoint() {
         let of = |rows: Rows| rows.selection(&Filter::default());
         assert_eq!(of(rows(&[1, 2])), of(rows(&[2, 1])));
         assert_ne!(of(rows(&[1, 2])), of(rows(&[2])));

@@ -1,5 +1,6 @@
-//! The order of a replay's effects: lock the queue; then for each window fetch, send, hear, and move the bookmark.
+//! The order of a replay's effects: lock the queue; then for each window fetch, send, hear, and move the checkpoint.
 
+use std::iter::repeat_with;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,9 @@ use crate::config::OnDead;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::message::SHORT_STRING_MAX;
-use crate::outbox::{Bookmark, Filter, Outbox, QueueLock, Reference, ReplayName, Span};
+use crate::outbox::checkpoint::{Checkpoint, RENEWAL, Store};
+use crate::outbox::published::{self, Span};
+use crate::outbox::{Filter, Outbox, Reference};
 use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
 use crate::reason::Reason;
 use crate::settings::Settings;
@@ -20,11 +23,8 @@ const ROWS_AT_ONCE: usize = 900;
 
 const REFUSALS_SHOWN: usize = 10;
 
-/// The most keys that a bookmark holds back.
+/// The most keys that a checkpoint holds back.
 const HELD_KEYS_MAX: usize = 1_000;
-
-/// How often the lock is renewed. No single wait for the broker or the rate is longer.
-const RENEWAL: Duration = Duration::from_secs(1);
 
 /// The wait before nacked events are sent again.
 const NACK_PAUSE: Duration = Duration::from_millis(200);
@@ -36,15 +36,9 @@ struct Run<'a> {
     replay: &'a Replay,
     config: &'a Settings,
     go_on: &'a mut dyn FnMut(&Replayed) -> bool,
-    name: ReplayName,
     session: Session,
-    /// A dry run has none.
-    lock: Option<QueueLock>,
-    renew_at: Instant,
-    bookmark: Bookmark,
-    /// Whether the bookmark is stored, by this run or an interrupted one.
-    has_begun: bool,
-    is_queue_gone: bool,
+    store: Store,
+    checkpoint: Checkpoint,
     /// The queue's ready messages and consumers at the last look, and how many events had been sent by then.
     seen: (Option<(u32, u32)>, u64),
     /// How many events were read from the outbox.
@@ -61,54 +55,42 @@ pub(super) fn run(
     config: &Settings,
     go_on: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
-    let name = name(replay, config)?;
-    let outbox = &mut Outbox::with(&config);
+    let (vhost, selection) = (publisher::vhost(config.amqp_url.expose()), selection(replay)?);
+    let mut store = Store::new(Outbox::with(config), vhost, replay.queue.clone(), selection);
     let mut session = open(config, Order::Random)?;
-    let lock = if replay.dry_run { None } else { outbox.lock_queue(&name)? };
-    if lock.is_none() && !replay.dry_run {
+    if !replay.dry_run && !store.lock()? {
         session.close(CLOSE_MAX);
         return Ok(Replayed { stopped: Some(Stopped::AnotherReplay), ..Replayed::default() });
     }
-    let counts = session.queue_counts(&replay.queue)?;
-    if counts.is_err() && !replay.dry_run {
-        outbox.forget_queue(&name)?;
-    }
-    let counts = counts.map_err(|why| no_queue(&replay.queue, &why))?;
-    let (stored, fresh) = (outbox.bookmark(&name)?, span(replay, outbox)?);
-    let (was_stored, stored) = (stored.is_some(), stored.filter(|_| !replay.restart));
+    let (stored, fresh) = (store.load()?.filter(|_| !replay.restart), span(replay, &mut store.outbox)?);
+    let counts = session.queue_counts(&replay.queue)?.or_else(|why| no_queue(&mut store, replay, &why))?;
     let resumed = stored.as_ref().map(|it| Duration::from_secs((fresh.began - it.span.began) as u64));
-    let Start { bookmark, objection, skipped_max } = Start::new(replay, stored, fresh, counts.map(|it| it.0));
-    let Bookmark { span, refused, held_back, .. } = bookmark;
+    let Start { checkpoint, objection, skipped_max } =
+        Start::new(replay, stored, fresh, counts.map(|it| it.0));
+    let Checkpoint { span, refused, held_back, .. } = checkpoint;
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
         Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
-    let (renew_at, next_window) = (Instant::now(), Instant::now());
+    let (seen, next_window) = ((counts, 0), Instant::now());
     let mut run = Run {
         replay,
         config,
         go_on,
-        name,
         session,
-        lock,
-        renew_at,
-        bookmark,
-        has_begun: resumed.is_some(),
-        is_queue_gone: false,
-        seen: (counts, 0),
+        store,
+        checkpoint,
+        seen,
         fetched: 0,
         next_window,
         waves: 0,
         replayed,
     };
-    let reached_end = run.all(outbox, objection);
+    let reached_end = run.all(objection);
     run.replayed.unaccounted = run.replayed.skipped.saturating_sub(skipped_max);
-    let is_spent =
-        (reached_end == Ok(true) && (was_stored || run.has_begun)) || run.was_in_vain(&reached_end);
+    let is_spent = reached_end == Ok(true) || run.was_in_vain(&reached_end);
     run.session.close(CLOSE_MAX);
-    if run.is_queue_gone {
-        outbox.forget_queue(&run.name)?;
-    } else if is_spent && !replay.dry_run {
-        outbox.delete_bookmark(&run.name)?;
+    if is_spent {
+        run.store.delete()?;
     }
     reached_end.map(|_| run.replayed)
 }
@@ -118,8 +100,8 @@ fn open(config: &Settings, order: Order) -> Result<Session> {
     Session::open_in(&Settings { workers: 1, ..config.clone() }, order)
 }
 
-/// Checks what was asked for, and names its bookmark.
-fn name(replay: &Replay, config: &Settings) -> Result<ReplayName> {
+/// Checks what was asked for, and names its checkpoint.
+fn selection(replay: &Replay) -> Result<String> {
     let Replay { queue, filter, rows, rate, .. } = replay;
     // The broker strips line ends when it is asked for a queue, but not when it routes.
     if queue.is_empty() || queue.len() > SHORT_STRING_MAX || queue.contains(['\0', '\r', '\n']) {
@@ -130,46 +112,34 @@ fn name(replay: &Replay, config: &Settings) -> Result<ReplayName> {
     if rate.is_some_and(|rate| !(0.001..).contains(&rate)) {
         return Err(Error::new(Kind::Invalid, "the rate must be at least 0.001 events a second"));
     }
-    let mut selection = rows.as_ref().map_or_else(|| filter.selection([]), |rows| rows.selection(filter));
-    if replay.no_deadline {
-        selection.push_str(" no-deadline");
-    }
-    Ok(ReplayName { vhost: publisher::vhost(config.amqp_url.expose()), queue: queue.clone(), selection })
+    let selection = rows.as_ref().map_or_else(|| filter.selection([]), |rows| rows.selection(filter));
+    Ok(if replay.no_deadline { selection + " no-deadline" } else { selection })
 }
 
-fn no_queue(queue: &str, why: &str) -> Error {
-    Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}")).with_remedy(
-        "check its name, or have the consumer declare it; the next replay starts from the beginning",
-    )
+/// Fails, and deletes the queue's checkpoints: the messages that they count are gone with it.
+fn no_queue<T>(store: &mut Store, Replay { queue, .. }: &Replay, why: &str) -> Result<T> {
+    store.forget_queue()?;
+    let remedy = "check its name, or have the consumer declare it; the next replay starts from the beginning";
+    Err(Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}"))
+        .with_remedy(remedy))
 }
 
 /// What a new replay covers. Its end is fixed now, so that it ends although the table grows.
 fn span(replay: &Replay, outbox: &mut Outbox) -> Result<Span> {
     let last = match &replay.rows {
         Some(rows) => rows.iter().next_back(),
-        None => outbox.id_range()?.map(|range| *range.end()),
+        None => published::id_range(outbox)?.map(|range| *range.end()),
     };
     Ok(Span { began: outbox.now()?, after: None, last: last.unwrap_or(i64::MIN) })
 }
 
-/// Gives `each` the rows to send, page by page. Returns false once `each` does.
-fn walk(
-    replay: &Replay,
-    outbox: &mut Outbox,
-    span: Span,
-    mut each: impl FnMut(&mut Outbox, &[i64]) -> Result<bool>,
-) -> Result<bool> {
-    let mut through =
-        |filter: &Filter| outbox.walk_published(filter, span, |outbox, rows, _| each(outbox, rows));
-    let Some(rows) = &replay.rows else { return through(&replay.filter) };
-    let mut left = rows.iter().map(Reference::Row).peekable();
-    while left.peek().is_some() {
-        if !through(&Filter { events: left.by_ref().take(ROWS_AT_ONCE).collect(), ..replay.filter.clone() })?
-        {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// The replay's filter; with listed rows, one for each batch of them.
+fn filters(replay: &Replay) -> impl Iterator<Item = Filter> {
+    let mut rows = replay.rows.iter().flat_map(Rows::iter).map(Reference::Row);
+    let batches =
+        repeat_with(move || Vec::from_iter(rows.by_ref().take(ROWS_AT_ONCE))).take_while(|it| !it.is_empty());
+    let whole = replay.rows.is_none().then(|| replay.filter.clone());
+    batches.map(|events| Filter { events, ..replay.filter.clone() }).chain(whole)
 }
 
 impl Run<'_> {
@@ -177,27 +147,30 @@ impl Run<'_> {
         self.replayed.stopped.is_some_and(|why| why == Stopped::Asked || !self.replay.dry_run)
     }
 
-    /// Sends what comes after the bookmark, and counts the rest. Returns whether it reached the end.
-    fn all(&mut self, outbox: &mut Outbox, objection: Option<Stopped>) -> Result<bool> {
-        let (span, mut expected) = (self.bookmark.span, 0);
-        let reached_end = walk(self.replay, outbox, Span { after: None, ..span }, |outbox, rows| {
-            expected += rows.len() as u64;
-            let (skipped, rows) = rows.split_at(rows.partition_point(|row| Some(*row) <= span.after));
-            self.replayed.skipped += skipped.len() as u64;
-            // With nothing to send, a busy queue is no problem.
-            if objection.is_some() && !rows.is_empty() {
-                self.replayed.stopped = objection;
+    /// Sends what comes after the checkpoint, and counts the rest. Returns whether it reached the end.
+    fn all(&mut self, objection: Option<Stopped>) -> Result<bool> {
+        let (span, mut expected) = (self.checkpoint.span, 0);
+        for filter in filters(self.replay) {
+            let mut cursor = published::walk(&mut self.store.outbox, &filter, Span { after: None, ..span })?;
+            while let Some(rows) = cursor.next(&mut self.store.outbox)? {
+                expected += rows.len() as u64;
+                let (skipped, rows) = rows.split_at(rows.partition_point(|row| Some(*row) <= span.after));
+                self.replayed.skipped += skipped.len() as u64;
+                // With nothing to send, a busy queue is no problem.
+                if objection.is_some() && !rows.is_empty() {
+                    self.replayed.stopped = objection;
+                }
+                if self.is_stopped() || !self.page(rows)? {
+                    return Ok(false);
+                }
             }
-            Ok(!self.is_stopped() && self.page(outbox, rows)?)
-        })?;
-        if reached_end {
-            // With a filter, a listed row that the walk did not find may just not match.
-            if let Some(rows) = self.replay.rows.as_ref().filter(|_| self.replay.filter.is_empty()) {
-                expected = rows.iter().count() as u64 - self.replayed.postponed;
-            }
-            self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
         }
-        Ok(reached_end)
+        // With a filter, a listed row that the walk did not find may just not match.
+        if let Some(rows) = self.replay.rows.as_ref().filter(|_| self.replay.filter.is_empty()) {
+            expected = rows.iter().count() as u64 - self.replayed.postponed;
+        }
+        self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
+        Ok(true)
     }
 
     /// Whether the broker turned a new replay away whole. After a lost connection, messages may have arrived unconfirmed.
@@ -210,15 +183,15 @@ impl Run<'_> {
     }
 
     /// Sends these rows, window by window. Returns whether to go on.
-    fn page(&mut self, outbox: &mut Outbox, rows: &[i64]) -> Result<bool> {
-        self.keep_lock()?;
+    fn page(&mut self, rows: &[i64]) -> Result<bool> {
+        self.store.keep_lock(RENEWAL)?;
         let Settings { window, window_bytes, .. } = *self.config;
         let rate = self.replay.rate.filter(|_| !self.replay.dry_run).unwrap_or(f64::INFINITY);
         for rows in rows.chunks(window.min((rate * BURST_SECONDS) as usize).max(1)) {
-            for rows in outbox.by_size(rows, window_bytes)? {
+            for rows in published::by_size(&mut self.store.outbox, rows, window_bytes)? {
                 self.pause_until(self.next_window)?;
                 let (began, sent) = (Instant::now(), self.replayed.sent);
-                self.window(outbox, &rows)?;
+                self.window(&rows)?;
                 self.next_window = began + Duration::from_secs_f64((self.replayed.sent - sent) as f64 / rate);
                 if self.is_stopped() {
                     return Ok(false);
@@ -228,17 +201,15 @@ impl Run<'_> {
         Ok(true)
     }
 
-    fn window(&mut self, outbox: &mut Outbox, rows: &[i64]) -> Result<()> {
-        if !self.has_begun && !self.replay.dry_run {
+    fn window(&mut self, rows: &[i64]) -> Result<()> {
+        if self.fetched == 0 {
             // Before the first message, so that the next run accepts the queue wherever this one dies.
-            outbox.prepare_bookmarks()?;
-            outbox.save_bookmark(&self.name, &self.bookmark)?;
-            self.has_begun = true;
+            self.store.save(&self.checkpoint)?;
         }
-        let events = outbox.refetch(rows)?;
+        let events = published::fetch(&mut self.store.outbox, rows)?;
         self.fetched += events.len() as u64;
         let (mut window, fetched) = (Window::new(events), Instant::now());
-        // If the process dies between here and the bookmark, the next run sends this window again.
+        // If the process dies between here and the checkpoint, the next run sends this window again.
         let mut sent = self.send(&mut window, fetched);
         if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
             && !matches!(self.session.state(), State::Blocked { .. })
@@ -254,11 +225,7 @@ impl Run<'_> {
         if !(self.go_on)(&self.replayed) {
             self.replayed.stopped = Some(Stopped::Asked);
         }
-        // Without the lock, the bookmark may be another run's by now.
-        if let Some(lock) = &mut self.lock {
-            lock.renew()?;
-            outbox.save_bookmark(&self.name, &self.bookmark)?;
-        }
+        self.store.save(&self.checkpoint)?;
         sent.and(counted)
     }
 
@@ -266,7 +233,7 @@ impl Run<'_> {
     fn send(&mut self, window: &mut Window, fetched: Instant) -> Result<()> {
         let mut last_progress = Instant::now();
         loop {
-            let ready = window.ready(self.replay, self.config, &self.bookmark.held_keys, fetched.elapsed());
+            let ready = window.ready(self.replay, self.config, &self.checkpoint.held_keys, fetched.elapsed());
             let count = ready.len();
             if count == 0 {
                 return if self.replay.dry_run { Ok(()) } else { self.count_dropped() };
@@ -303,10 +270,8 @@ impl Run<'_> {
     /// A queue that drops its head confirms every message, so only its length shows a loss.
     fn count_dropped(&mut self) -> Result<()> {
         let (Some((was_ready, had_consumers)), was_sent) = self.seen else { return Ok(()) };
-        let counts = self.session.queue_counts(&self.replay.queue)?.map_err(|why| {
-            self.is_queue_gone = true;
-            no_queue(&self.replay.queue, &why)
-        })?;
+        let counts = self.session.queue_counts(&self.replay.queue)?;
+        let counts = counts.or_else(|why| no_queue(&mut self.store, self.replay, &why))?;
         let Some((ready, consumers)) = counts else { return Ok(()) };
         let left = (u64::from(was_ready) + self.replayed.sent - was_sent).saturating_sub(ready.into());
         if consumers == 0 && had_consumers == 0 {
@@ -322,7 +287,7 @@ impl Run<'_> {
     fn hear(&mut self) -> Result<(i64, Option<Fate>)> {
         // An open session gives up by itself when confirms stay away.
         let (id, attempt) = loop {
-            self.keep_lock()?;
+            self.store.keep_lock(RENEWAL)?;
             if let Some(Heard::Attempt(id, attempt)) = self.session.hear(Instant::now() + RENEWAL) {
                 break (id, attempt);
             }
@@ -334,10 +299,7 @@ impl Run<'_> {
         let fate = match (attempt.outcome, attempt.reason) {
             (Outcome::Confirmed(_), _) => Some(Fate::Sent),
             (Outcome::Busy(_), _) => None,
-            (_, Some(Reason::Unroutable)) => {
-                self.is_queue_gone = true;
-                return Err(no_queue(queue, "the queue is gone"));
-            }
+            (_, Some(Reason::Unroutable)) => no_queue(&mut self.store, self.replay, "the queue is gone")?,
             (Outcome::Refused(why), Some(Reason::Denied)) => {
                 let remedy = "the broker's user needs the write permission on amq.default";
                 return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(remedy));
@@ -359,9 +321,9 @@ impl Run<'_> {
         }
     }
 
-    /// Moves the bookmark past the window's finished events.
+    /// Moves the checkpoint past the window's finished events.
     fn count(&mut self, window: Window) -> Result<()> {
-        let Self { bookmark, replayed, config, .. } = self;
+        let Self { checkpoint, replayed, config, .. } = self;
         for (event, fate) in window.finished() {
             match fate {
                 Fate::Sent => {}
@@ -369,7 +331,7 @@ impl Run<'_> {
                 Fate::HeldBack => replayed.held_back += 1,
                 Fate::Refused(why) => {
                     let key = event.ordering_key.filter(|_| config.on_dead == OnDead::Block);
-                    if key.is_some() && bookmark.held_keys.len() >= HELD_KEYS_MAX {
+                    if key.is_some() && checkpoint.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(
                             "events of over {HELD_KEYS_MAX} keys were refused; row {}: {why}",
                             event.id
@@ -377,15 +339,15 @@ impl Run<'_> {
                         return Err(Error::new(Kind::Configuration, what)
                             .with_remedy("fix the cause and add --restart, or go on with --on-dead skip"));
                     }
-                    bookmark.held_keys.extend(key);
+                    checkpoint.held_keys.extend(key);
                     replayed.refused += 1;
                     if replayed.refusals.len() < REFUSALS_SHOWN {
                         replayed.refusals.push((event.id, why));
                     }
                 }
             }
-            bookmark.span.after = Some(event.id);
-            (bookmark.refused, bookmark.held_back) = (replayed.refused, replayed.held_back);
+            checkpoint.span.after = Some(event.id);
+            (checkpoint.refused, checkpoint.held_back) = (replayed.refused, replayed.held_back);
         }
         Ok(())
     }
@@ -393,15 +355,7 @@ impl Run<'_> {
     fn pause_until(&mut self, end: Instant) -> Result<()> {
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             thread::sleep(left.min(RENEWAL));
-            self.keep_lock()?;
-        }
-        Ok(())
-    }
-
-    fn keep_lock(&mut self) -> Result<()> {
-        if let Some(lock) = self.lock.as_mut().filter(|_| self.renew_at <= Instant::now()) {
-            lock.renew()?;
-            self.renew_at = Instant::now() + RENEWAL;
+            self.store.keep_lock(RENEWAL)?;
         }
         Ok(())
     }

@@ -3,7 +3,6 @@
 //! As in a drain, an event leaves only after the one before it of its key is confirmed.
 
 use std::collections::{BTreeSet, HashSet};
-use std::mem::{replace, take};
 use std::time::Duration;
 
 use super::Replay;
@@ -72,7 +71,7 @@ impl Window {
         }
     }
 
-    /// The events before the first one without a fate. A bookmark may move past these.
+    /// The events before the first one without a fate. A checkpoint may move past these.
     pub(super) fn finished(self) -> impl Iterator<Item = (Event, Fate)> {
         self.slots.into_iter().map_while(|(row, fate)| Some((row.event, fate?)))
     }
@@ -84,16 +83,14 @@ fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Re
     if expires_in == Some(Duration::ZERO) {
         return Err(Fate::Expired);
     }
-    let of = |routing_key| {
-        let mut row = event.clone();
-        (row.event.routing_key, row.event.expires_in) = (routing_key, expires_in);
-        let payload = row.take_payload();
-        Message::of(&row, payload, &config.routing)
-    };
+    let mut row = event.clone();
+    (row.event.exchange, row.event.routing_key) = (Some(String::new()), Some(replay.queue.clone()));
+    row.event.expires_in = expires_in;
+    let payload = row.take_payload();
+    let mut message =
+        Message::of(&row, payload, &config.routing).map_err(|it| Fate::Refused(it.into_text()))?;
     // Today's route may have no routing key for an old event, and a replay needs none.
-    let made = of(event.routing_key.clone()).or_else(|_| of(Some(String::new())));
-    let mut message = made.map_err(|it| Fate::Refused(it.into_text()))?;
-    let origin = [take(&mut message.exchange), replace(&mut message.routing_key, replay.queue.clone())];
+    let origin = config.routing.route(&event.event_type).address(event).into_iter().flat_map(<[_; 2]>::from);
     message.headers.extend(ORIGIN.map(String::from).into_iter().zip(origin.map(Into::into)));
     if check_frame(&message, FRAME_MAX).is_err() {
         message.headers.retain(|name, _| !ORIGIN.contains(&name.as_str()));

@@ -35,7 +35,7 @@ pub(super) fn command() -> Command {
         .arg(switch("no-deadline", "send them without their deadline, even if it has passed"))
         .arg(switch("restart", "begin again, not where an interrupted run ended"))
         .arg(switch("dry-run", "send nothing, say what would be sent"))
-        .arg(switch("print-schema", "print the SQL of the checkpoint table").conflicts_with("to"))
+        .arg(switch("print-schema", "print the SQL of the checkpoints' table").conflicts_with("to"))
         .arg(filter::json());
     let ids = valued("ids", "ids", "FILE").value_parser(value_parser!(PathBuf)).conflicts_with("filter_id");
     filter::of_published(command, "filter_id")

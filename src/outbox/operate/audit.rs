@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::filter::{Filter, Reference};
 use super::list::text;
-use super::published::Span;
+use super::named::rows_of;
+use super::published::{self, Span, id_range};
 use super::query::{Fields, Query, read_rows};
 use crate::config::Database;
 use crate::error::{Error, Kind, Result};
@@ -106,15 +107,8 @@ impl Audit {
     /// An audit of this consumer, with the defaults.
     pub fn new(consumer: impl Into<String>) -> Self {
         let (consumer, grace) = (consumer.into(), Duration::from_secs(60));
-        Self {
-            consumer,
-            filter: Filter::default(),
-            routing_keys: Vec::new(),
-            inbox: None,
-            grace,
-            after: None,
-            limit: None,
-        }
+        let (filter, routing_keys) = Default::default();
+        Self { consumer, filter, routing_keys, inbox: None, grace, after: None, limit: None }
     }
 
     /// A name that is the same whenever this audit is repeated, whatever it finds.
@@ -158,68 +152,62 @@ impl Audited {
     }
 }
 
-impl Outbox {
-    /// Finds the PUBLISHED events that a consumer's [inbox](crate::inbox) does not have, in id order. It locks no row.
-    ///
-    /// After each page, `go_on` gets that page's missing events, at most 1,000, and the counts so far. It may end the audit.
-    ///
-    /// # Errors
-    /// A database cannot be reached, refuses, or lacks its table. [`Kind::Configuration`] if the inbox has no row of the
-    /// consumer, or if no types are given and none can be found. [`Kind::Denied`] if row security hides all rows.
-    pub fn audit(
-        &mut self,
-        audit: &Audit,
-        mut go_on: impl FnMut(&[Missing], &Audited) -> bool,
-    ) -> Result<Audited> {
-        let range = self.id_range()?;
-        let table = self.table().clone();
-        let hidden = self.with_session(|ready| {
-            let table = table.clone();
-            ready.session.within_limits(WHAT, move |client| row_security::hidden(client, &table))
-        })?;
-        report_hidden(hidden, "missing events would be overlooked")?;
-        let mut inbox = InboxReader::open(audit, self)?;
-        let began = self.now()?;
-        let mut evidence = survey(self, &mut inbox, audit, began)?;
-        let mut audited = Audited {
-            types: audit.filter.event_types.iter().map(ToString::to_string).collect(),
-            known_since: time(evidence.since()),
-            first_row: range.as_ref().map(|it| *it.start()),
-            ..Audited::default()
-        };
-        if audited.types.is_empty() {
-            let untyped = || audit.refusal(&format!("no event that is still in {}", self.table()), "--type");
-            audited.types.extend(evidence.handled_types().ok_or_else(untyped)?);
+pub(super) fn audit(
+    outbox: &mut Outbox,
+    audit: &Audit,
+    mut go_on: impl FnMut(&[Missing], &Audited) -> bool,
+) -> Result<Audited> {
+    let range = id_range(outbox)?;
+    let table = outbox.table().clone();
+    let hidden = outbox.with_session(|ready| {
+        let table = table.clone();
+        ready.session.within_limits(WHAT, move |client| row_security::hidden(client, &table))
+    })?;
+    report_hidden(hidden, "missing events would be overlooked")?;
+    let mut inbox = InboxReader::open(audit, outbox)?;
+    let began = outbox.now()?;
+    let mut evidence = survey(outbox, &mut inbox, audit, began)?;
+    let mut audited = Audited {
+        types: audit.filter.event_types.iter().map(ToString::to_string).collect(),
+        known_since: time(evidence.since()),
+        first_row: range.as_ref().map(|it| *it.start()),
+        ..Audited::default()
+    };
+    if audited.types.is_empty() {
+        let untyped = || audit.refusal(&format!("no event that is still in {}", outbox.table()), "--type");
+        audited.types.extend(evidence.handled_types().ok_or_else(untyped)?);
+    }
+    let Some(range) = range else { return Ok(audited) };
+    let span = Span { began, after: audit.after, last: *range.end() };
+    let mut cursor = published::walk(outbox, &audit.filter, span)?;
+    while let Some(ids) = cursor.next(outbox)? {
+        let mut rows = publications(outbox, &ids, &mut audited.not_known)?;
+        rows.retain(|(_, it)| evidence.is_asked_for(it));
+        let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
+        if handled.len() < rows.len() {
+            // A purge may have run since the last page.
+            evidence.purged = inbox.purged()?;
+            audited.known_since = time(evidence.since());
         }
-        let Some(range) = range else { return Ok(audited) };
-        let span = Span { began, after: audit.after, last: *range.end() };
-        let is_complete = self.walk_published(&audit.filter, span, |outbox, ids, page_last| {
-            let mut rows = publications(outbox, ids, &mut audited.not_known)?;
-            rows.retain(|(_, it)| evidence.is_asked_for(it));
-            let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
-            if handled.len() < rows.len() {
-                // A purge may have run since the last page.
-                evidence.purged = inbox.purged()?;
-                audited.known_since = time(evidence.since());
-            }
-            let (mut missing, mut limited_at) = (Vec::new(), None);
-            for (event, it) in rows {
-                if handled.contains(&event.event_id) {
-                    audited.handled += 1;
-                } else if audited.count_unhandled(&it, &evidence, began - seconds(audit.grace)) {
-                    audited.expired += u64::from(event.expired);
-                    missing.push(event);
-                    if audit.limit.is_some_and(|limit| audited.missing >= limit) {
-                        limited_at = Some(it.id);
-                        break;
-                    }
+        let (mut missing, mut limited_at) = (Vec::new(), None);
+        for (event, it) in rows {
+            if handled.contains(&event.event_id) {
+                audited.handled += 1;
+            } else if audited.count_unhandled(&it, &evidence, began - seconds(audit.grace)) {
+                audited.expired += u64::from(event.expired);
+                missing.push(event);
+                if audit.limit.is_some_and(|limit| audited.missing >= limit) {
+                    limited_at = Some(it.id);
+                    break;
                 }
             }
-            audited.next_after = limited_at.or(page_last);
-            Ok(go_on(&missing, &audited) && limited_at.is_none())
-        })?;
-        Ok(Audited { next_after: audited.next_after.filter(|_| !is_complete), ..audited })
+        }
+        audited.next_after = limited_at.or(cursor.after.min(Some(span.last)));
+        if !go_on(&missing, &audited) || limited_at.is_some() {
+            return Ok(audited);
+        }
     }
+    Ok(Audited { next_after: None, ..audited })
 }
 
 /// Goes through the consumer's inbox once, and looks its events up in the outbox.
@@ -233,7 +221,7 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
             return Ok(evidence);
         }
         evidence.oldest = page.values().copied().fold(evidence.oldest, f64::min);
-        let ids = outbox.rows_of(&Vec::from_iter(page.keys().cloned().map(Reference::Event)))?.concat();
+        let ids = rows_of(outbox, &Vec::from_iter(page.keys().cloned().map(Reference::Event)))?.concat();
         for (event, it) in publications(outbox, &ids, &mut 0)? {
             if page.get(&event.event_id).is_some_and(|received| !evidence.add(&it, *received)) {
                 let many = format!("over {DESTINATIONS_MAX} types and routing keys");

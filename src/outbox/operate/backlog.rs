@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use super::list::listed;
 use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, values};
 
 /// How many events have one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,14 +47,14 @@ pub struct Backlog {
     pub oldest_refused: Option<Duration>,
 }
 
-/// A running relay without a backlog sends a due event within so many beats, or within this time.
-const BEATS: u32 = 5;
+/// A running relay without a backlog sends a due event within so many polls, or within this time.
+const POLLS: u32 = 5;
 const DUE_MIN: Duration = Duration::from_secs(60);
 
 impl Backlog {
     /// Whether events have been due for so long that nobody seems to send them.
     pub fn is_left_lying(&self, interval: Duration) -> bool {
-        self.oldest_due.is_some_and(|oldest| oldest > interval.saturating_mul(BEATS).max(DUE_MIN))
+        self.oldest_due.is_some_and(|oldest| oldest > interval.saturating_mul(POLLS).max(DUE_MIN))
     }
 }
 
@@ -66,104 +67,60 @@ pub struct ServerInfo {
     pub read_only: bool,
 }
 
-impl Outbox {
-    /// How many events have which status. Scans the table.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn counts(&mut self) -> Result<Vec<StatusCount>> {
-        let mut counts: Vec<StatusCount> = Vec::new();
-        for row in Query::new("counting events", sql::status::COUNTS, values![]).rows(self)? {
-            let status = match row.get("status")? {
-                Some(ours) => Some(ours),
-                None => self.listed(&[row.get("example")?])?.pop().map(|it| it.status),
-            };
-            let status = status.filter(|it| !it.is_empty()).unwrap_or_else(|| "(null)".into());
-            let count = row.count("events")?;
-            // Statuses that cannot be read look alike.
-            match counts.iter_mut().find(|it| it.status == status) {
-                Some(same) => same.count += count,
-                None => counts.push(StatusCount { status, count }),
-            }
-        }
-        Ok(counts)
-    }
-
-    /// How many events wait, have failed, and are dead. Unlike [`Outbox::counts`] it does not look at finished ones.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn unfinished(&mut self) -> Result<Unfinished> {
-        let what = "counting unfinished events";
-        let row = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]).row(self)?;
-        Ok(Unfinished {
-            waiting: row.count("waiting")?,
-            failed: row.count("failed")?,
-            dead: row.count("dead")?,
-        })
-    }
-
-    /// What the unfinished events wait for.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn backlog(&mut self) -> Result<Backlog> {
-        let query = |by_key: bool| {
-            Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key])
-                .after(sql::status::BACKLOG_BEGIN)
+pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
+    let mut counts: Vec<StatusCount> = Vec::new();
+    for row in Query::new("counting events", sql::status::COUNTS, values![]).rows(outbox)? {
+        let status = match row.get("status")? {
+            Some(ours) => Some(ours),
+            None => listed(outbox, &[row.get("example")?])?.pop().map(|it| it.status),
         };
-        // A damaged key cannot be compared with others. Then events that are held back count as due.
-        let groups = query(true).attempt(self)?.or_else(|_| query(false).rows(self))?;
-        let mut backlog = Backlog::default();
-        for group in groups {
-            let events = group.count("events")?;
-            match group.get("state")? {
-                "young" => backlog.young += events,
-                "backing_off" | "tried" => backlog.backing_off += events,
-                "scheduled" => backlog.scheduled += events,
-                _ if group.get("held")? => backlog.held_back += events,
-                _ => {
-                    backlog.due += events;
-                    backlog.oldest_due = backlog.oldest_due.max(group.duration("due_for")?);
-                }
+        let status = status.filter(|it| !it.is_empty()).unwrap_or_else(|| "(null)".into());
+        let count = row.count("events")?;
+        // Statuses that cannot be read look alike.
+        match counts.iter_mut().find(|it| it.status == status) {
+            Some(same) => same.count += count,
+            None => counts.push(StatusCount { status, count }),
+        }
+    }
+    Ok(counts)
+}
+
+pub(super) fn unfinished(outbox: &mut Outbox) -> Result<Unfinished> {
+    let what = "counting unfinished events";
+    let row = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]).row(outbox)?;
+    Ok(Unfinished { waiting: row.count("waiting")?, failed: row.count("failed")?, dead: row.count("dead")? })
+}
+
+pub(super) fn backlog(outbox: &mut Outbox) -> Result<Backlog> {
+    let query = |by_key: bool| {
+        Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key])
+            .after(sql::status::BACKLOG_BEGIN)
+    };
+    // A damaged key cannot be compared with others. Then events that are held back count as due.
+    let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
+    let mut backlog = Backlog::default();
+    for group in groups {
+        let events = group.count("events")?;
+        match group.get("state")? {
+            "young" => backlog.young += events,
+            "backing_off" | "tried" => backlog.backing_off += events,
+            "scheduled" => backlog.scheduled += events,
+            _ if group.get("held")? => backlog.held_back += events,
+            _ => {
+                backlog.due += events;
+                backlog.oldest_due = backlog.oldest_due.max(group.duration("due_for")?);
             }
-            backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
         }
-        Ok(backlog)
+        backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
     }
+    Ok(backlog)
+}
 
-    /// Whether any event is due, and not held back by an earlier one of its key. What another relay is sending counts as
-    /// due. Cheaper than [`backlog`](Self::backlog), which reads all of the unfinished events.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn has_due(&mut self) -> Result<bool> {
-        let parameters = values![keys_max = i32::MAX];
-        let query = Query::new("looking for a due event", sql::status::HAS_DUE, parameters);
-        match query.by_index().attempt(self)? {
-            Ok(found) => Ok(!found.is_empty()),
-            Err(_) => Ok(self.backlog()?.due > 0),
-        }
-    }
-
-    /// The database's time, in seconds since 1970.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn now(&mut self) -> Result<f64> {
-        Query::new("asking for the time", sql::session::NOW, values![]).row(self)?.get("now")
-    }
-
-    /// What the server says of itself.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn server(&mut self) -> Result<ServerInfo> {
-        self.with_session(|ready| {
-            ready.session.within_limits("asking the database about itself", |client| {
-                let row = client.row(sql::status::SERVER, values![])?;
-                Ok(ServerInfo { version: row.try_get("version")?, read_only: row.try_get("is_standby")? })
-            })
-        })
+pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
+    let parameters = values![keys_max = i32::MAX];
+    let query = Query::new("looking for a due event", sql::status::HAS_DUE, parameters);
+    match query.by_index().attempt(outbox)? {
+        Ok(found) => Ok(!found.is_empty()),
+        Err(_) => Ok(outbox.backlog()?.due > 0),
     }
 }

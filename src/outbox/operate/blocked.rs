@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::list::listed;
 use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
@@ -50,37 +51,31 @@ pub struct BlockedKey {
     pub depth: u64,
 }
 
-impl Outbox {
-    /// Which keys are blocked, by DEAD events too where `on_dead` says so.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn blocked_keys(&mut self) -> Result<BlockedKeys> {
-        let parameters =
-            values![keys_max = integer(KEYS_MAX), heads_max = DESCRIBED, depth_max = bigint(DEPTH_MAX + 1)];
-        let query = Query::new("looking for blocked keys", sql::status::BLOCKED_KEYS, parameters);
-        let rows = query.by_index().rows(self)?;
-        let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
-        let heads = self.listed(&ids.collect::<Result<Vec<_>>>()?)?;
-        let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
-        for row in rows {
-            (keys.count, keys.more) = (row.count("blocked")?, row.get("more")?);
-            let id: Option<i64> = row.get("id")?;
-            let Some(head) = heads.iter().find(|it| Some(it.id) == id).cloned() else { continue };
-            keys.heads.push(BlockedKey {
-                key: head.ordering_key.unwrap_or_default(),
-                id: head.id,
-                event_id: head.event_id,
-                event_type: head.event_type,
-                due_at: head.available_at.filter(|_| head.status != "DEAD"),
-                status: head.status,
-                last_error: head.last_error,
-                age: age(row.get("age")?),
-                depth: row.count("depth")?,
-            });
-        }
-        Ok(keys)
+pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
+    let parameters =
+        values![keys_max = integer(KEYS_MAX), heads_max = DESCRIBED, depth_max = bigint(DEPTH_MAX + 1)];
+    let query = Query::new("looking for blocked keys", sql::status::BLOCKED_KEYS, parameters);
+    let rows = query.by_index().rows(outbox)?;
+    let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
+    let heads = listed(outbox, &ids.collect::<Result<Vec<_>>>()?)?;
+    let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
+    for row in rows {
+        (keys.count, keys.more) = (row.count("blocked")?, row.get("more")?);
+        let id: Option<i64> = row.get("id")?;
+        let Some(head) = heads.iter().find(|it| Some(it.id) == id).cloned() else { continue };
+        keys.heads.push(BlockedKey {
+            key: head.ordering_key.unwrap_or_default(),
+            id: head.id,
+            event_id: head.event_id,
+            event_type: head.event_type,
+            due_at: head.available_at.filter(|_| head.status != "DEAD"),
+            status: head.status,
+            last_error: head.last_error,
+            age: age(row.get("age")?),
+            depth: row.count("depth")?,
+        });
     }
+    Ok(keys)
 }
 
 pub(super) fn age(seconds: Option<f64>) -> Option<Duration> {

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::filter::{Filter, Reference, Status};
-use super::list::Listed;
-use super::query::Query;
+use super::list::{Listed, listed};
+use super::named::rows_of;
+use super::query::{Query, if_denied};
 use super::walk::{Cursor, Selection};
 use crate::error::{Error, Kind, Result};
 use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
@@ -52,7 +53,7 @@ pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dea
 /// Which events to give up.
 #[derive(Debug, Clone)]
 pub struct Skip {
-    /// Which. Without a status all of [`SKIPPABLE`]; further statuses are passed over.
+    /// Which. Without a status all of [`SKIPPABLE`]; further statuses are ignored.
     pub filter: Filter,
     /// Only the first unfinished event of the filter's key, if the filter means it and it blocks the key: it is DEAD,
     /// backs off, or is scheduled. One that is merely due, or younger than `min_age`, is left.
@@ -113,118 +114,87 @@ struct Edit {
     selection: Selection,
     statement: &'static str,
     dry_run: bool,
-    /// What to grant if the database refuses it, where the relay's own rights may not do.
+    /// What to grant if the database refuses it, where the relay's own privileges may not do.
     grant: Option<&'static str>,
 }
 
-impl Outbox {
-    /// Makes events due again, at once or spread over time. They become FAILED with no failures counted, so `min_age`
-    /// and `max_age` do not apply. `last_error` says what they were. An event that may have been delivered is sent as a
-    /// possible duplicate.
-    ///
-    /// A second call changes nothing, except for events that were published again meanwhile. To exclude them, set
-    /// [`published_until`](Filter::published_until) to a moment before the first call. `go_on` gets the changes after
-    /// each batch, and may stop the work.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
-    pub fn retry(&mut self, retry: &Retry, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let also_due = retry.filter.statuses.contains(&Status::Failed) || !retry.filter.events.is_empty();
-        let life = match retry.deadline {
-            Deadline::Within(life) => Some(seconds(life)),
-            Deadline::Keep | Deadline::Drop => None,
-        };
-        let selection = Selection {
-            what: "making events due again",
-            filter: retry.filter.within(&RETRYABLE, &[Status::Dead, Status::Failed]),
-            limit: retry.limit,
-            applies: Some("{retryable}"),
-            leaves_overdue: retry.deadline == Deadline::Keep,
-            own: values![
-                also_due,
-                retried = RETRIED,
-                resent = RESENT,
-                doubts = DOUBTS.to_vec(),
-                rate = retry.rate,
-                life,
-                drops_deadline = retry.deadline == Deadline::Drop
-            ],
-            ..Selection::default()
-        };
-        let grant = Some("the role needs this, too: grant update (expired_at) on the table");
-        Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }
-            .run(self, go_on)
-            .map(|it| it.0)
-    }
+pub(super) fn retry(
+    outbox: &mut Outbox,
+    retry: &Retry,
+    go_on: impl FnMut(&Changes) -> bool,
+) -> Result<Changes> {
+    let also_due = retry.filter.statuses.contains(&Status::Failed) || !retry.filter.events.is_empty();
+    let life = match retry.deadline {
+        Deadline::Within(life) => Some(seconds(life)),
+        Deadline::Keep | Deadline::Drop => None,
+    };
+    let selection = Selection {
+        what: "making events due again",
+        filter: retry.filter.within(&RETRYABLE, &[Status::Dead, Status::Failed]),
+        limit: retry.limit,
+        applies: Some("{retryable}"),
+        leaves_overdue: retry.deadline == Deadline::Keep,
+        own: values![
+            also_due,
+            retried = RETRIED,
+            resent = RESENT,
+            doubts = DOUBTS.to_vec(),
+            rate = retry.rate,
+            life,
+            drops_deadline = retry.deadline == Deadline::Drop
+        ],
+        ..Selection::default()
+    };
+    let grant = Some("the role needs this, too: grant update (expired_at) on the table");
+    Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }
+        .run(outbox, go_on)
+        .map(|it| it.0)
+}
 
-    /// Makes unfinished events SKIPPED: they are never sent, and hold no others back. The time of it goes into
-    /// `available_at`.
-    ///
-    /// A second call changes nothing. After each batch, `go_on` is told what was done so far, and may end it.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
-    pub fn skip(&mut self, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let mut filter = skip.filter.within(&SKIPPABLE, &SKIPPABLE);
-        if skip.head_only {
-            let Some(head) = self.blocking_head(&filter)? else { return Ok(Changes::default()) };
-            filter.events = vec![Reference::Row(head.id)];
-            // If someone retries it meanwhile, it no longer blocks its key.
-            filter.statuses.retain(|status| status.name() == head.status);
-        }
-        let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
-        let own = values![reason, skipped = SKIPPED];
-        let selection =
-            Selection { what: "giving events up", filter, limit: skip.limit, own, ..Selection::default() };
-        Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }
-            .run(self, go_on)
-            .map(|it| it.0)
+pub(super) fn skip(outbox: &mut Outbox, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+    let mut filter = skip.filter.within(&SKIPPABLE, &SKIPPABLE);
+    if skip.head_only {
+        let Some(head) = blocking_head(outbox, &filter)? else { return Ok(Changes::default()) };
+        filter.events = vec![Reference::Row(head.id)];
+        // If someone retries it meanwhile, it no longer blocks its key.
+        filter.statuses.retain(|status| status.name() == head.status);
     }
+    let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
+    let own = values![reason, skipped = SKIPPED];
+    let selection =
+        Selection { what: "giving events up", filter, limit: skip.limit, own, ..Selection::default() };
+    Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }
+        .run(outbox, go_on)
+        .map(|it| it.0)
+}
 
-    /// The event that blocks the filter's key, unless the filter names only other events.
-    fn blocking_head(&mut self, filter: &Filter) -> Result<Option<Listed>> {
-        let Some(key) = filter.ordering_key.clone() else { return Ok(None) };
-        let named = self.rows_of(&filter.events)?.concat();
-        let head = self.head(key)?.filter(|it| it.standing.blocks_key()).map(|it| it.listed);
-        Ok(head.filter(|it| filter.events.is_empty() || named.contains(&it.id)))
-    }
+/// The event that blocks the filter's key, unless the filter names only other events.
+fn blocking_head(outbox: &mut Outbox, filter: &Filter) -> Result<Option<Listed>> {
+    let Some(key) = filter.ordering_key.clone() else { return Ok(None) };
+    let named = rows_of(outbox, &filter.events)?.concat();
+    let head = outbox.head(key)?.filter(|it| it.standing.blocks_key()).map(|it| it.listed);
+    Ok(head.filter(|it| filter.events.is_empty() || named.contains(&it.id)))
+}
 
-    /// Deletes events that were finished long enough ago, the lowest ids first.
-    ///
-    /// PUBLISHED events count from `published_at`, the others from the latest of their past times. The walk ends after
-    /// 5,000 consecutive rows that were created within `finished_before`. A row that a foreign key or a trigger protects is
-    /// [kept](Changes::kept), and the first such reason is logged.
-    ///
-    /// After each batch, `go_on` is told what was done so far, and may end it. Any number of purges may work at once.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table. The batches before stay done.
-    pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let (changes, why_kept) = self.purge_quietly(purge, go_on)?;
-        why_kept.inspect(|why| log::warn!("{why}"));
-        Ok(changes)
-    }
-
-    /// Also returns why the first row was kept.
-    pub(crate) fn purge_quietly(
-        &mut self,
-        purge: &Purge,
-        go_on: impl FnMut(&Changes) -> bool,
-    ) -> Result<(Changes, Option<Error>)> {
-        let selection = Selection {
-            what: "purging events",
-            filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
-            after: purge.after,
-            limit: purge.limit,
-            applies: Some("{finished_before}"),
-            ends: Some("{recent}"),
-            own: values![age = seconds(purge.finished_before)],
-            ..Selection::default()
-        };
-        let grant =
-            Some("to purge, the role needs these: grant select, delete, update (last_error) on the table");
-        Edit { selection, statement: sql::operate::PURGE, dry_run: purge.dry_run, grant }.run(self, go_on)
-    }
+/// Also returns why the first row was kept.
+pub(crate) fn purge(
+    outbox: &mut Outbox,
+    purge: &Purge,
+    go_on: impl FnMut(&Changes) -> bool,
+) -> Result<(Changes, Option<Error>)> {
+    let selection = Selection {
+        what: "purging events",
+        filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
+        after: purge.after,
+        limit: purge.limit,
+        applies: Some("{finished_before}"),
+        ends: Some("{recent}"),
+        own: values![age = seconds(purge.finished_before)],
+        ..Selection::default()
+    };
+    let grant =
+        Some("to purge, the role needs these: grant select, delete, update (last_error) on the table");
+    Edit { selection, statement: sql::operate::PURGE, dry_run: purge.dry_run, grant }.run(outbox, go_on)
 }
 
 impl Edit {
@@ -240,16 +210,15 @@ impl Edit {
         }
         let began = outbox.now()?;
         // On no rows first: what fails here is not the fault of a row, and a dry run shows it too.
-        self.query(&[], true, began, 0).rows(outbox).map_err(|error| self.with_grant(error))?;
-        let mut cursor = Cursor::open(outbox, &self.selection, began)?;
-        while !cursor.is_done() && changes.stopped_at.is_none() {
-            let mut page = cursor.next(outbox)?;
-            changes.matched += page.rows.len() as u64;
-            changes.overdue += page.overdue.len() as u64;
-            page.rows.retain(|id| !page.overdue.contains(id));
+        self.query(&[], true, began, 0).rows(outbox).map_err(|error| if_denied(error, self.grant))?;
+        let mut cursor = Cursor::open(outbox, self.selection.clone(), began)?;
+        while let Some(mut rows) = cursor.next(outbox)? {
+            changes.matched += rows.len() as u64;
+            changes.overdue += cursor.overdue.len() as u64;
+            rows.retain(|id| !cursor.overdue.contains(id));
             let room = EXAMPLES.saturating_sub(changes.examples.len());
-            changes.examples.extend(outbox.listed(page.rows.get(..room).unwrap_or(&page.rows))?);
-            let mut parts = Bisect::new(if self.dry_run { &[] } else { &page.rows[..] });
+            changes.examples.extend(listed(outbox, rows.get(..room).unwrap_or(&rows))?);
+            let mut parts = Bisect::new(if self.dry_run { &[] } else { &rows[..] });
             while let Some(part) = parts.next() {
                 let Some(error) = self.change(outbox, part, began, &mut changes)? else { continue };
                 let Some(&row) = parts.split(part) else { continue };
@@ -259,12 +228,13 @@ impl Edit {
                 cursor.left += 1;
                 // A page of them takes seconds, and a relay must not wait that long.
                 if !go_on(&changes) {
-                    changes.matched -= page.rows.iter().filter(|it| **it > row).count() as u64;
+                    changes.matched -= rows.iter().filter(|it| **it > row).count() as u64;
                     return Ok((Changes { stopped_at: Some(row), ..changes }, why_kept));
                 }
             }
             if (!go_on(&changes) && !cursor.is_done()) || cursor.left == 0 {
                 changes.stopped_at = cursor.after;
+                break;
             }
         }
         Ok((changes, why_kept))
@@ -305,12 +275,5 @@ impl Edit {
         .or(&self.selection.own);
         let query = Query::new(self.selection.what, self.statement, parameters).writing().by_index();
         if self.statement == sql::operate::PURGE { query.deleting() } else { query }
-    }
-
-    fn with_grant(&self, error: Error) -> Error {
-        match (error.kind(), self.grant) {
-            (Kind::Denied(_), Some(grant)) => error.with_remedy(grant),
-            _ => error,
-        }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::filter::Filter;
-use super::query::{Fields, Query};
+use super::query::{Fields, Query, read_rows};
 use super::walk::{Cursor, Selection};
 use crate::error::Result;
 use crate::outbox::Outbox;
@@ -63,75 +63,46 @@ pub struct Listing {
     pub next_after: Option<i64>,
 }
 
-impl Outbox {
-    /// Lists events in id order, or in the opposite one. Walks along the primary key, or an index that leads to what the
-    /// filter means.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn list(&mut self, list: &List) -> Result<Listing> {
-        let List { filter, limit, newest, after } = list.clone();
-        let selection = Selection {
-            what: "listing events",
-            filter,
-            after,
-            limit: Some(limit),
-            newest,
-            ..Selection::default()
-        };
-        let now = self.now()?;
-        let mut cursor = Cursor::open(self, &selection, now)?;
-        let mut events = Vec::new();
-        while !cursor.is_done() {
-            let page = cursor.next(self)?;
-            events.extend(self.listed(&page.rows)?);
-        }
-        Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
+pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
+    let List { filter, limit, newest, after } = list.clone();
+    let (what, limit) = ("listing events", Some(limit));
+    let selection = Selection { what, filter, after, limit, newest, ..Selection::default() };
+    let now = outbox.now()?;
+    let mut cursor = Cursor::open(outbox, selection, now)?;
+    let mut events = Vec::new();
+    while let Some(rows) = cursor.next(outbox)? {
+        events.extend(listed(outbox, &rows)?);
     }
+    Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
+}
 
-    /// Reads these rows, in this order. One with a value that cannot be read is found by halving.
-    pub(super) fn listed(&mut self, rows: &[i64]) -> Result<Vec<Listed>> {
-        if rows.is_empty() {
-            return Ok(Vec::new());
-        }
-        let query = |unreadable: Vec<&'static str>| {
-            Query::new("listing events", sql::show::LIST, values![ids = rows.to_vec(), unreadable]).by_index()
-        };
-        let (found, unreadable) = match (query(Vec::new()).attempt(self)?, rows) {
-            (Ok(found), _) => (found, Vec::new()),
-            (Err(_), [row]) => {
-                let unreadable: Vec<_> = self.try_columns(*row, &LISTED)?.iter().map(|it| it.0).collect();
-                (query(unreadable.clone()).rows(self)?, unreadable)
-            }
-            (Err(_), _) => {
-                let (first, second) = rows.split_at(rows.len() / 2);
-                return Ok([self.listed(first)?, self.listed(second)?].concat());
-            }
-        };
-        found.iter().map(|row| Listed::read(row, &unreadable)).collect()
-    }
+/// Reads these rows, in this order.
+pub(crate) fn listed(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Listed>> {
+    let query = |ids, unreadable| Query::new("listing events", sql::show::LIST, values![ids, unreadable]);
+    let partly = |outbox: &mut Outbox, row, _| {
+        let unreadable = Vec::from_iter(try_columns(outbox, row, &LISTED)?.iter().map(|it| it.0));
+        let found = query(vec![row], unreadable.clone()).by_index().rows(outbox)?;
+        found.first().map(|row| Listed::read(row, &unreadable)).transpose()
+    };
+    read_rows(outbox, rows, |ids| query(ids, Vec::new()), |row| Listed::read(row, &[]), partly)
+}
 
-    /// The columns of a row that cannot be read, each with the reason.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn unreadable(&mut self, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
-        self.try_columns(row, &[&LISTED[..], &SHOWN].concat())
-    }
+pub(super) fn unreadable(outbox: &mut Outbox, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
+    try_columns(outbox, row, &[&LISTED[..], &SHOWN].concat())
+}
 
-    fn try_columns(
-        &mut self,
-        row: i64,
-        columns: &[&'static str],
-    ) -> Result<Vec<(&'static str, &'static str)>> {
-        let mut unreadable = Vec::new();
-        for column in columns {
-            let text = filled(sql::show::READ_COLUMN, &[("column", column)]);
-            let query = Query::new("reading an event", text, values![id = row]);
-            unreadable.extend(query.attempt(self)?.err().map(|bad| (*column, bad.why)));
-        }
-        Ok(unreadable)
+fn try_columns(
+    outbox: &mut Outbox,
+    row: i64,
+    columns: &[&'static str],
+) -> Result<Vec<(&'static str, &'static str)>> {
+    let mut unreadable = Vec::new();
+    for column in columns {
+        let text = filled(sql::show::READ_COLUMN, &[("column", column)]);
+        let query = Query::new("reading an event", text, values![id = row]);
+        unreadable.extend(query.attempt(outbox)?.err().map(|bad| (*column, bad.why)));
     }
+    Ok(unreadable)
 }
 
 impl Listed {

@@ -1,19 +1,21 @@
 //! What an operator does with events by hand: list, show, retry, skip, purge, audit. Each change is made in short
-//! transactions of bounded batches, along the table in id order, and passes over what a relay is sending.
+//! transactions of bounded batches, along the table in id order, and leaves out the rows that a relay is sending.
 //!
 //! If the process dies, finished batches stay done. Running the command again does the rest.
+//!
+//! `api.rs` lists the public methods.
 
+mod api;
 mod audit;
 pub(super) mod backlog;
 mod blocked;
-mod bookmark;
 mod change;
+pub(crate) mod checkpoint;
 mod filter;
 mod list;
 mod named;
-mod published;
+pub(crate) mod published;
 mod query;
-mod refetch;
 mod show;
 mod snapshots;
 mod standing;
@@ -21,12 +23,11 @@ mod walk;
 
 pub use audit::{Audit, Audited, Missing};
 pub use blocked::{BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX};
-pub(crate) use bookmark::{Bookmark, QueueLock, ReplayName};
 pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
-pub(crate) use published::Span;
 pub use show::{Show, Shown, Way};
 pub(super) use snapshots::read_old_snapshots;
 pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 pub use standing::{Moment, Standing};
+pub(crate) use {change::purge, list::listed};

@@ -11,43 +11,32 @@ use crate::outbox::sql::{self, values};
 const ROW: &str = "row:";
 const EVENT: &str = "event:";
 
-impl Outbox {
-    /// The rows of each name: a row id, an event id, `row:ID` or `event:ID`. An event id has several rows if each
-    /// destination has its own.
-    ///
-    /// # Errors
-    /// [`Kind::Invalid`] when a name is the number of one event and the id of another: it says how to name each. The
-    /// database cannot be reached, refuses, or does not hold the table.
-    #[doc(hidden)]
-    pub fn named(&mut self, names: &[String]) -> Result<Vec<Vec<i64>>> {
-        let readings: Vec<Vec<Reference>> = names.iter().map(|name| readings(name)).collect();
-        let mut rows = self.rows_of(&readings.concat())?.into_iter();
-        let found = readings.into_iter().map(|it| it.into_iter().zip(rows.by_ref()).collect());
-        let found: Vec<Vec<(Reference, Vec<i64>)>> = found.collect();
-        names.iter().zip(found).map(|(name, found)| meant(name, found)).collect()
-    }
+pub(super) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64>>> {
+    let readings: Vec<Vec<Reference>> = names.iter().map(|name| readings(name)).collect();
+    let mut rows = rows_of(outbox, &readings.concat())?.into_iter();
+    let found = readings.into_iter().map(|it| it.into_iter().zip(rows.by_ref()).collect());
+    let found: Vec<Vec<(Reference, Vec<i64>)>> = found.collect();
+    names.iter().zip(found).map(|(name, found)| meant(name, found)).collect()
+}
 
-    /// The rows of each of these events, the lowest first.
-    pub(super) fn rows_of(&mut self, events: &[Reference]) -> Result<Vec<Vec<i64>>> {
-        if events.is_empty() {
-            return Ok(Vec::new());
-        }
-        let split = |event: &Reference| match event {
-            Reference::Event(id) => (Some(id.clone()), None),
-            Reference::Row(id) => (None, Some(*id)),
-        };
-        let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
-        let parameters = values![event_ids, ids];
-        let mut rows = vec![Vec::new(); events.len()];
-        for found in
-            Query::new("looking for events", sql::operate::NAMED, parameters).by_index().rows(self)?
-        {
-            if let Some(rows) = rows.get_mut(found.count("place")? as usize - 1) {
-                rows.push(found.get("id")?);
-            }
-        }
-        Ok(rows)
+/// The rows of each of these events, the lowest first.
+pub(super) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<Vec<i64>>> {
+    if events.is_empty() {
+        return Ok(Vec::new());
     }
+    let split = |event: &Reference| match event {
+        Reference::Event(id) => (Some(id.clone()), None),
+        Reference::Row(id) => (None, Some(*id)),
+    };
+    let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
+    let parameters = values![event_ids, ids];
+    let mut rows = vec![Vec::new(); events.len()];
+    for found in Query::new("looking for events", sql::operate::NAMED, parameters).by_index().rows(outbox)? {
+        if let Some(rows) = rows.get_mut(found.count("place")? as usize - 1) {
+            rows.push(found.get("id")?);
+        }
+    }
+    Ok(rows)
 }
 
 /// The possible meanings of a name. Any text may be an event id, even one with a prefix.

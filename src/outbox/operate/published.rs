@@ -1,17 +1,27 @@
-//! The walk through PUBLISHED events that audit and replay share. Reads only, and locks nothing.
+//! PUBLISHED events, as audit and replay find and fetch them. Reads only, and locks nothing.
 
 use std::ops::RangeInclusive;
 use std::time::UNIX_EPOCH;
 
 use super::filter::{Filter, Reference, Status, When};
-use super::query::Query;
+use super::list::listed;
+use super::query::{BadValue, Query, read_rows};
 use super::walk::{Cursor, Selection};
 use crate::error::Result;
+use crate::event::Event;
 use crate::outbox::Outbox;
+use crate::outbox::claim::fetch::reader;
+use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, values};
+use crate::row::Row;
+
+const FETCHING: &str = "fetching events to replay";
+
+/// `max_age` does not apply to a replay.
+const AGELESS: &[(&str, &str)] = &[("over_max_age", "false")];
 
 /// The part of the table that a walk covers.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Span {
     /// What the filter's times count from, in seconds since 1970.
     pub(crate) began: f64,
@@ -20,49 +30,71 @@ pub(crate) struct Span {
     pub(crate) last: i64,
 }
 
-impl Outbox {
-    /// The lowest and the highest row id; none if the table is empty.
-    pub(crate) fn id_range(&mut self) -> Result<Option<RangeInclusive<i64>>> {
-        let query = Query::new("looking at the table", sql::audit::ID_RANGE, values![]);
-        let row = query.by_index().row(self)?;
-        Ok(Option::zip(row.get("first")?, row.get("last")?).map(|(first, last)| first..=last))
-    }
+/// The lowest and the highest row id; none if the table is empty.
+pub(crate) fn id_range(outbox: &mut Outbox) -> Result<Option<RangeInclusive<i64>>> {
+    let query = Query::new("looking at the table", sql::audit::ID_RANGE, values![]);
+    let row = query.by_index().row(outbox)?;
+    Ok(Option::zip(row.get("first")?, row.get("last")?).map(|(first, last)| first..=last))
+}
 
-    /// Gives `each` the matching rows of each page, and the last row that was looked at. Returns false once `each` does.
-    pub(crate) fn walk_published(
-        &mut self,
-        filter: &Filter,
-        span: Span,
-        mut each: impl FnMut(&mut Self, &[i64], Option<i64>) -> Result<bool>,
-    ) -> Result<bool> {
-        let mut filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
-        // The page's own conditions would miss rows without a `published_at`.
-        let own = values![
-            since = filter.published_since.take().map(|it| it.epoch(span.began)),
-            until = filter.published_until.take().map(|it| it.epoch(span.began)),
-            last_id = span.last
-        ];
-        let selection = Selection {
-            what: "looking for published events",
-            filter,
-            after: span.after,
-            applies: Some("{published_within}"),
-            own,
-            ..Selection::default()
-        };
-        let mut cursor = Cursor::open(self, &selection, span.began)?;
-        while !cursor.is_done() && cursor.after < Some(span.last) {
-            let page = cursor.next(self)?;
-            if !each(self, &page.rows, cursor.after.min(Some(span.last)))? {
-                return Ok(false);
+pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<Cursor> {
+    let mut filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
+    // The page's own conditions would miss rows without a `published_at`.
+    let own = values![
+        since = filter.published_since.take().map(|it| it.epoch(span.began)),
+        until = filter.published_until.take().map(|it| it.epoch(span.began)),
+        last_id = span.last
+    ];
+    let selection = Selection {
+        what: "looking for published events",
+        filter,
+        after: span.after,
+        last: Some(span.last),
+        applies: Some("{published_within}"),
+        own,
+        ..Selection::default()
+    };
+    Cursor::open(outbox, selection, span.began)
+}
+
+/// Splits rows into runs of at most so many bytes. A larger row goes alone.
+pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
+    let query =
+        Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]).filling(AGELESS).by_index();
+    let Ok(sized) = query.attempt(outbox)? else {
+        return Ok(rows.iter().map(|row| vec![*row]).collect());
+    };
+    let (mut runs, mut bytes) = (Vec::<Vec<i64>>::new(), 0);
+    for row in sized {
+        let (id, size) = (row.get("id")?, row.count("size")?);
+        bytes += size;
+        match runs.last_mut() {
+            Some(run) if bytes <= bytes_max as u64 => run.push(id),
+            _ => {
+                runs.push(vec![id]);
+                bytes = size;
             }
         }
-        Ok(true)
     }
+    Ok(runs)
+}
+
+/// Those of these rows that are still PUBLISHED, in id order.
+pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
+    let query = |ids| Query::new(FETCHING, sql::replay::FETCH, values![ids]).filling(AGELESS);
+    let unreadable = |outbox: &mut Outbox, row, bad: BadValue| {
+        let Some(it) = listed(outbox, &[row])?.pop() else { return Ok(None) };
+        // Cut as in `{fetched}`.
+        let ordering_key = it.ordering_key.map(|key| key.chars().take(256).collect());
+        let event = Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) };
+        Ok(Some(Row { unreadable: Some(format!("its row cannot be read: {}", bad.why)), ..event.into() }))
+    };
+    let mut read = reader();
+    read_rows(outbox, rows, query, |row| read(&row.0).map_err(|it| failure(FETCHING, &it)), unreadable)
 }
 
 impl Filter {
-    /// A name for what this filter and `further` select. Bookmarks store it, so it must stay the same between versions.
+    /// A name for what this filter and `further` select. Checkpoints store it, so it must stay the same between versions.
     pub(crate) fn selection(&self, further: impl IntoIterator<Item = u8>) -> String {
         let when = |when| match when {
             When::Ago(ago) => -ago.as_secs_f64(),

@@ -98,17 +98,25 @@ pub(super) fn read_rows<T>(
     outbox: &mut Outbox,
     rows: &[i64],
     query: impl Fn(Vec<i64>) -> Query,
-    read: impl Fn(&Fields) -> Result<T>,
+    mut read: impl FnMut(&Fields) -> Result<T>,
     mut instead: impl FnMut(&mut Outbox, i64, BadValue) -> Result<Option<T>>,
 ) -> Result<Vec<T>> {
     let (mut parts, mut all) = (Bisect::new(rows), Vec::new());
     while let Some(part) = parts.next() {
         match query(part.to_vec()).by_index().attempt(outbox)? {
-            Ok(found) => all.extend(found.iter().map(&read).collect::<Result<Vec<_>>>()?),
+            Ok(found) => all.extend(found.iter().map(&mut read).collect::<Result<Vec<_>>>()?),
             Err(bad) => all.extend(parts.split(part).map_or(Ok(None), |row| instead(outbox, *row, bad))?),
         }
     }
     Ok(all)
+}
+
+/// Gives a missing privilege this remedy, in place of the one for a relay.
+pub(super) fn if_denied(error: Error, remedy: Option<&str>) -> Error {
+    match (error.kind(), remedy) {
+        (Kind::Denied(_), Some(remedy)) => error.with_remedy(remedy),
+        _ => error,
+    }
 }
 
 impl BadValue {

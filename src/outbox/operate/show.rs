@@ -2,6 +2,7 @@
 
 use super::filter::{Reference, Status};
 use super::list::{Listed, text};
+use super::named::rows_of;
 use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
 use crate::config::{self, OnDead};
@@ -96,84 +97,73 @@ impl Shown {
     }
 }
 
-impl Outbox {
-    /// Shows one event, the first row of an event id that has several; none when there is no such event.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn show(&mut self, show: &Show) -> Result<Option<Shown>> {
-        let mut rows = self.rows_of(std::slice::from_ref(&show.event))?.concat();
-        if let (true, Reference::Row(id)) = (rows.is_empty(), &show.event) {
-            // `Reference::parse` takes an event id that is a number for a row's.
-            rows = self.rows_of(&[Reference::Event(id.to_string())])?.concat();
-        }
-        let Some(&id) = rows.first() else { return Ok(None) };
-        let Some(mut shown) = self.shown(id, show.payload)? else { return Ok(None) };
-        if shown.standing.awaits_claim() && shown.listed.ordering_key.is_some() {
-            if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = self.blocker(id)? {
-                shown.standing = Standing::HeldBack { id, status, because: Box::new(standing) };
-            }
-        }
-        Ok(Some(shown))
+pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
+    let mut rows = rows_of(outbox, std::slice::from_ref(&show.event))?.concat();
+    if let (true, Reference::Row(id)) = (rows.is_empty(), &show.event) {
+        // `Reference::parse` takes an event id that is a number for a row's.
+        rows = rows_of(outbox, &[Reference::Event(id.to_string())])?.concat();
     }
-
-    /// The first unfinished event of a key, with why it is or is not due. DEAD ones count where `on_dead` says so.
-    ///
-    /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
-    pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
-        let key = values![key];
-        let found =
-            Query::new("looking for the head of a key", sql::show::KEY_HEAD, key).by_index().rows(self)?;
-        found.first().map_or(Ok(None), |head| self.shown(head.get("id")?, false))
-    }
-
-    /// The earlier event of its key that holds a row back: one that cannot be claimed, or the first while it is being sent.
-    fn blocker(&mut self, id: i64) -> Result<Option<Shown>> {
-        let parameters = values![id];
-        let query = Query::new("looking at an event's key", sql::show::KEY_BLOCKER, parameters);
-        // A damaged key cannot be compared with others.
-        let Some(earlier) = query.by_index().attempt(self)?.unwrap_or_default().pop() else {
-            return Ok(None);
-        };
-        match (earlier.get("blocker")?, earlier.get("head")?) {
-            (Some(blocker), _) => self.shown(blocker, false),
-            (None, Some(head)) => Ok(self.shown(head, false)?.filter(|it| it.standing == Standing::Sending)),
-            (None, None) => Ok(None),
+    let Some(&id) = rows.first() else { return Ok(None) };
+    let Some(mut shown) = alone(outbox, id, show.payload)? else { return Ok(None) };
+    if shown.standing.awaits_claim() && shown.listed.ordering_key.is_some() {
+        if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = blocker(outbox, id)? {
+            shown.standing = Standing::HeldBack { id, status, because: Box::new(standing) };
         }
     }
+    Ok(Some(shown))
+}
 
-    /// One row by itself, without regard to the other events of its key.
-    fn shown(&mut self, id: i64, payload: bool) -> Result<Option<Shown>> {
-        let mut unreadable = Vec::new();
-        let found = match self.show_query(id, payload, &[]).attempt(self)? {
-            Ok(found) => found,
-            Err(_) => {
-                unreadable.extend(self.unreadable(id)?.iter().map(|it| it.0));
-                self.show_query(id, payload, &unreadable).rows(self)?
-            }
-        };
-        let Some(row) = found.first() else { return Ok(None) };
-        let mut shown = read(row, &unreadable, self.config.on_dead)?;
-        if shown.standing.awaits_claim() && row.get("may_lock")? {
-            let id = values![id];
-            if Query::new("asking for a row's lock", sql::show::ROW_LOCK, id).writing().rows(self)?.is_empty()
-            {
-                shown.standing = Standing::Sending;
-            }
+pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
+    let key = values![key];
+    let found =
+        Query::new("looking for the head of a key", sql::show::KEY_HEAD, key).by_index().rows(outbox)?;
+    found.first().map_or(Ok(None), |head| alone(outbox, head.get("id")?, false))
+}
+
+/// The earlier event of its key that holds a row back: one that cannot be claimed, or the first while it is being sent.
+fn blocker(outbox: &mut Outbox, id: i64) -> Result<Option<Shown>> {
+    let parameters = values![id];
+    let query = Query::new("looking at an event's key", sql::show::KEY_BLOCKER, parameters);
+    // A damaged key cannot be compared with others.
+    let Some(earlier) = query.by_index().attempt(outbox)?.unwrap_or_default().pop() else {
+        return Ok(None);
+    };
+    match (earlier.get("blocker")?, earlier.get("head")?) {
+        (Some(blocker), _) => alone(outbox, blocker, false),
+        (None, Some(head)) => Ok(alone(outbox, head, false)?.filter(|it| it.standing == Standing::Sending)),
+        (None, None) => Ok(None),
+    }
+}
+
+/// One row by itself, without regard to the other events of its key.
+fn alone(outbox: &mut Outbox, id: i64, payload: bool) -> Result<Option<Shown>> {
+    let mut unreadable = Vec::new();
+    let found = match show_query(outbox, id, payload, &[]).attempt(outbox)? {
+        Ok(found) => found,
+        Err(_) => {
+            unreadable.extend(outbox.unreadable(id)?.iter().map(|it| it.0));
+            show_query(outbox, id, payload, &unreadable).rows(outbox)?
         }
-        Ok(Some(shown))
+    };
+    let Some(row) = found.first() else { return Ok(None) };
+    let mut shown = read(row, &unreadable, outbox.config.on_dead)?;
+    if shown.standing.awaits_claim() && row.get("may_lock")? {
+        let id = values![id];
+        if Query::new("asking for a row's lock", sql::show::ROW_LOCK, id).writing().rows(outbox)?.is_empty() {
+            shown.standing = Standing::Sending;
+        }
     }
+    Ok(Some(shown))
+}
 
-    fn show_query(&self, id: i64, payload: bool, unreadable: &[&'static str]) -> Query {
-        let parameters = values![
-            id,
-            unreadable = unreadable.to_vec(),
-            with_payload = payload,
-            table = quoted_table(self.table())
-        ];
-        Query::new("looking at an event", sql::show::EVENT, parameters)
-    }
+fn show_query(outbox: &Outbox, id: i64, payload: bool, unreadable: &[&'static str]) -> Query {
+    let parameters = values![
+        id,
+        unreadable = unreadable.to_vec(),
+        with_payload = payload,
+        table = quoted_table(outbox.table())
+    ];
+    Query::new("looking at an event", sql::show::EVENT, parameters)
 }
 
 fn read(row: &Fields, unreadable: &[&str], on_dead: OnDead) -> Result<Shown> {

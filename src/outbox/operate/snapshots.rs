@@ -28,19 +28,16 @@ pub struct OldSnapshot {
     pub state: Option<String>,
 }
 
-impl Outbox {
-    /// What has kept vacuum from removing dead rows for at least `age`. Where no time is visible (replication slots, or
-    /// other roles' sessions without `pg_read_all_stats`), the limit is `transactions`.
-    ///
-    /// # Errors
-    /// The database cannot be reached or refuses.
-    pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.with_session(|ready| {
-            ready.session.within_limits("looking for old snapshots", move |client| {
-                read_old_snapshots(client, age, transactions)
-            })
+pub(super) fn old_snapshots(
+    outbox: &mut Outbox,
+    age: Duration,
+    transactions: u64,
+) -> Result<Vec<OldSnapshot>> {
+    outbox.with_session(|ready| {
+        ready.session.within_limits("looking for old snapshots", move |client| {
+            read_old_snapshots(client, age, transactions)
         })
-    }
+    })
 }
 
 pub(in crate::outbox) fn read_old_snapshots(

@@ -1,6 +1,7 @@
-//! The walk that `list`, `retry`, `skip` and `purge` share: it finds the matching rows, page by page.
+//! The walk that the commands share: it finds the matching rows, page by page.
 
 use super::filter::Filter;
+use super::named::rows_of;
 use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
@@ -13,12 +14,14 @@ const PAGE_ROWS: u64 = 5_000;
 const BATCH_ROWS: u64 = 1_000;
 
 /// What a command looks for.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Selection {
     /// What the command does, for errors.
     pub(super) what: &'static str,
     pub(super) filter: Filter,
     pub(super) after: Option<i64>,
+    /// The walk ends at this row, although the table grows.
+    pub(super) last: Option<i64>,
     pub(super) limit: Option<u64>,
     /// The highest ids first.
     pub(super) newest: bool,
@@ -31,48 +34,40 @@ pub(super) struct Selection {
     pub(super) own: Values<'static>,
 }
 
-/// What one page held.
-#[derive(Default)]
-pub(super) struct Matches {
-    pub(super) rows: Vec<i64>,
-    /// Those of `rows` that are past their deadline.
-    pub(super) overdue: Vec<i64>,
-    page_last: Option<i64>,
-    page_length: u64,
-    ends: bool,
-}
-
 /// How far a search has come.
-pub(super) struct Cursor<'a> {
-    selection: &'a Selection,
+#[derive(Default)]
+pub(crate) struct Cursor {
+    selection: Selection,
     filter: Values<'static>,
     page_rows: u64,
     /// The last row that was looked at.
     pub(super) after: Option<i64>,
     /// Matches left until the limit.
     pub(super) left: u64,
+    /// Those of the last page's matches that are past their deadline.
+    pub(super) overdue: Vec<i64>,
     is_at_end: bool,
 }
 
-impl<'a> Cursor<'a> {
+impl Cursor {
     /// `now` is the database's time, in seconds since 1970.
-    pub(super) fn open(outbox: &mut Outbox, selection: &'a Selection, now: f64) -> Result<Self> {
-        let rows = outbox.rows_of(&selection.filter.events)?.concat();
-        Ok(Self::new(selection, selection.filter.parameters(rows, now)))
-    }
-
-    fn new(selection: &'a Selection, filter: Values<'static>) -> Self {
-        let left = selection.limit.unwrap_or(u64::MAX);
-        Self { selection, filter, page_rows: PAGE_ROWS, after: selection.after, left, is_at_end: false }
+    pub(super) fn open(outbox: &mut Outbox, selection: Selection, now: f64) -> Result<Self> {
+        let rows = rows_of(outbox, &selection.filter.events)?.concat();
+        let filter = selection.filter.parameters(rows, now);
+        let (after, left) = (selection.after, selection.limit.unwrap_or(u64::MAX));
+        Ok(Self { selection, filter, page_rows: PAGE_ROWS, after, left, ..Self::default() })
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.is_at_end || self.left == 0
+        self.is_at_end || self.left == 0 || self.selection.last.is_some_and(|last| self.after >= Some(last))
     }
 
-    /// Reads the next page. If a condition meets a value that cannot be read, the page shrinks until it holds only that
+    /// The next page's matches. If a condition meets a value that cannot be read, the page shrinks until it holds only that
     /// row, which then does not match.
-    pub(super) fn next(&mut self, outbox: &mut Outbox) -> Result<Matches> {
+    pub(crate) fn next(&mut self, outbox: &mut Outbox) -> Result<Option<Vec<i64>>> {
+        if self.is_done() {
+            return Ok(None);
+        }
         let page = loop {
             match self.query(self.batch()).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
                 Some(page) => break page,
@@ -80,15 +75,10 @@ impl<'a> Cursor<'a> {
                 None => break self.query(0).row(outbox)?,
             }
         };
-        let matches = Matches {
-            rows: page.get("matched")?,
-            overdue: page.get("overdue")?,
-            page_last: page.get("last")?,
-            page_length: page.count("length")?,
-            ends: page.get("ends")?,
-        };
-        self.advance(&matches);
-        Ok(matches)
+        let rows: Vec<i64> = page.get("matched")?;
+        self.overdue = page.get("overdue")?;
+        self.advance(&rows, page.get("last")?, page.count("length")?, page.get("ends")?);
+        Ok(Some(rows))
     }
 
     fn batch(&self) -> u64 {
@@ -96,7 +86,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn query(&self, batch: u64) -> Query {
-        let Selection { what, filter, newest, applies, ends, leaves_overdue, own, .. } = self.selection;
+        let Selection { what, filter, newest, applies, ends, leaves_overdue, own, .. } = &self.selection;
         let (beyond, direction, last) = if *newest { ("<", "desc", "min") } else { (">", "asc", "max") };
         let words = [
             ("beyond", beyond),
@@ -116,14 +106,13 @@ impl<'a> Cursor<'a> {
         Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own)).by_index()
     }
 
-    fn advance(&mut self, page: &Matches) {
-        let matched = page.rows.len() as u64;
+    fn advance(&mut self, rows: &[i64], page_last: Option<i64>, page_length: u64, ends: bool) {
+        let matched = rows.len() as u64;
         let is_full = matched >= self.batch();
-        let is_last =
-            page.page_length < self.page_rows || (page.ends && matched == 0 && self.page_rows == PAGE_ROWS);
+        let is_last = page_length < self.page_rows || (ends && matched == 0 && self.page_rows == PAGE_ROWS);
         self.left = self.left.saturating_sub(matched);
         self.is_at_end = is_last && !is_full;
-        self.after = if is_full { page.rows.last().copied() } else { page.page_last }.or(self.after);
+        self.after = if is_full { rows.last().copied() } else { page_last }.or(self.after);
         // Where every row matches, a page longer than a batch would be read twice.
         self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };
     }
@@ -145,14 +134,9 @@ mod tests {
             (5, Some(7000), 5000, 4, (false, 7000, 1)),
         ];
         for (limit, page_last, page_length, matches, expected) in cases {
-            let selection = Selection { after: Some(0), limit: Some(limit), ..Selection::default() };
-            let mut cursor = Cursor::new(&selection, values![]);
-            cursor.advance(&Matches {
-                rows: (1..=matches).collect(),
-                page_last,
-                page_length,
-                ..Matches::default()
-            });
+            let mut cursor =
+                Cursor { after: Some(0), left: limit, page_rows: PAGE_ROWS, ..Cursor::default() };
+            cursor.advance(&Vec::from_iter(1..=matches), page_last, page_length, false);
             assert_eq!((cursor.is_done(), cursor.after.unwrap(), cursor.left), expected);
         }
     }

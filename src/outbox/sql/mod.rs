@@ -185,7 +185,7 @@ pub(super) fn quoted_table(table: &TableName) -> String {
     }
 }
 
-/// The table with the bookmarks of this outbox's replays, as SQL text.
+/// The table with the checkpoints of this outbox's replays, as SQL text.
 pub(super) fn quoted_replays(table: &TableName) -> String {
     quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, "replays") })
 }

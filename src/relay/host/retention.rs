@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use log::Level;
 
 use crate::error::Error;
-use crate::outbox::{Changes, Filter, Outbox, Purge};
+use crate::outbox::{self, Changes, Filter, Outbox, Purge};
 
 use crate::relay::Stop;
 use crate::relay::report::line::Line;
@@ -66,7 +66,7 @@ impl Retention {
             alive();
             stop.requested()
         };
-        let work = move |outbox: &mut Outbox| outbox.purge_quietly(&purge, goes_on);
+        let work = move |outbox: &mut Outbox| outbox::purge(outbox, &purge, goes_on);
         let Some(result) = outbox.interruptible(work, gives_up) else { return };
         if let (Ok((_, Some(why))), false) = (&result, self.has_warned_of_kept) {
             Line::new(Level::Warn, "retention: some events cannot be deleted")

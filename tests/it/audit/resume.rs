@@ -143,7 +143,7 @@ fn a_lost_broker_queue_or_lock_ends_it_and_skips_nothing() {
     assert_eq!(shop.arrivals(), named([1, 2, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10]));
 }
 
-/// Sends four events, and leaves a bookmark.
+/// Sends four events, and leaves a checkpoint.
 fn interrupt(shop: &Shop, rows: Option<Rows>) {
     let mut replay = Replay::to(&shop.queue);
     replay.rows = rows;
@@ -157,7 +157,7 @@ fn audited(ids: impl IntoIterator<Item = i64>) -> Option<Rows> {
 }
 
 #[test]
-fn a_missing_queue_loses_all_its_bookmarks() {
+fn a_missing_queue_loses_all_its_checkpoints() {
     let shop = Shop::with(10);
     interrupt(&shop, None);
     shop.world.broker.delete_queue(&shop.queue);
@@ -167,7 +167,7 @@ fn a_missing_queue_loses_all_its_bookmarks() {
 }
 
 #[test]
-fn a_run_that_sent_nothing_leaves_no_bookmark() {
+fn a_run_that_sent_nothing_leaves_no_checkpoint() {
     let shop = Shop::with(2);
     shop.world.broker.delete_queue(&shop.queue);
     let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
@@ -179,7 +179,7 @@ fn a_run_that_sent_nothing_leaves_no_bookmark() {
 }
 
 #[test]
-fn a_resumed_run_says_so_sends_later_events_and_distrusts_an_old_bookmark() {
+fn a_resumed_run_says_so_sends_later_events_and_distrusts_an_old_checkpoint() {
     let mut shop = Shop::with(10);
     interrupt(&shop, None);
     shop.add(11, 13);

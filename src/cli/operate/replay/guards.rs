@@ -57,7 +57,7 @@ fn is_in_pipeline() -> bool {
     !writes("/proc/self".into()) && processes.flatten().map(|it| it.path()).any(writes)
 }
 
-/// A signal still ends the process at once, which the bookmark makes safe.
+/// A signal still ends the process at once, which the checkpoint makes safe.
 pub(super) fn explain_signals() {
     let _ = thread::Builder::new().name("outboxd-signals".into()).spawn(|| {
         let Ok(mut signals) = Signals::new([SIGTERM, SIGINT]) else { return };

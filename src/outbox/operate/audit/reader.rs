@@ -22,13 +22,11 @@ const GRANT: &str = "the role needs this: grant select on event_inbox, event_inb
 /// Most rows that one statement reads.
 const PAGE_ROWS: i64 = 2_000;
 
-pub(super) struct InboxReader {
+pub(super) struct InboxReader<'a> {
     session: DatabaseSession,
-    consumer: String,
+    audit: &'a Audit,
     /// The database, for errors.
     place: String,
-    /// Whether the inbox has a URL of its own.
-    has_url: bool,
     /// By how many seconds the outbox's clock is ahead.
     skew: f64,
     records_purges: bool,
@@ -36,28 +34,20 @@ pub(super) struct InboxReader {
     after: String,
 }
 
-impl InboxReader {
-    pub(super) fn open(audit: &Audit, outbox: &mut Outbox) -> Result<Self> {
+impl<'a> InboxReader<'a> {
+    pub(super) fn open(audit: &'a Audit, outbox: &mut Outbox) -> Result<Self> {
         check_name("consumer", &audit.consumer)?;
         let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
         let session = Opening::default().open(database)?;
-        let (consumer, place) = (audit.consumer.clone(), describe(database));
-        let mut reader = Self {
-            session,
-            consumer,
-            place,
-            has_url: audit.inbox.is_some(),
-            skew: 0.0,
-            records_purges: false,
-            after: String::new(),
-        };
+        let (place, after) = (describe(database), String::new());
+        let mut reader = Self { session, audit, place, skew: 0.0, records_purges: false, after };
         let state = Fields(reader.ask(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
         if let Some(inbox) = TableName::parse("event_inbox") {
             let hidden = reader.ask(move |client| row_security::hidden(client, &inbox))?;
             report_hidden(hidden, "handled events would count as missing")?;
         }
-        if reader.has_url {
+        if audit.inbox.is_some() {
             // In this order, the time between the two answers can only move events to "not known".
             let theirs: f64 = reader.ask(|client| client.value(sql::session::NOW, values![]))?;
             reader.skew = outbox.now()? - theirs;
@@ -67,12 +57,14 @@ impl InboxReader {
 
     /// The next event ids, each with the time when it was handled. Fails if the consumer has no row at all.
     pub(super) fn next_page(&mut self) -> Result<HashMap<String, f64>> {
-        let (consumer, after) = (self.consumer.clone(), self.after.clone());
+        let (consumer, after) = (self.audit.consumer.clone(), self.after.clone());
         let rows = self
             .ask(|client| client.rows(sql::inbox::PAGE, values![consumer, after, page_rows = PAGE_ROWS]))?;
         if rows.is_empty() && self.after.is_empty() {
-            let what =
-                format!("event_inbox in database {} has no row of consumer {:?}", self.place, self.consumer);
+            let what = format!(
+                "event_inbox in database {} has no row of consumer {:?}",
+                self.place, self.audit.consumer
+            );
             let remedy =
                 "check the name and --inbox-url; a new consumer gets its history with outboxd replay";
             return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
@@ -86,7 +78,7 @@ impl InboxReader {
 
     /// Those of these events that the consumer has handled.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
-        let parameters = values![consumer = self.consumer.clone(), event_ids];
+        let parameters = values![consumer = self.audit.consumer.clone(), event_ids];
         self.ask(|client| client.value::<Vec<String>>(sql::inbox::HANDLED, parameters))
             .map(HashSet::from_iter)
     }
@@ -108,12 +100,11 @@ impl InboxReader {
             client.batch_execute(sql::session::BY_INDEX)?;
             Ok(query(client))
         })?;
-        let other = if self.has_url {
-            "check the inbox's URL"
-        } else {
-            "name the consumer's database with --inbox-url"
+        let other = match self.audit.inbox {
+            Some(_) => "check the inbox's URL",
+            None => "name the consumer's database with --inbox-url",
         };
-        let init = match self.has_url {
+        let init = match self.audit.inbox.is_some() {
             true => "outboxd init --inbox --database-url INBOX_URL".into(),
             false => crate::shell::command("init --inbox", None),
         };

@@ -1,0 +1,134 @@
+//! What a replay keeps in the database: its checkpoint, and the lock on its queue. The outbox's rows are never written.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use postgres::error::SqlState;
+
+use super::published::Span;
+use super::query::{Query, if_denied};
+use crate::config::TableName;
+use crate::error::{Error, Kind, Result, Server};
+use crate::outbox::Outbox;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::session::{DatabaseSession, Opening};
+use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_replays, quoted_table, schema, values};
+use crate::shell;
+
+const WHAT: &str = "keeping the replay's checkpoint";
+const LOCKING: &str = "holding the replay's lock";
+
+/// How often the lock is renewed. No single wait of a replay may be longer.
+pub(crate) const RENEWAL: Duration = Duration::from_secs(1);
+
+/// How far a replay has come.
+#[derive(Default)]
+pub(crate) struct Checkpoint {
+    /// What is left to do.
+    pub(crate) span: Span,
+    pub(crate) refused: u64,
+    pub(crate) held_back: u64,
+    pub(crate) held_keys: BTreeSet<String>,
+}
+
+/// One replay's place in the checkpoints' table. It writes only while it holds the queue's lock, so a dry run never does.
+pub(crate) struct Store {
+    pub(crate) outbox: Outbox,
+    key: Values<'static>,
+    /// Its open transaction holds no snapshot and no row.
+    lock: Option<DatabaseSession>,
+    renewed: Instant,
+    has_table: bool,
+}
+
+pub(crate) fn schema_sql(table: &TableName) -> String {
+    filled(schema!("0011_replays"), &[("replays", &quoted_replays(table))])
+}
+
+impl Store {
+    pub(crate) fn new(outbox: Outbox, vhost: String, queue: String, selection: String) -> Self {
+        let key = values![vhost, queue, selection];
+        Self { outbox, key, lock: None, renewed: Instant::now(), has_table: false }
+    }
+
+    /// Returns false if another replay holds the lock.
+    pub(crate) fn lock(&mut self) -> Result<bool> {
+        let database = &self.outbox.database;
+        let mut session = Opening::default().open(database)?;
+        let (begin, idle_ms) = (session.begin(), database.claim_max_idle.as_millis().to_string());
+        let parameters = values![table = quoted_table(&database.table), idle_ms].or(&self.key);
+        let is_ours = session.call(LOCKING, move |client| {
+            match client.batch_execute(&begin).and_then(|()| client.rows(sql::replay::LOCK, parameters)) {
+                Ok(_) => Ok(true),
+                Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Ok(false),
+                Err(error) => Err(failure(LOCKING, &error)),
+            }
+        })?;
+        self.lock = is_ours.then_some(session);
+        Ok(is_ours)
+    }
+
+    /// Renews the lock if it is this old, and fails if it is lost. The server takes it away after `claim_max_idle`.
+    pub(crate) fn keep_lock(&mut self, age: Duration) -> Result<()> {
+        let Some(lock) = self.lock.as_mut().filter(|_| self.renewed.elapsed() >= age) else { return Ok(()) };
+        self.renewed = Instant::now();
+        lock.call(LOCKING, |client| {
+            client.batch_execute(sql::session::NOW).map_err(|it| failure(LOCKING, &it))
+        })
+    }
+
+    /// Comes before the first write. Fails if the role may not use the table.
+    pub(crate) fn load(&mut self) -> Result<Option<Checkpoint>> {
+        let table = quoted_replays(self.outbox.table());
+        let denied = Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
+            .with_remedy(format!("the role needs this: grant select, insert, update, delete on {table}"));
+        match Query::new(WHAT, sql::replay::TABLE, values![table]).row(&mut self.outbox)?.get("is_usable")? {
+            Some(true) => self.has_table = true,
+            Some(false) => return Err(denied),
+            None => return Ok(None),
+        }
+        let found = Query::new(WHAT, sql::replay::READ, self.key.clone()).rows(&mut self.outbox)?;
+        let Some(row) = found.first() else { return Ok(None) };
+        Ok(Some(Checkpoint {
+            span: Span { began: row.get("began")?, after: row.get("after_id")?, last: row.get("last_id")? },
+            refused: row.count("refused")?,
+            held_back: row.count("held_back")?,
+            held_keys: row.get::<Vec<String>>("held_keys")?.into_iter().collect(),
+        }))
+    }
+
+    /// Creates the table if it is missing.
+    pub(crate) fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
+        if self.lock.is_some() && !self.has_table {
+            let print = shell::outboxd("replay --print-schema", self.outbox.table());
+            let create = Query::new("creating the table for checkpoints", schema!("0011_replays"), values![]);
+            let created = create.writing().after(sql::replay::TABLE_LOCK).rows(&mut self.outbox);
+            created
+                .map_err(|it| if_denied(it, Some(&format!("have the outbox's owner run: {print} | psql"))))?;
+            self.has_table = true;
+        }
+        let Checkpoint { span: Span { began, after: after_id, last: last_id }, refused, held_back, .. } =
+            *checkpoint;
+        let (refused, held_back) = (bigint(refused), bigint(held_back));
+        let held_keys = Vec::from_iter(checkpoint.held_keys.iter().cloned());
+        self.write(sql::replay::SAVE, values![began, after_id, last_id, refused, held_back, held_keys])
+    }
+
+    pub(crate) fn delete(&mut self) -> Result<()> {
+        self.write(sql::replay::FINISH, values![])
+    }
+
+    /// Deletes the checkpoints of all replays to the queue, and gives up the lock.
+    pub(crate) fn forget_queue(&mut self) -> Result<()> {
+        self.write(sql::replay::FORGET, values![]).map(|()| self.lock = None)
+    }
+
+    fn write(&mut self, statement: &str, parameters: Values<'static>) -> Result<()> {
+        if self.lock.is_some() && self.has_table {
+            // Without the lock, the checkpoint may be another run's by now.
+            self.keep_lock(Duration::ZERO)?;
+            Query::new(WHAT, statement, parameters.or(&self.key)).writing().rows(&mut self.outbox)?;
+        }
+        Ok(())
+    }
+}
