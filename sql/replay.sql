@@ -37,7 +37,7 @@ select bool_and(has_table_privilege(to_regclass($table), privilege)) as is_usabl
 from unnest(array['select', 'insert', 'update', 'delete']) as privilege
 
 -- name: table_lock
--- Lets one replay at a time create the checkpoints' table: `create table if not exists` fails beside another one.
+-- Lets one replay at a time create the checkpoint table: `create table if not exists` fails beside another one.
 -- Locks: an advisory one, until the transaction ends; waited for.
 select pg_advisory_xact_lock(hashtextextended('outboxd init replays', 0))
 

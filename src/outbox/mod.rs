@@ -70,8 +70,8 @@ pub(crate) use claim::batch::{Area, Batch, PassedOver, Trial, Wanted};
 pub(crate) use claim::lease::Hold;
 pub(crate) use claim::search::BARRED_MAX;
 pub(crate) use operate::{checkpoint, listed, published, purge};
-pub(crate) use pool::Task;
-pub(crate) use settle::{Settling, apart::confirms};
+pub(crate) use settle::{apart::confirms, late::LateConfirm, late::write_confirms};
+pub(crate) use store::{Store, Taken};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;

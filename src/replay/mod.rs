@@ -143,7 +143,7 @@ impl Replayed {
     }
 }
 
-/// The SQL that creates the checkpoints' table for this outbox. The first replay runs it, if its role may.
+/// The SQL that creates the checkpoint table for this outbox. The first replay runs it, if its role may.
 pub fn schema_sql(table: &TableName) -> String {
     checkpoint::schema_sql(table)
 }

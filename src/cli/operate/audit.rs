@@ -14,7 +14,7 @@ use outboxd::outbox::{Audit, Audited, Missing, Outbox};
 use serde_json::{Value, json};
 
 use super::filter;
-use super::report::{events, usage};
+use super::report::{events, fields, merged};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, settings, valued};
 use crate::cli::print::{self, one_line};
@@ -34,7 +34,7 @@ pub(super) fn command() -> Command {
         .arg(
             valued(GRACE, "grace", "TIME")
                 .value_parser(filter::duration)
-                .help("what was published within this time is still on its way [1m]"),
+                .help("events published within this time are still on their way [1m]"),
         )
         .arg(filter::after())
         .arg(filter::json())
@@ -43,7 +43,7 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(PathBuf))
                 .help("write the counts for the textfile collector"),
         );
-    filter::of_published(command, "filter_limit")
+    filter::flags_except(command, &["id", "status", "older-than", "newer-than", "error"])
         .arg(
             valued(ROUTING_KEY, "routing-key", "KEY")
                 .action(ArgAction::Append)
@@ -63,8 +63,8 @@ pub(super) fn audit(
 ) -> std::result::Result<Exit, Problems> {
     let mut audit = Audit::new(filter::one::<String>(asked, "consumer").unwrap_or_default());
     audit.filter = filter::read(asked);
-    if let Some(why) = filter::refuse_times(&audit.filter) {
-        return Ok(usage(why));
+    if let Err(error) = filter::refuse_times(&audit.filter) {
+        return Ok(super::ended(Err(error)));
     }
     audit.routing_keys = filter::many(asked, ROUTING_KEY);
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
@@ -106,23 +106,15 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     });
     drop(progress);
     if let (Err(_), Some(after)) = (&result, reached) {
-        print::error(format_args!("the audit is not complete; go on with --after {after}"));
+        print::error(format_args!("the audit is not complete; continue with --after {after}"));
     }
     let audited = result?;
-    if as_json {
+    print::line(if as_json {
         let counts = counts_json(audit, &audited).to_string();
-        print::line(format_args!(
-            "{}],{}",
-            if has_head { "" } else { &head },
-            counts.trim_start_matches('{')
-        ));
+        format!("{}],{}", if has_head { "" } else { &head }, counts.trim_start_matches('{'))
     } else {
-        print::line(format_args!(
-            "{}{}",
-            if has_head { "\n" } else { "" },
-            summary(audit, &audited).join("\n")
-        ));
-    }
+        format!("{}{}", if has_head { "\n" } else { "" }, summary(audit, &audited).join("\n"))
+    });
     warn(audit, &audited);
     Ok(audited)
 }
@@ -181,56 +173,31 @@ fn event_text(event: &Missing) -> String {
 }
 
 fn event_json(event: &Missing) -> Value {
-    json!({
-        "id": event.id,
-        "event_id": event.event_id,
-        "event_type": event.event_type,
-        "ordering_key": event.ordering_key,
-        "published_at": event.published_at.map(time),
-        "expired": event.expired,
-    })
+    let published = json!({ "published_at": event.published_at.map(time) });
+    merged(fields!(event: id, event_id, event_type, ordering_key, expired), published)
 }
 
 fn counts_json(audit: &Audit, audited: &Audited) -> Value {
-    json!({
+    let counts = fields!(audited: handled, missing, expired, on_their_way, not_known, other, maybe_purged, maybe_missing);
+    let about = json!({
         "consumer": audit.consumer,
         "selection": audit.selection(),
-        "types": audited.types,
         "checked": audited.checked(),
-        "handled": audited.handled,
-        "missing": audited.missing,
-        "expired": audited.expired,
-        "on_their_way": audited.on_their_way,
-        "not_known": audited.not_known,
-        "other": audited.other,
-        "maybe_purged": audited.maybe_purged,
-        "maybe_missing": audited.maybe_missing,
         "known_since": audited.known_since.map(time),
-        "first_row": audited.first_row,
-        "next_after": audited.next_after,
-    })
+    });
+    merged(merged(about, counts), fields!(audited: types, first_row, next_after))
 }
 
 fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
-    let Audited { handled, missing, expired, on_their_way, not_known, .. } = *audited;
+    let Audited { handled, missing, expired, not_known, .. } = *audited;
     let whose = if audit.filter.event_types.is_empty() { " that it has handled" } else { "" };
+    let (consumer, checked) = (&audit.consumer, events(audited.checked()));
     let mut lines = vec![
-        one_line(&format!(
-            "{}: {missing} missing, {handled} handled, of {}",
-            audit.consumer,
-            events(audited.checked())
-        )),
+        one_line(&format!("{consumer}: {missing} missing, {handled} handled, of {checked}")),
         one_line(&format!("types{whose}: {}", audited.types.join(", "))),
     ];
     if expired > 0 {
         lines.push(format!("past the deadline: {expired} of the missing"));
-    }
-    if on_their_way > 0 {
-        let grace = humantime::format_duration(audit.grace);
-        lines.push(format!(
-            "on their way: {}, published within the last {grace} (--grace)",
-            events(on_their_way)
-        ));
     }
     if not_known > 0 {
         let since = audited.known_since.map_or("an unknown time".into(), time);

@@ -7,26 +7,12 @@ use outboxd::config::parse_duration;
 use outboxd::outbox::{Filter, List, Outbox, Reference, Status, When};
 use outboxd::route::Pattern;
 
+use super::report::refuse_if;
 use crate::cli::flags::{switch, valued};
 use crate::cli::print;
 
-/// The flags of times.
-pub(super) const TIMES: [&str; 4] =
-    ["filter_older_than", "filter_newer_than", "filter_since", "filter_until"];
-
-/// Adds the flags. Not every command has all of the times.
-pub(super) fn flags(command: Command, times: &[&str]) -> Command {
-    some_flags(command, |id| !TIMES.contains(&id) || times.contains(&id))
-}
-
-/// Adds the flags of a command that takes only PUBLISHED events, and one more.
-pub(super) fn of_published(command: Command, also: &str) -> Command {
-    some_flags(command, |id| {
-        ["filter_type", "filter_key", "filter_since", "filter_until", also].contains(&id)
-    })
-}
-
-fn some_flags(command: Command, is_wanted: impl Fn(&str) -> bool) -> Command {
+/// Adds the flags, but for those with these names.
+pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
     let flag = |id, long, value| valued(id, long, value).help_heading("Which events");
     let many = |arg: Arg| arg.action(ArgAction::Append);
     let time = |id, long| flag(id, long, "TIME").value_parser(duration);
@@ -40,14 +26,15 @@ fn some_flags(command: Command, is_wanted: impl Fn(&str) -> bool) -> Command {
             .help("with this status, or one of several: dead,failed"),
         time("filter_older_than", "older-than").help("created at least this long ago"),
         time("filter_newer_than", "newer-than").help("created at most this long ago"),
-        moment("filter_since", "since").help("published then or later: so long ago, or 2026-01-31T12:00:00Z"),
+        moment("filter_since", "since")
+            .help("published then or later: an age such as 2h, or 2026-01-31T12:00:00Z"),
         moment("filter_until", "until").help("published then or earlier"),
         flag("filter_error", "error", "TEXT").help("whose last error contains this text"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
             .help("at most N events"),
     ];
-    command.args(all.into_iter().filter(|arg| is_wanted(arg.get_id().as_str())))
+    command.args(all.into_iter().filter(|arg| !unwanted.contains(&arg.get_long().unwrap_or_default())))
 }
 
 pub(super) fn json() -> Arg {
@@ -63,7 +50,7 @@ pub(super) fn rate() -> Arg {
 }
 
 pub(super) fn all() -> Arg {
-    switch("all", "all events; required if no filter is given").help_heading("Which events")
+    switch("all", "select all events; required without a filter").help_heading("Which events")
 }
 
 /// Replaces the names that were typed by their rows. Returns an error text for each name that no event has.
@@ -91,11 +78,14 @@ pub(super) fn read(matches: &ArgMatches) -> Filter {
     }
 }
 
-/// The error for times between which no event can lie.
-pub(super) fn refuse_times(filter: &Filter) -> Option<&'static str> {
+/// Refuses times between which no event can lie.
+pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-    (filter.published_since?.epoch(now) > filter.published_until?.epoch(now))
-        .then_some("--since is later than --until, so no event can match: swap them")
+    let is_reversed = filter
+        .published_since
+        .zip(filter.published_until)
+        .is_some_and(|(since, until)| since.epoch(now) > until.epoch(now));
+    refuse_if(is_reversed, "--since is later than --until, so no event can match: swap them")
 }
 
 /// A mistyped pattern would look like an all-clear. The other flags are left out, since a quiet hour is no mistake.
@@ -103,13 +93,10 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> out
     for pattern in &filter.event_types {
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
         if outbox.list(&List { filter, limit: 1, newest: true, after: None })?.events.is_empty() {
-            let text = pattern.to_string();
+            let (text, table) = (pattern.to_string(), outbox.table());
             let hint =
                 if text.contains('#') { "; # is no wildcard here, and * matches dots too" } else { "" };
-            print::error(format_args!(
-                "warning: --type {text:?} matches no event in {}{hint}",
-                outbox.table()
-            ));
+            print::error(format_args!("warning: --type {text:?} matches no event in {table}{hint}"));
         }
     }
     Ok(())
@@ -141,7 +128,7 @@ fn when(text: &str) -> Result<When, &'static str> {
     let moment = || humantime::parse_rfc3339(text).ok().map(When::At);
     let ago = duration(text).ok().map(When::Ago);
     ago.or_else(moment)
-        .ok_or("expected a duration, such as 2h, or a moment in UTC, such as 2026-01-31T12:00:00Z")
+        .ok_or("expected a duration, such as 2h, or a time in UTC, such as 2026-01-31T12:00:00Z")
 }
 
 fn row(text: &str) -> Result<i64, &'static str> {
@@ -161,13 +148,9 @@ fn status(text: &str) -> Result<Status, String> {
     Status::parse(text).ok_or_else(|| format!("expected one of {}", names()))
 }
 
-/// The error for a status that the command does not take.
-pub(super) fn refuse(filter: &Filter, taken: &[Status], why: &str) -> Option<String> {
-    let other = filter.statuses.iter().find(|status| !taken.contains(status))?;
-    let taken: Vec<_> = taken.iter().map(|status| status.name()).collect();
-    Some(format!(
-        "--status {}: {why}, expected one of {}",
-        other.name().to_lowercase(),
-        taken.join(", ").to_lowercase()
-    ))
+/// Refuses a status that the command does not take.
+pub(super) fn refuse(filter: &Filter, taken: &[Status], why: &str) -> crate::error::Result<()> {
+    let names = Vec::from_iter(taken.iter().map(|status| status.name())).join(", ");
+    let refusal = |status| format!("--status {status}: {why}, expected one of {names}").to_lowercase();
+    filter.statuses.iter().try_for_each(|status| refuse_if(!taken.contains(status), &refusal(status)))
 }

@@ -16,7 +16,7 @@ const LIMIT: u64 = 100;
 pub(super) fn command() -> Command {
     let command = settings(Command::new("list"), &["database_url", "table", "time_zone", "open_timeout"])
         .about("List events, without their payloads");
-    filter::flags(command, &filter::TIMES)
+    filter::flags_except(command, &[])
         .arg(filter::after())
         .arg(switch("newest", "the highest row ids first"))
         .arg(filter::json())

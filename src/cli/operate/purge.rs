@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use outboxd::error::Error;
+use outboxd::error::{Error, Kind};
 use outboxd::outbox::{self, Listed, Outbox, PURGEABLE};
 use serde_json::Value;
 
 use super::change::{self, Verb};
-use super::{filter, report};
+use super::filter;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, settings};
 
@@ -18,7 +18,7 @@ pub(super) fn command() -> Command {
         &["database_url", "table", "time_zone", "open_timeout", "retention"],
     )
     .about("Delete finished events: published, expired and skipped ones, dead ones only by --status dead");
-    let command = filter::flags(command, &["filter_older_than"])
+    let command = filter::flags_except(command, &["newer-than", "since", "until"])
         .mut_arg("filter_older_than", |arg| arg.help("finished at least this long ago"));
     change::flags(command).after_help(examples(
         "outboxd purge --older-than 30d",
@@ -33,13 +33,12 @@ pub(super) fn purge(
 ) -> Result<Exit, Error> {
     let mut filter = filter::read(asked);
     // Here the age counts from when the event was finished.
-    let Some(finished_before) = filter.older_than.take().or(retention) else {
-        return Ok(report::usage("purge: say how old, with --older-than TIME or the setting retention"));
-    };
-    if let Some(problem) = filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged") {
-        return Ok(report::usage(&problem));
-    }
-    let verb = Verb { command: "purge", done: "purged", locked: "held by someone else, or gone meanwhile" };
+    let ageless =
+        Error::new(Kind::Invalid, "purge: say how old, with --older-than TIME or the setting retention");
+    let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
+    filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
+    let verb =
+        Verb { command: "purge", done: "purged", locked: "locked by another session, or gone meanwhile" };
     let limit = filter::limit(asked);
     let purged = change::perform(outbox, &verb, asked, filter, |outbox, filter, dry_run, go_on| {
         outbox.purge(&outbox::Purge { filter, finished_before, limit, after: None, dry_run }, go_on)

@@ -16,13 +16,12 @@ use outboxd::replay::{self, Replay, Replayed, Stopped};
 use serde_json::{Value, json};
 
 use super::filter;
-use super::report::{self, events};
+use super::report::{self, events, fields};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{self, examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
 use crate::settings::{Input, Settings};
-use input::Failure;
 
 pub(super) fn command() -> Command {
     let servers = ["database_url", "amqp_url", "table", "time_zone", "open_timeout"];
@@ -31,14 +30,14 @@ pub(super) fn command() -> Command {
         .about("Send published events again, to one queue alone")
         .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
         .arg(filter::rate().help("rate limit, in events per second"))
-        .arg(switch("allow-nonempty", "begin although the queue holds messages"))
+        .arg(switch("allow-nonempty", "start even if the queue holds messages"))
         .arg(switch("no-deadline", "send them without their deadline, even if it has passed"))
-        .arg(switch("restart", "begin again, not where an interrupted run ended"))
+        .arg(switch("restart", "ignore the checkpoint of an interrupted run"))
         .arg(switch("dry-run", "send nothing, say what would be sent"))
-        .arg(switch("print-schema", "print the SQL of the checkpoints' table").conflicts_with("to"))
+        .arg(switch("print-schema", "print the SQL of the checkpoint table").conflicts_with("to"))
         .arg(filter::json());
     let ids = valued("ids", "ids", "FILE").value_parser(value_parser!(PathBuf)).conflicts_with("filter_id");
-    filter::of_published(command, "filter_id")
+    filter::flags_except(command, &["status", "older-than", "newer-than", "error", "limit"])
         .arg(
             ids.help_heading("Which events")
                 .help("the output of audit --json, one id a line, or CSV; - is standard input"),
@@ -68,9 +67,7 @@ pub(super) fn replay(asked: &ArgMatches, environment: &[(OsString, OsString)]) -
 }
 
 fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
-    if let Some(why) = filter::refuse_times(&replay.filter) {
-        return Ok(report::usage(why));
-    }
+    filter::refuse_times(&replay.filter)?;
     // With `--id` or `--key`, the input is usually that of a `while read` loop around the command.
     if !["ids", "filter_id", "filter_key"].iter().any(|it| asked.contains_id(it)) {
         guards::refuse_input();
@@ -83,11 +80,8 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
     let mut not_found = 0;
     if path.is_some() || !names.is_empty() {
-        match ids::find(outbox, &names, path.as_deref()) {
-            Ok(found) => (replay.rows, not_found) = (Some(found.rows), found.not_found),
-            Err(Failure::Input(why)) => return Ok(report::usage(&format!("--ids: {why}; nothing was sent"))),
-            Err(Failure::Database(error)) => return Err(error),
-        }
+        let found = ids::find(outbox, &names, path.as_deref())?;
+        (replay.rows, not_found) = (Some(found.rows), found.not_found);
     } else {
         drop(outbox); // the replay has sessions of its own
     }
@@ -128,11 +122,7 @@ fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
         (Ok(replayed), None) => say_if_resumed(replayed),
         (Err(error), Some(sent)) if !replay.dry_run => {
             // These errors say themselves how to go on.
-            let next = if error.kind() == Kind::Configuration {
-                ""
-            } else {
-                "; the same command goes on from there"
-            };
+            let next = if error.kind() == Kind::Configuration { "" } else { "; the same command resumes it" };
             print::error(format_args!("sent {} before it failed{next}", events(sent)));
         }
         _ => {}
@@ -179,46 +169,34 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
         Stopped::AnotherReplay => ("another_replay", "is being filled by another replay: wait for its end".into()),
         Stopped::QueueFull => (
             "queue_full",
-            "took nothing for publish_timeout; it is full or not available: the same command goes on from here".into(),
+            "took nothing for publish_timeout; it is full or not available: the same command resumes the replay".into(),
         ),
-        _ => ("other", "did not get all events: the same command goes on from here".into()),
+        _ => ("other", "did not get all events: the same command resumes the replay".into()),
     };
     (word, format!("queue {queue:?} {why}"))
 }
 
 fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
-    json!({
+    let counts = fields!(replayed: sent, expired, refused, held_back, dropped, maybe_dropped, postponed, skipped, unaccounted);
+    let about = json!({
         "command": "replay",
         "queue": replay.queue,
         "dry_run": replay.dry_run,
-        "sent": replayed.sent,
-        "expired": replayed.expired,
-        "refused": replayed.refused,
-        "held_back": replayed.held_back,
         "refusals": Value::from_iter(replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why }))),
-        "dropped": replayed.dropped,
-        "maybe_dropped": replayed.maybe_dropped,
-        "postponed": replayed.postponed,
-        "skipped": replayed.skipped,
-        "unaccounted": replayed.unaccounted,
         "resumed": replayed.resumed.is_some(),
         "resumed_after": replayed.resumed_after,
-    })
+    });
+    report::merged(about, counts)
 }
 
 fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> {
     let would = if replay.dry_run { "would have " } else { "" };
     let mut lines = vec![format!("{would}sent {} to queue {}", events(replayed.sent), replay.queue)];
+    let Replayed { skipped, unaccounted, .. } = *replayed;
     for (count, why) in [
         (not_found, "not in the outbox, or not PUBLISHED"),
-        (
-            replayed.skipped - replayed.unaccounted,
-            "the interrupted run had passed them; if the queue lost them, replay with --restart",
-        ),
-        (
-            replayed.unaccounted,
-            "the interrupted run had passed them, but they may be lost; audit and replay again",
-        ),
+        (skipped - unaccounted, "before the checkpoint; if the queue lost them, replay with --restart"),
+        (unaccounted, "before the checkpoint, but they may be lost; audit and replay again"),
         (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
         (replayed.expired, "past the deadline; --no-deadline sends them"),
         (replayed.held_back, "an earlier event of the key was refused; --on-dead skip sends them"),

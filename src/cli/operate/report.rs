@@ -3,14 +3,19 @@
 use outboxd::outbox::{Listed, Outbox};
 use serde_json::{Value, json};
 
-use crate::cli::exit::Exit;
 use crate::cli::print;
+use crate::error::{Error, Kind, Result};
 use crate::text::{self, cut};
 
+/// A JSON object with these fields of a struct, under their own names.
+macro_rules! fields {
+    ($of:ident: $($name:ident),*) => { serde_json::json!({ $(stringify!($name): $of.$name),* }) };
+}
+pub(super) use fields;
+
 /// Refuses flags that do not go together.
-pub(super) fn usage(problem: &str) -> Exit {
-    print::error(problem);
-    Exit::Usage
+pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
+    if is_wrong { Err(Error::new(Kind::Invalid, why)) } else { Ok(()) }
 }
 
 pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
@@ -32,18 +37,8 @@ pub(super) fn events(count: u64) -> String {
 
 /// An event in a JSON document.
 pub(super) fn event(listed: &Listed) -> Value {
-    json!({
-        "id": listed.id,
-        "event_id": listed.event_id,
-        "event_type": listed.event_type,
-        "ordering_key": listed.ordering_key,
-        "status": listed.status,
-        "fail_count": listed.fail_count,
-        "created_at": listed.created_at,
-        "age_seconds": listed.age.map(|age| age.as_secs_f64()),
-        "available_at": listed.available_at,
-        "last_error": listed.last_error,
-    })
+    let stored = fields!(listed: id, event_id, event_type, ordering_key, status, fail_count, created_at, available_at, last_error);
+    merged(stored, json!({ "age_seconds": listed.age.map(|age| age.as_secs_f64()) }))
 }
 
 /// Longest last error in a table, in characters.

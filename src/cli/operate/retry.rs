@@ -10,7 +10,8 @@ use outboxd::shell;
 use serde_json::json;
 
 use super::change::{self, Verb};
-use super::{filter, report};
+use super::filter;
+use super::report::{self, refuse_if};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, settings, switch, valued};
 use crate::text;
@@ -19,7 +20,7 @@ pub(super) fn command() -> Command {
     let names = ["database_url", "table", "time_zone", "open_timeout"];
     let command = settings(Command::new("retry"), &names)
         .about("Make events due again: dead ones and those that back off, or as --status says");
-    let command = filter::flags(command, &filter::TIMES)
+    let command = filter::flags_except(command, &[])
         .arg(filter::all())
         .arg(filter::rate().help("rate limit, in events per second"))
         .arg(
@@ -27,7 +28,7 @@ pub(super) fn command() -> Command {
                 .value_parser(filter::duration)
                 .help("their new deadline, from when they are due"),
         )
-        .arg(switch("no-deadline", "they have no deadline any more").conflicts_with("retry_expires_in"));
+        .arg(switch("no-deadline", "remove their deadline").conflicts_with("retry_expires_in"));
     change::flags(command).after_help(examples(
         "outboxd retry --status dead --type 'order.*' --dry-run",
         "outboxd retry --status published --since 2026-01-31T10:00:00Z --until 2026-01-31T12:00:00Z",
@@ -41,18 +42,12 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         None if asked.get_flag("no-deadline") => Deadline::Drop,
         None => Deadline::Keep,
     };
-    if let Some(problem) = problem(&filter, asked.get_flag("all"), deadline) {
-        return Ok(report::usage(&problem));
-    }
+    check(&filter, asked.get_flag("all"), deadline)?;
     if let Some(until) = filter.published_until {
         let now = outbox.now()?;
         let (since, until) = (filter.published_since.map(|it| it.epoch(now)), until.epoch(now));
-        if until > now {
-            return Ok(report::usage("--until: is still to come; expected a moment before now"));
-        }
-        if since.is_some_and(|since| until <= since) {
-            return Ok(report::usage("--until: is not after --since, so no event can be meant"));
-        }
+        refuse_if(until > now, "--until: is still to come; expected a moment before now")?;
+        refuse_if(since >= Some(until), "--until: is not after --since, so no event can be meant")?;
     }
     let verb = Verb { command: "retry", done: "retried", locked: change::BEING_SENT };
     let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));
@@ -98,29 +93,24 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
     }
 }
 
-/// Why the flags do not go together.
-fn problem(filter: &Filter, all: bool, deadline: Deadline) -> Option<String> {
-    if filter.is_empty() && !all {
-        return Some(
-            "retry: say which events, or --all for every dead one and every one that backs off".into(),
-        );
-    }
-    if let Some(problem) = filter::refuse(filter, &RETRYABLE, "such events cannot be retried") {
-        return Some(problem);
-    }
+/// Refuses flags that do not go together.
+fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
+    let is_unfiltered = filter.is_empty() && !all;
+    refuse_if(
+        is_unfiltered,
+        "retry: say which events, or --all for every dead one and every one that backs off",
+    )?;
+    filter::refuse(filter, &RETRYABLE, "such events cannot be retried")?;
     let has = |status| filter.statuses.contains(&status);
-    if has(Status::Expired) && deadline == Deadline::Keep {
-        return Some(
-            "--status expired: they would expire again; give --expires-in TIME or --no-deadline".into(),
-        );
-    }
-    let whole = filter.published_since.is_some() && matches!(filter.published_until, Some(When::At(_)));
-    if has(Status::Published) && !whole && filter.events.is_empty() {
-        return Some(
-            "--status published: say from when, with --since TIME, and to when, with --until and a moment before now, \
-             such as 2026-01-31T12:00:00Z, so that what is sent again is not found again; or which, with --id"
-                .into(),
-        );
-    }
-    None
+    let is_futile = has(Status::Expired) && deadline == Deadline::Keep;
+    refuse_if(
+        is_futile,
+        "--status expired: they would expire again; give --expires-in TIME or --no-deadline",
+    )?;
+    let is_bounded = filter.published_since.is_some() && matches!(filter.published_until, Some(When::At(_)));
+    refuse_if(
+        has(Status::Published) && !is_bounded && filter.events.is_empty(),
+        "--status published: say from when, with --since TIME, and to when, with --until and a moment before now, \
+         such as 2026-01-31T12:00:00Z, so that what is sent again is not found again; or which, with --id",
+    )
 }

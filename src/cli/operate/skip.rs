@@ -14,15 +14,15 @@ use crate::cli::print;
 pub(super) fn command() -> Command {
     let command =
         settings(Command::new("skip"), &["database_url", "table", "time_zone", "open_timeout", "on_dead"])
-            .about("Skip unfinished events: they are never sent");
-    let command = filter::flags(command, &["filter_older_than", "filter_newer_than"])
+            .about("Mark unfinished events SKIPPED, so that they are never published");
+    let command = filter::flags_except(command, &["since", "until"])
         .arg(filter::all())
         .arg(
             switch("head", "only the key's first unfinished one, if it blocks the others")
                 .requires("filter_key")
                 .help_heading("Which events"),
         )
-        .arg(valued("reason", "reason", "TEXT").help("why; becomes their last error"));
+        .arg(valued("reason", "reason", "TEXT").help("the reason, stored in last_error"));
     change::flags(command).after_help(examples(
         "outboxd skip --key order-7 --head --reason 'cancelled by hand'",
         "outboxd skip --status dead --error NO_ROUTE --dry-run",
@@ -31,12 +31,9 @@ pub(super) fn command() -> Command {
 
 pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
     let filter = filter::read(asked);
-    if filter.is_empty() && !asked.get_flag("all") {
-        return Ok(report::usage("skip: say which events, or --all for every unfinished one"));
-    }
-    if let Some(problem) = filter::refuse(&filter, &SKIPPABLE, "such events are finished") {
-        return Ok(report::usage(&problem));
-    }
+    let is_unfiltered = filter.is_empty() && !asked.get_flag("all");
+    report::refuse_if(is_unfiltered, "skip: say which events, or --all for every unfinished one")?;
+    filter::refuse(&filter, &SKIPPABLE, "such events are finished")?;
     let verb = Verb { command: "skip", done: "skipped", locked: change::BEING_SENT };
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
     let mut skipped =

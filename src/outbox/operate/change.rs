@@ -7,7 +7,7 @@ use super::list::{Listed, listed};
 use super::named::rows_of;
 use super::query::{Query, if_denied};
 use super::walk::{Cursor, Selection};
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Result};
 use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;

@@ -31,7 +31,7 @@ pub(crate) struct Checkpoint {
     pub(crate) held_keys: BTreeSet<String>,
 }
 
-/// One replay's place in the checkpoints' table. It writes only while it holds the queue's lock, so a dry run never does.
+/// One replay's place in the checkpoint table. It writes only while it holds the queue's lock, so a dry run never does.
 pub(crate) struct Store {
     pub(crate) outbox: Outbox,
     key: Values<'static>,

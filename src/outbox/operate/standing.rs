@@ -30,7 +30,7 @@ pub enum Standing {
         /// Why it is not sent itself.
         because: Box<Standing>,
     },
-    /// It is not sent any more; the next tick says so in its row.
+    /// It is not sent any more; the next poll says so in its row.
     Ending {
         /// What it becomes.
         status: Status,

@@ -184,7 +184,7 @@ fn a_signal_ends_it_with_advice() {
     let mut replay = shop.start(&format!("exec {REPLAY} --rate 0.01"));
     shop.world.broker.drain(&shop.queue, 1, DEADLINE);
     replay.signal("TERM");
-    assert!(replay.wait(DEADLINE).stderr.contains("goes on from here"));
+    assert!(replay.wait(DEADLINE).stderr.contains("resumes it"));
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn blocked_keys_are_listed_with_what_blocks_them() {
     let failed = write_keyed(&mut world, "failed", FAILED);
     let scheduled = write_keyed(&mut world, "scheduled", SCHEDULED);
     write_keyed(&mut world, "scheduled", WAITING);
-    // These are not blocked: nothing waits, an operator spread them, due, behind a head that is due, ended by the next tick.
+    // These are not blocked: nothing waits, an operator spread them, due, behind a head that is due, ended by the next poll.
     write_keyed(&mut world, "free", WAITING);
     write_keyed(&mut world, "alone", SCHEDULED);
     let spread = "'FAILED', 'retried by hand; was DEAD', now() + interval '1 hour'";

@@ -16,16 +16,8 @@ pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) -> R
         ("missing_events", "Published events that the consumer never handled.", count(|it| it.missing)),
         ("expired_events", "Missing events that are past their deadline.", count(|it| it.expired)),
         ("handled_events", "Published events that are in the consumer's inbox.", count(|it| it.handled)),
-        (
-            "on_their_way_events",
-            "Unhandled events that were published within the grace.",
-            count(|it| it.on_their_way),
-        ),
-        (
-            "not_known_events",
-            "Published events about which the inbox can say nothing.",
-            count(|it| it.not_known),
-        ),
+        ("on_their_way_events", "Unhandled events within the grace.", count(|it| it.on_their_way)),
+        ("not_known_events", "Unhandled events older than the evidence.", count(|it| it.not_known)),
         ("other_events", "Unhandled events of another type or destination.", count(|it| it.other)),
     ];
     let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");

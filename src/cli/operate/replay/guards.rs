@@ -62,9 +62,7 @@ pub(super) fn explain_signals() {
     let _ = thread::Builder::new().name("outboxd-signals".into()).spawn(|| {
         let Ok(mut signals) = Signals::new([SIGTERM, SIGINT]) else { return };
         if let Some(signal) = signals.forever().next() {
-            print::error(
-                "the replay was interrupted; the same command, without --restart, goes on from here",
-            );
+            print::error("the replay was interrupted; the same command, without --restart, resumes it");
             let _ = low_level::emulate_default_handler(signal);
         }
     });

@@ -6,10 +6,10 @@ use std::io::stdin;
 use std::path::Path;
 
 use outboxd::error::Error;
-use outboxd::outbox::{Filter, List, Outbox, Reference, Status};
+use outboxd::outbox::{Outbox, Reference, Status, listed};
 use outboxd::replay::Rows;
 
-use super::input::{self, Entry, Failure};
+use super::input::{self, Entry, refusal};
 use super::lines::SEPARATORS;
 use crate::cli::print;
 use crate::cli::secrets::why;
@@ -20,6 +20,9 @@ const BATCH: usize = 900;
 /// How many of those that are not found are named.
 const NOT_FOUND_SHOWN: u64 = 10;
 
+const FORMS: &str =
+    "give one id a line, or columns under a header with event_id; to audit or list, add --json";
+
 #[derive(Default)]
 pub(super) struct Found {
     pub(super) rows: Rows,
@@ -27,7 +30,7 @@ pub(super) struct Found {
     is_from_file: bool,
 }
 
-pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<Found, Failure> {
+pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<Found, Error> {
     let mut batch = Vec::from_iter(names.iter().map(|it| Entry { name: it.to_string(), row: None }));
     let mut found = Found { is_from_file: path.is_some(), ..Found::default() };
     let each = &mut |entry| {
@@ -38,14 +41,9 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
         None => None,
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
         Some(path) => {
-            let unread = |error| {
-                // A URL in the wrong place may hold a password.
-                let name = path.to_str().filter(|it| !it.contains(['@', '='])).unwrap_or("...");
-                Failure::Input(format!(
-                    "cannot read the file {name:?}: {}; for one event, use --id",
-                    why(&error)
-                ))
-            };
+            // A URL in the wrong place may hold a password.
+            let name = path.to_str().filter(|it| !it.contains(['@', '='])).unwrap_or("...");
+            let unread = |it| refusal(format!("the file {name:?}: {}; for one event, use --id", why(&it)));
             input::read(File::open(path).map_err(unread)?, each)?
         }
     };
@@ -57,49 +55,28 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
 }
 
 impl Found {
-    fn add(&mut self, outbox: &mut Outbox, entries: Vec<Entry>) -> Result<(), Failure> {
+    fn add(&mut self, outbox: &mut Outbox, entries: Vec<Entry>) -> Result<(), Error> {
         let names = Vec::from_iter(entries.iter().filter(|it| it.row.is_none()).map(|it| it.name.clone()));
-        let mut named = outbox.named(&names).map_err(Failure::Database)?.into_iter();
+        let mut named = outbox.named(&names)?.into_iter();
         let rows = entries.iter().map(|it| it.row.map(|row| vec![row]).or_else(|| named.next()));
         let rows = Vec::from_iter(rows.map(Option::unwrap_or_default));
-        let published = published(outbox, rows.concat()).map_err(Failure::Database)?;
-        for (entry, mut rows) in entries.iter().zip(rows) {
+        let mut published = listed(outbox, &rows.concat())?;
+        published.retain(|it| it.status == Status::Published.name());
+        let published: HashMap<_, _> = published.into_iter().map(|it| (it.id, it.event_id)).collect();
+        for (Entry { name, row }, mut rows) in entries.into_iter().zip(rows) {
             // Any text can be an event id, so only the outbox can tell one from a title or from several columns.
-            if self.is_from_file
-                && rows.is_empty()
-                && entry.name.contains(|it: char| it.is_whitespace() || SEPARATORS.contains(&it))
-            {
-                return Err(Failure::Input(format!(
-                    "\"{:.40}\" is not an id: give one id a line, or columns under a header with event_id or id; to \
-                     audit and list, add --json",
-                    entry.name
-                )));
+            let has_words = name.contains(char::is_whitespace) || name.contains(SEPARATORS);
+            if self.is_from_file && rows.is_empty() && has_words {
+                return Err(refusal(format!("\"{name:.40}\" is not an id: {FORMS}")));
             }
             // In another outbox, or after a restore, the same row id is another event.
-            rows.retain(|row| published.get(row).is_some_and(|id| entry.row.is_none() || *id == entry.name));
-            if rows.is_empty() {
-                self.not_found += 1;
-                if self.not_found <= NOT_FOUND_SHOWN {
-                    print::error(format_args!(
-                        "there is no PUBLISHED event {:?} in {}",
-                        entry.name,
-                        outbox.table()
-                    ));
-                }
+            rows.retain(|it| published.get(it).is_some_and(|id| row.is_none() || *id == name));
+            self.not_found += u64::from(rows.is_empty());
+            if rows.is_empty() && self.not_found <= NOT_FOUND_SHOWN {
+                print::error(format_args!("there is no PUBLISHED event {name:?} in {}", outbox.table()));
             }
             self.rows.extend(rows);
         }
         Ok(())
     }
-}
-
-/// The event ids of those rows that are PUBLISHED.
-fn published(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, String>, Error> {
-    if rows.is_empty() {
-        return Ok(HashMap::new()); // a filter without events matches all
-    }
-    let events = rows.into_iter().map(Reference::Row).collect();
-    let filter = Filter { events, statuses: vec![Status::Published], ..Filter::default() };
-    let listing = outbox.list(&List { filter, limit: u64::MAX, newest: false, after: None })?;
-    Ok(listing.events.into_iter().map(|it| (it.id, it.event_id)).collect())
 }

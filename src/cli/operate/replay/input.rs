@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 
-use outboxd::error::Error;
+use outboxd::error::{Error, Kind};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
@@ -26,23 +26,19 @@ pub(super) struct Entry {
     pub(super) row: Option<i64>,
 }
 
-#[derive(Debug)]
-pub(super) enum Failure {
-    Input(String),
-    Database(Error),
+pub(super) fn refusal(why: impl fmt::Display) -> Error {
+    Error::new(Kind::Invalid, format!("--ids: {why}; nothing was sent"))
 }
 
-type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Failure>;
+type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Error>;
 
 /// Gives `each` the entries, and returns the document's `selection`.
-pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Failure> {
+pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
     let mut input = BufReader::new(input);
-    let unread = |error| Failure::Input(why(&error));
+    let unread = |error| refusal(why(&error));
     match input.fill_buf().map_err(unread)? {
         [0xEF, 0xBB, 0xBF, ..] => input.consume(3),
-        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => {
-            return Err(Failure::Input("the input is UTF-16: save it as UTF-8".into()));
-        }
+        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(refusal("the input is UTF-16: save it as UTF-8")),
         _ => {}
     }
     match input.fill_buf().map_err(unread)?.trim_ascii_start().first() {
@@ -55,11 +51,11 @@ fn is_name(text: &str) -> bool {
     text.len() < NAME_MAX && !text.contains('\0')
 }
 
-fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
+fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
     let mut header = None;
     for number in 1_u64.. {
         let mut line = String::new();
-        let wrong = |why: &str| Failure::Input(format!("line {number}: {why}"));
+        let wrong = |why: &str| refusal(format!("line {number}: {why}"));
         if input.by_ref().take(NAME_MAX as u64).read_line(&mut line).map_err(|it| wrong(&why(&it)))? == 0 {
             break;
         }
@@ -76,21 +72,18 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Failure> {
             each(Entry { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
         }
     }
-    header.map(drop).ok_or_else(|| Failure::Input("the input is empty, as after an audit that failed".into()))
+    header.map(drop).ok_or_else(|| refusal("the input is empty, as after an audit that failed"))
 }
 
-fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Failure> {
+fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
     let gap = Cell::new(0);
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(Limited { input, gap: &gap }));
-    let mut events = Events { each, gap: &gap, failed: None };
-    let read =
-        json.deserialize_map(Document(&mut events)).and_then(|selection| json.end().map(|()| selection));
-    read.map_err(|error| match events.failed {
-        Some(failure) => failure,
-        None if error.is_eof() => {
-            Failure::Input("the input is cut off, as after an audit that failed".into())
-        }
-        None => Failure::Input(format!("this is not the output of audit --json: {:.200}", error.to_string())),
+    let mut document = Document { each, gap: &gap, failed: None };
+    let read = json.deserialize_map(&mut document).and_then(|selection| json.end().map(|()| selection));
+    read.map_err(|error| match document.failed {
+        Some(error) => error,
+        None if error.is_eof() => refusal("the input is cut off, as after an audit that failed"),
+        None => refusal(format!("this is not the output of audit --json: {:.200}", error.to_string())),
     })
 }
 
@@ -109,20 +102,34 @@ impl<R: Read> Read for Limited<'_, R> {
     }
 }
 
-struct Document<'a, 'b>(&'a mut Events<'b>);
+/// Visits the object, and within it the list of events.
+struct Document<'a> {
+    each: Each<'a>,
+    gap: &'a Cell<usize>,
+    /// The error of `each`, which the parser cannot carry.
+    failed: Option<Error>,
+}
 
-impl<'de> Visitor<'de> for Document<'_, '_> {
+impl<'de> DeserializeSeed<'de> for &mut Document<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
+        json.deserialize_seq(self).map(drop)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Document<'_> {
     type Value = Option<String>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object with events")
+        f.write_str("an object with a list of events")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
         let (mut events, mut selection) = (None, None);
         while let Some(name) = fields.next_key::<String>()? {
             match name.as_str() {
-                "events" => events = Some(fields.next_value_seed(&mut *self.0)?),
+                "events" => events = Some(fields.next_value_seed(&mut *self)?),
                 "selection" => selection = fields.next_value()?,
                 "next_after" => {
                     if let Some(after) = fields.next_value::<Option<i64>>()? {
@@ -136,43 +143,18 @@ impl<'de> Visitor<'de> for Document<'_, '_> {
         }
         events.map(|()| selection).ok_or_else(|| de::Error::missing_field("events"))
     }
-}
 
-struct Events<'a> {
-    each: Each<'a>,
-    gap: &'a Cell<usize>,
-    /// The error of `each`, which the parser cannot carry.
-    failed: Option<Failure>,
-}
-
-impl<'de> DeserializeSeed<'de> for &mut Events<'_> {
-    type Value = ();
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<(), D::Error> {
-        json.deserialize_seq(self)
-    }
-}
-
-impl<'de> Visitor<'de> for &mut Events<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of events")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut events: A) -> Result<(), A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut events: A) -> Result<Self::Value, A::Error> {
         while let Some(event) = events.next_element::<Value>()? {
             self.gap.set(0);
             let name = event.get("event_id").and_then(Value::as_str).filter(|it| is_name(it));
             let (Some(name), Some(row)) = (name, event.get("id").and_then(Value::as_i64)) else {
                 return Err(de::Error::custom("an event needs id and event_id"));
             };
-            if let Err(failure) = (self.each)(Entry { name: name.into(), row: Some(row) }) {
-                self.failed = Some(failure);
-                return Err(de::Error::custom("stopped"));
-            }
+            (self.each)(Entry { name: name.into(), row: Some(row) })
+                .map_err(|error| de::Error::custom(self.failed.insert(error)))?;
         }
-        Ok(())
+        Ok(None)
     }
 }
 
