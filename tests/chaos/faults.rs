@@ -332,7 +332,8 @@ impl Injector<'_> {
         let sql = match kind {
             Kind::RowsHeld => {
                 "begin; select from event_outbox where status in ('WAITING', 'FAILED') order by id desc \
-                 limit 30 for update skip locked"
+                 limit 30 for update skip locked; \
+                 select from chaos_source where not sent order by id limit 2 for update skip locked"
             }
             _ => "begin; set local lock_timeout = '3s'; create index chaos on event_outbox (created_at)",
         };

@@ -31,3 +31,27 @@ create trigger note after insert or update or delete on event_outbox for each ro
 
 -- Who writes for a key updates its row first, and so is alone on it until the commit.
 create table chaos_key (key text primary key, n bigint not null default 0);
+
+-- An application's own outbox, which the relays have as a source. The history of its events begins with their writer's commit.
+create table chaos_source (
+    id       bigint generated always as identity primary key,
+    event_id text not null,
+    kind     text not null,
+    key      text,
+    body     text not null,
+    headers  text not null,
+    sent     boolean not null default false
+);
+create index on chaos_source (id) where not sent;
+
+create function note_source() returns trigger
+language plpgsql
+as $body$
+begin
+    insert into history (event_id, id, operation)
+    values (new.event_id, new.id, case tg_op when 'INSERT' then 'PENDING' else 'DONE' end);
+    return null;
+end
+$body$;
+
+create trigger note after insert or update on chaos_source for each row execute function note_source();

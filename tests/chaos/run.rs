@@ -253,7 +253,8 @@ fn all_publish(world: &World, since: Millis) -> bool {
 
 /// Waits until all that can go through has, or there is no more time.
 fn drain(plan: &Plan, world: &World, fleet: &Fleet<'_>) {
-    let open = "select count(*) from event_outbox where (
+    let open =
+        "select count(*) + (select count(*) from chaos_source where not sent) from event_outbox where (
             status in ('WAITING', 'FAILED') and event_type not in ('unroutable.x', 'full')
                 and exchange is distinct from 'missing' and octet_length(payload) <= $1::bigint)
             or (status = 'WAITING')

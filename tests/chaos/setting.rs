@@ -106,6 +106,10 @@ pub const UNLOCKED_KEYS: u64 = 2;
 pub const BY_SQL: &str = "kept.by_sql";
 pub const BY_RUST: &str = "kept.by_rust";
 
+/// How many keys the source has, and the type of its events.
+pub const SOURCE_KEYS: u64 = 3;
+pub const BY_SOURCE: &str = "kept.by_source";
+
 /// How the names of keys begin that have events among the others which cannot be sent, and which an operator has to skip.
 pub const TROUBLED: &str = "troubled-";
 
@@ -131,6 +135,17 @@ payload_max = "{PAYLOAD_MAX}B"
 max_failures = 6
 backoff_base = "200ms"
 backoff_max = "3s"
+
+[[source]]
+table = "chaos_source"
+pending = "not sent"
+done = "sent = true"
+order_by = "id"
+event_id = "event_id"
+event_type = "kind"
+ordering_key = "key"
+payload = "body"
+headers = "headers"
 
 [[route]]
 event_type = "kept.*"

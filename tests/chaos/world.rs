@@ -174,9 +174,12 @@ fn prepare(database: &Database) {
     let mut client = database.connect();
     client.batch_execute(include_str!("history.sql")).expect("the history of changes");
     let keys = "insert into chaos_key (key) select $1 || n from generate_series(0, $2::bigint - 1) as n";
-    for (prefix, count) in
-        [("key-", setting::KEYS), ("troubled-", setting::TROUBLED_KEYS), ("brittle-", setting::KEYS)]
-    {
+    for (prefix, count) in [
+        ("key-", setting::KEYS),
+        ("troubled-", setting::TROUBLED_KEYS),
+        ("brittle-", setting::KEYS),
+        ("source-", setting::SOURCE_KEYS),
+    ] {
         client.execute(keys, &[&prefix, &(count as i64)]).expect("keys");
     }
 }

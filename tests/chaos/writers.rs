@@ -14,8 +14,8 @@ use crate::dice::Dice;
 use crate::harness::{Direction, Proxy};
 use crate::ledger::{Attempt, Entry, Fate, Ledger, Outcome, now};
 use crate::setting::{
-    BRITTLE, BY_RUST, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, TROUBLED, TROUBLED_KEYS,
-    UNLOCKED_KEYS, VOLATILE,
+    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, SOURCE_KEYS,
+    TROUBLED, TROUBLED_KEYS, UNLOCKED_KEYS, VOLATILE,
 };
 use crate::world::{World, connect};
 
@@ -109,7 +109,8 @@ impl Writer<'_> {
         let attempts = match self.dice.below(10) {
             0 => self.append_by_sql(&mut transaction, tx)?,
             1 => self.append_by_rust(&mut transaction, tx)?,
-            _ => self.lock_and_insert(&mut transaction, tx)?,
+            2 | 3 => self.lock_and_insert(&mut transaction, tx, Self::source_draft)?,
+            _ => self.lock_and_insert(&mut transaction, tx, Self::draft)?,
         };
         let waited = Entry::Waited { from, to: now() };
         self.ledger.append(&attempts.into_iter().map(Entry::Attempt).chain([waited]).collect::<Vec<_>>());
@@ -130,9 +131,14 @@ impl Writer<'_> {
         Ok(outcome.map(drop)?)
     }
 
-    /// Locks a row for each key, as an application does with its own rows, and inserts events of all kinds.
-    fn lock_and_insert(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
-        let drafts: Vec<Draft> = (0..self.dice.between(1, 6)).map(|_| self.draft()).collect();
+    /// Locks a row for each key, as an application does with its own rows, and inserts events.
+    fn lock_and_insert(
+        &mut self,
+        transaction: &mut Transaction<'_>,
+        tx: u64,
+        draft: fn(&mut Self) -> Draft,
+    ) -> Fallible<Vec<Attempt>> {
+        let drafts: Vec<Draft> = (0..self.dice.between(1, 6)).map(|_| draft(self)).collect();
         let mut attempts = Vec::new();
         // In the order of the keys, so that two writers cannot wait for each other.
         let mut numbers = BTreeMap::new();
@@ -203,6 +209,13 @@ impl Writer<'_> {
     fn linger(&mut self, events: Vec<Written>) -> Vec<Attempt> {
         thread::sleep(Duration::from_millis(self.dice.below(self.pause_ms)));
         events.into_iter().map(|it| it.attempt).collect()
+    }
+
+    /// A row for the source. Most have a key.
+    fn source_draft(&mut self) -> Draft {
+        let key = self.dice.percent(80).then(|| format!("source-{}", self.dice.below(SOURCE_KEYS)));
+        let address = (KEPT, BY_SOURCE.into(), KEPT);
+        Draft { key, address, ..Draft::to(KEPT, Fate::Kept, 0, self.dice.below(5000)) }.of_type(BY_SOURCE)
     }
 
     fn draft(&mut self) -> Draft {
@@ -325,6 +338,13 @@ impl Draft {
 
     fn insert(&self, transaction: &mut Transaction<'_>, n: u64, tx: u64) -> Fallible<Attempt> {
         let Written { attempt, payload, headers } = self.written(n, tx);
+        if self.event_type == BY_SOURCE {
+            let sql =
+                "insert into chaos_source (event_id, kind, key, body, headers) values ($1, $2, $3, $4, $5)";
+            transaction
+                .execute(sql, &[&attempt.event_id, &BY_SOURCE, &self.key, &payload, &headers.to_string()])?;
+            return Ok(attempt);
+        }
         let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, headers, exchange, \
                 routing_key, expired_at, available_at) \
             values ($1, $2, $3, $4, $5::text::jsonb, $6, $7, clock_timestamp() + make_interval(secs => $8), \

@@ -18,12 +18,14 @@
 //! | I13 | a relay whose node is gone soon publishes through another one | `failover` |
 //! | I14 | `outboxd audit` names exactly what was published and not handled | `audit` |
 //! | I15 | beside a migration no writer waits for long | `waits` |
+//! | I16 | each row of the source becomes exactly one event | `moves` |
 
 pub mod audit;
 pub mod changes;
 pub mod copies;
 pub mod delivery;
 pub mod failover;
+pub mod moves;
 pub mod order;
 pub mod processes;
 pub mod recovery;
@@ -154,6 +156,7 @@ impl Facts {
         processes::judge(self, &mut violations);
         failover::judge(self, &mut violations);
         audit::judge(self, &mut violations);
+        moves::judge(self, &mut violations);
         waits::judge(self, &mut violations);
         violations
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::ledger::{End, Failover, Outcome};
-use crate::setting::{BY_RUST, BY_SQL, RELAYS};
+use crate::setting::{BY_RUST, BY_SOURCE, BY_SQL, RELAYS};
 
 use super::copies::{bound, copies};
 use super::delivery::is_kept;
@@ -34,6 +34,8 @@ pub struct Report {
     pub reordered: usize,
     /// Events received from writers that locked nothing: by SQL, and by Rust.
     pub unlocked: [usize; 2],
+    /// Events received from the source.
+    pub moved: usize,
     pub stuck: usize,
     /// Events that the audits named as missing.
     pub unhandled: usize,
@@ -59,6 +61,7 @@ impl Report {
         let mut report = Report {
             unlocked: [BY_SQL, BY_RUST]
                 .map(|way| received().filter(|it| it.attempt.event_type == way).count()),
+            moved: received().filter(|it| it.attempt.event_type == BY_SOURCE).count(),
             bound: bound(&facts.faults),
             compared: compared(facts),
             longest_wait_ms: waits::beside_migrations(facts).map(|(from, to)| to - from).max().unwrap_or(0),
@@ -114,6 +117,9 @@ impl Report {
         if self.unlocked.contains(&0) {
             return Some("nothing was received from the ordered append in SQL, or from that in Rust".into());
         }
+        if self.moved == 0 {
+            return Some("nothing was received from the source".into());
+        }
         if self.unhandled == 0 {
             return Some("no audit named an event".into());
         }
@@ -152,6 +158,7 @@ impl fmt::Display for Report {
             "unlocked     {:>7}   ordered by the append alone: {sql} by SQL, {rust} by Rust",
             sql + rust
         )?;
+        writeln!(f, "moved        {:>7}   from the source", self.moved)?;
         writeln!(f, "unhandled    {:>7}   named by `outboxd audit`", self.unhandled)?;
         writeln!(f, "stuck        {:>7}", self.stuck)?;
         writeln!(f, "writers      waited at most {} ms beside a migration", self.longest_wait_ms)?;
@@ -220,6 +227,8 @@ mod tests {
         assert_eq!(report.faults["Once"], [None]);
         assert!(report.too_little(8).is_some_and(|text| text.contains("ordered append")));
         let report = Report { unlocked: [1, 1], ..report };
+        assert!(report.too_little(8).is_some_and(|text| text.contains("source")));
+        let report = Report { moved: 1, ..report };
         assert!(report.too_little(8).is_some_and(|text| text.contains("audit")));
         let report = Report { unhandled: 1, ..report };
         assert_eq!(report.too_little(8), None);
@@ -232,6 +241,6 @@ mod tests {
     fn a_run_without_faults_or_order_proves_too_little() {
         assert!(Report::default().too_little(1).is_some());
         let report = Report { faults: [("Once".to_owned(), vec![Some(1)])].into(), ..Report::default() };
-        assert!(Report { unlocked: [1, 1], unhandled: 1, ..report }.too_little(1).is_some());
+        assert!(Report { unlocked: [1, 1], moved: 1, unhandled: 1, ..report }.too_little(1).is_some());
     }
 }
