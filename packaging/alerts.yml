@@ -136,6 +136,35 @@ groups:
           summary: "The last run of outboxd once failed"
           description: "See the mail of cron, or: outboxd status"
 
+      - alert: OutboxdSourceDown
+        expr: outboxd_source_outages > 0
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "No row is moved from {{ $value }} tables of sources"
+          description: "A table or column is gone, or a privilege. The rows stay pending. See: outboxd check"
+
+      - alert: OutboxdSourceLagging
+        expr: >-
+          outboxd_source_oldest_pending_age_seconds > ignoring (source) group_left () (300 + 2 * outboxd_interval_seconds)
+          or (outboxd_source_oldest_pending_age_seconds > 300 unless ignoring (source) outboxd_interval_seconds)
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "A row of {{ $labels.source }} has been pending for {{ $value | humanizeDuration }}"
+          description: "Rows are not moved, or more slowly than they are written. See: outboxd status"
+
+      - alert: OutboxdSourceRowsStuck
+        expr: outboxd_source_warnings > 0
+        for: 30m
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Rows of a source cannot be moved"
+          description: "They hold back their ordering keys. See: outboxd status, which names them"
+
       # The next two need `outboxd audit --metrics-file`, at least every hour: see docs/audit.md.
       - alert: OutboxdEventsMissing
         expr: outboxd_audit_missing_events > 0

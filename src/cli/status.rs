@@ -1,6 +1,7 @@
 //! `outboxd status`: what the table holds, and whether both servers are there.
 
 mod keys;
+mod sources;
 
 use outboxd::config::TableName;
 use outboxd::error::{Error, Result};
@@ -11,8 +12,9 @@ use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
 use super::print;
-use crate::diagnosis::events;
+use crate::diagnosis::{self, events};
 use crate::finding::Finding;
+use crate::outbox::source::Survey;
 use crate::settings::Settings;
 use crate::text;
 
@@ -41,9 +43,10 @@ struct DatabaseView {
     blocked: Result<BlockedKeys>,
     snapshots: Result<Vec<OldSnapshot>>,
     findings: Result<Vec<Finding>>,
+    sources: Result<Vec<Survey>>,
 }
 
-/// Prints the status; the exit code is that of the first server in trouble.
+/// Prints the status; the exit code is that of the first server or source with an outage.
 pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
     let status = look(&config);
@@ -55,7 +58,11 @@ pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
     let broker = status.broker.1.as_ref();
     let broken =
         [status.database.1.as_ref().err(), broker.err(), broker.ok().and_then(|it| it.alarms.as_ref().err())];
-    broken.into_iter().flatten().next().map_or(Exit::Done, |error| error.kind().into())
+    let outage = status.database.1.iter().find_map(|it| match &it.sources {
+        Ok(sources) => sources.iter().flat_map(|it| &it.findings).find_map(Finding::to_error),
+        Err(error) => Some(error.clone()),
+    });
+    broken.into_iter().flatten().chain(&outage).next().map_or(Exit::Done, |error| error.kind().into())
 }
 
 fn look(config: &Settings) -> Overview {
@@ -83,7 +90,8 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
             .extend(events::unattended(&backlog, config).filter(|_| is_broker_usable && !server.read_only));
     }
     let snapshots = outbox.old_snapshots(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
-    Ok(DatabaseView { server, counts, backlog, blocked, snapshots, findings })
+    let sources = diagnosis::sources::survey(&mut outbox);
+    Ok(DatabaseView { server, counts, backlog, blocked, snapshots, findings, sources })
 }
 
 /// Prints a part, or why it could not be read.
@@ -120,6 +128,7 @@ impl Overview {
         }
         print::line("");
         print_backlog(&seen.backlog, min_age);
+        print_part("sources", &seen.sources, |all| all.iter().for_each(sources::print));
         print_part("blocked keys", &seen.blocked, keys::print);
         print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
         print_part("table", &seen.findings, |all| all.iter().for_each(warn));
@@ -193,6 +202,7 @@ impl Overview {
             "scheduled": backlog.map(|it| it.scheduled),
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
+            "sources": seen.and_then(|it| list(&it.sources, sources::json)),
             "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(keys::json),
             "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
             "warnings": seen.and_then(|it| list(&it.findings, |it| it.to_string().into())),

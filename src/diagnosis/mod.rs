@@ -9,6 +9,7 @@ mod database;
 pub(crate) mod events;
 mod listen;
 mod routing;
+pub(crate) mod sources;
 pub(crate) mod split;
 mod table;
 
@@ -90,6 +91,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
         // An error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
         findings.extend(events::look(settings, could_send));
+        findings.extend(sources::look(settings));
     }
     Report { findings, routes }
 }

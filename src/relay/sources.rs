@@ -102,7 +102,10 @@ impl Sources {
     }
 
     fn record(&mut self, engine: &mut Engine, began: Instant, moved: Moved) {
-        engine.report.found("sources", self.mover.findings().take(FINDINGS_MAX).cloned().collect());
+        // Stuck rows must not push an outage off the list.
+        let mut findings = Vec::from_iter(self.mover.findings());
+        findings.sort_by_key(|it| !it.is_error());
+        engine.report.found("sources", findings.into_iter().take(FINDINGS_MAX).cloned().collect());
         if let Some(event_id) = moved.repeats.first() {
             let line = Line::new(
                 Level::Warn,

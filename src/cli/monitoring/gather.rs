@@ -10,6 +10,8 @@ use outboxd::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfini
 
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
+use crate::diagnosis::sources;
+use crate::outbox::source::Survey;
 
 /// The least time between two looks at the table.
 const GATHER_EVERY: Duration = Duration::from_secs(30);
@@ -31,6 +33,7 @@ pub(crate) struct Figures {
     pub(super) unfinished: Unfinished,
     pub(super) backlog: Option<Backlog>,
     pub(super) blocked: Option<BlockedKeys>,
+    pub(super) sources: Vec<Survey>,
 }
 
 impl Figures {
@@ -51,8 +54,10 @@ impl Figures {
         let backlog = backlog.unwrap_or_else(|| outbox.backlog());
         let backlog = backlog.map_err(|error| problem = Some(error.to_string())).ok();
         let blocked = outbox.blocked_keys().map_err(|error| problem = Some(error.to_string())).ok();
+        let sources =
+            sources::survey(outbox).map_err(|error| problem = Some(error.to_string())).unwrap_or_default();
         let (at, looked) = (SystemTime::now(), Instant::now());
-        Ok((Self { at, looked, unfinished, backlog, blocked }, problem))
+        Ok((Self { at, looked, unfinished, backlog, blocked, sources }, problem))
     }
 }
 

@@ -14,6 +14,9 @@ const SILENCE: Duration = Duration::from_secs(150);
 /// How many sessions may be opened in a row without a sign of life.
 const OPENINGS: u32 = 3;
 
+/// Findings on one subject. A migration can break the table of every tenant at once.
+const SHOWN_MAX: usize = 5;
+
 /// The longest silence of a working relay, whatever the servers do.
 pub(crate) fn silence_max(open_timeout: Duration) -> Duration {
     SILENCE + OPENINGS * open_timeout
@@ -52,7 +55,12 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
         None => finding,
     };
     let mut all = outages(numbers, table);
-    all.extend(numbers.findings.values().flatten().cloned());
+    for mut findings in numbers.findings.values().cloned() {
+        findings.sort_by_key(|it| !it.is_error());
+        let more = findings.len().saturating_sub(SHOWN_MAX);
+        all.extend(findings.into_iter().take(SHOWN_MAX));
+        all.extend((more > 0).then(|| events::see(format!("and at least {more} more"), "status", table)));
+    }
     all.extend(because(events::unmarked(numbers.unmarked, table), numbers.not_marked.as_ref()));
     if let Some(figures) = numbers.figures.as_ref().filter(|it| !it.is_stale()) {
         let backlog = figures.backlog.clone().unwrap_or_default();

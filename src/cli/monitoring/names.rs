@@ -101,6 +101,17 @@ pub(super) const BACKLOG_TIMESTAMP: Metric = gauge(
     "When the table was last looked at for the figures above, which are left out once that is long ago.",
 );
 
+pub(super) const SOURCE_PENDING: Metric =
+    gauge("outboxd_source_pending_rows", "Rows of a source that are not moved yet, over all its tables.");
+pub(super) const SOURCE_OLDEST: Metric = gauge(
+    "outboxd_source_oldest_pending_age_seconds",
+    "How old the oldest of them is; 0 when there is none, left out when no column tells.",
+);
+pub(super) const SOURCE_OUTAGES: Metric =
+    gauge("outboxd_source_outages", "Tables of sources from which no row can be moved.");
+pub(super) const SOURCE_WARNINGS: Metric =
+    gauge("outboxd_source_warnings", "Warnings about sources, such as stuck rows.");
+
 pub(super) const RUN_TIMESTAMP: Metric =
     gauge("outboxd_last_run_timestamp_seconds", "When the last run of once ended.");
 pub(super) const RUN_DURATION: Metric =

@@ -195,6 +195,14 @@ impl Page<'_> {
         html! {
             h2 { "Backlog " span { (text::age(age)) " ago " @if age > OLD { span.pill.warn { "old" } } } }
             div.cards { @for list in [first, second, third] { section.card { (list) } } }
+            @if !figures.sources.is_empty() {
+                h2 { "Sources" }
+                div.cards { @for it in &figures.sources { section.card {
+                    @let oldest = it.oldest.map_or("-".into(), text::age);
+                    h3 { code { (it.name) } }
+                    (definitions(&[("pending rows", count(it.pending), ""), ("age of the oldest", oldest, "")]))
+                } } }
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use super::gather::Figures;
 use super::histogram::Histogram;
 use super::names::{self, Metric};
 use super::numbers::{ByReason, Numbers};
+use crate::finding::Finding;
 
 /// The format's media type.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -66,6 +67,7 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(Metric, Option<f64>)]) -> St
     out.labelled(&names::RECONNECTS, "server", servers.map(|(name, it)| (name, it.reconnects)));
     out.single(&names::WAKEUPS, numbers.wakeups as f64);
     out.figures(numbers.figures.as_ref());
+    out.sources(numbers.figures.as_ref(), numbers.findings.get("sources"));
     process.iter().for_each(|(metric, value)| out.optional(metric, *value));
     out.0
 }
@@ -81,6 +83,7 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     out.single(&names::RUN_EXIT_CODE, f64::from(run.exit_code));
     out.labelled(&names::RUN_EVENTS, "outcome", outcomes(run.tally));
     out.figures(run.figures.as_ref());
+    out.sources(run.figures.as_ref(), None);
     out.0
 }
 
@@ -165,6 +168,21 @@ impl Text {
         self.family(&names::BUILD_INFO);
         let tls = if cfg!(feature = "tls") { "yes" } else { "no" };
         self.line(names::BUILD_INFO.name, "", &[("version", env!("CARGO_PKG_VERSION")), ("tls", tls)], 1.0);
+    }
+
+    /// What the relay has `found` while moving rows is newer than the figures.
+    fn sources(&mut self, figures: Option<&Figures>, found: Option<&Vec<Finding>>) {
+        let sources = figures.filter(|it| !it.is_stale()).map_or(&[][..], |it| &it.sources);
+        self.labelled(&names::SOURCE_PENDING, "source", sources.iter().map(|it| (&*it.name, it.pending)));
+        let dated = sources.iter().filter(|it| it.pending == 0 || it.oldest.is_some());
+        let ages = dated.map(|it| (&*it.name, it.oldest.unwrap_or_default().as_secs()));
+        self.labelled(&names::SOURCE_OLDEST, "source", ages);
+        let surveyed =
+            (!sources.is_empty()).then(|| sources.iter().flat_map(|it| it.findings.clone()).collect());
+        for (metric, is_error) in [(names::SOURCE_OUTAGES, true), (names::SOURCE_WARNINGS, false)] {
+            let count = |all: &Vec<Finding>| all.iter().filter(|it| it.is_error() == is_error).count() as f64;
+            self.optional(&metric, found.or(surveyed.as_ref()).map(count));
+        }
     }
 
     /// Stale figures are left out.

@@ -84,7 +84,8 @@ fn run_logs_a_dropped_index_once_also_if_it_is_dropped_later() {
     let mut relay = world.start(&["--interval", "100ms"]);
     assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_held"));
     world.client.batch_execute("drop index event_outbox_refused").unwrap();
-    assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_refused"));
+    relay.wait_for_line("event_outbox_refused", DEADLINE);
+    assert_eq!(relay.output().1.matches("lacks the index").count(), 2, "{relay}");
 }
 
 #[test]

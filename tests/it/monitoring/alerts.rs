@@ -63,6 +63,7 @@ fn the_alerts_about_time_know_the_beat() {
         ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x300"),
         ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "0+60x300"),
         ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x300"),
+        ("OutboxdSourceLagging", "'outboxd_source_oldest_pending_age_seconds{source=\"a\"}'", "0+60x300"),
     ];
     let mut text = format!("rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n");
     for (alert, name, values) in series {
@@ -132,6 +133,9 @@ fn the_alerts_are_rules_and_fire_when_they_should() {
             "",
         ),
         ("OutboxdBacklogUnknown", "outboxd_build_info", "1+0x90", ""),
+        ("OutboxdSourceDown", "outboxd_source_outages", "1+0x90", ""),
+        ("OutboxdSourceRowsStuck", "outboxd_source_warnings", "1+0x90", ""),
+        ("OutboxdSourceLagging", "outboxd_source_oldest_pending_age_seconds", "400+0x90", ""),
         ("OutboxdRunFailed", "outboxd_last_run_success", "0+0x90", ""),
         ("OutboxdEventsMissing", "outboxd_audit_missing_events{consumer=\"billing\"}", "7+0x90", ""),
         ("OutboxdAuditFailed", "outboxd_audit_success{consumer=\"billing\"}", "0+0x90", ""),

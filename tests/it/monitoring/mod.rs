@@ -8,6 +8,7 @@ mod logs;
 mod metrics;
 mod page;
 mod secrets;
+mod sources;
 mod trigger_errors;
 
 use std::collections::BTreeMap;

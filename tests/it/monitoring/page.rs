@@ -103,5 +103,5 @@ fn a_confirm_that_the_table_refuses_is_said_until_it_is_written() {
     world.client.batch_execute("drop trigger refuse on event_outbox").unwrap();
     wait_for_samples(addr, &[("outboxd_unmarked_events", 0.0)]);
     assert_eq!(world.row(id).status, "PUBLISHED");
-    assert!(!get(addr, "/").body.contains("refuses to have it marked"));
+    assert!(!get(addr, "/").body.contains("refuses to mark"));
 }

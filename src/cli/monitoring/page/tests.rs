@@ -23,6 +23,7 @@ fn figures() -> Figures {
     Figures {
         at: SystemTime::now(),
         looked: Instant::now(),
+        sources: vec![crate::outbox::source::Survey { name: EVIL.into(), ..Default::default() }],
         unfinished: Unfinished { waiting: 12_345, failed: 2, dead: 1 },
         backlog: Some(Backlog {
             due: 3,

@@ -27,6 +27,12 @@ fn figures() -> Figures {
             oldest_refused: Some(Duration::from_secs(1500)),
         }),
         blocked: Some(BlockedKeys { count: 1, more: false, heads: Vec::new() }),
+        sources: vec![crate::outbox::source::Survey {
+            name: "tenant_*.outbox".into(),
+            pending: 4,
+            oldest: Some(Duration::from_secs(7)),
+            findings: Vec::new(),
+        }],
     }
 }
 
@@ -152,7 +158,7 @@ fn labels(samples: &str) -> String {
         }
     }
     let told = found.iter().filter(|(label, _)| *label != "le").map(|(label, values)| match *label {
-        "version" | "tls" => format!("`{label}`"),
+        "version" | "tls" | "source" => format!("`{label}`"),
         "reason" => "`reason`, see below".into(),
         _ => format!("`{label}`: {}", values.join(", ")),
     });
