@@ -40,7 +40,10 @@ fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
         let ended: i64 = world.client.query_one(TERMINATE, &[]).unwrap().get(0);
         assert!(ended > 0, "no session to end:\n{relay}");
         world.insert(&queue, "{}");
-        wait_until("it is published", DEADLINE, || (world.count("PUBLISHED") == round).then_some(()));
+        // The row is PUBLISHED before the tick ends.
+        wait_until("its tick has ended", DEADLINE, || {
+            (relay.output().1.matches("claimed=1 published=1 took=").count() == round).then_some(())
+        });
     }
     let (_, log) = relay.output();
     assert!(!log.contains("level=error ") && !log.contains("level=warn "), "{log}");

@@ -129,6 +129,7 @@ impl Identity {
     pub fn rabbit_options(&self, port: u16) -> RabbitOptions {
         let ca = Certificates::make().ca();
         RabbitOptions {
+            plugins: false,
             config: vec![
                 format!("listeners.ssl.1 = 127.0.0.1:{port}"),
                 format!("ssl_options.cacertfile = {}", ca.display()),

@@ -52,6 +52,7 @@ impl Nodes {
         }
         let tick = std::env::var("NET_TICKTIME").unwrap_or_else(|_| NET_TICKTIME.to_string());
         let options = RabbitOptions {
+            plugins: false,
             config: vec![
                 format!("net_ticktime = {tick}"),
                 "cluster_name = tests".into(),

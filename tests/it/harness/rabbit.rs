@@ -1,6 +1,7 @@
 //! A RabbitMQ broker of the tests' own.
 
 use std::io::Write;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -23,6 +24,8 @@ pub struct RabbitOptions {
     pub config: Vec<String>,
     /// Files for the private folder, as name and text, such as certificates.
     pub files: Vec<(String, String)>,
+    /// Whether a test will enable plugins.
+    pub plugins: bool,
 }
 
 /// A running RabbitMQ broker. It ends, and its data is removed, on drop.
@@ -31,6 +34,8 @@ pub struct Rabbit {
     root: Root,
     scripts: PathBuf,
     ports: Ports,
+    /// Folders that Erlang searches first for a module.
+    code_path: Vec<PathBuf>,
 }
 
 /// Each broker has its own of everything: a port mapper shared with others would outlive it.
@@ -66,10 +71,34 @@ impl Rabbit {
             let server = Server::new("RabbitMQ", "");
             init(&server, &ports, options)
                 .map_err(|error| Failure::Other(format!("cannot configure RabbitMQ: {error}")))?;
-            let mut rabbit = Rabbit { server, root: root.clone(), scripts: scripts.clone(), ports };
+            let mut rabbit =
+                Rabbit { server, root: root.clone(), scripts: scripts.clone(), ports, code_path: Vec::new() };
+            if !options.plugins {
+                rabbit
+                    .shorten_start()
+                    .map_err(|error| Failure::Other(format!("cannot link a plugin: {error}")))?;
+            }
             rabbit.run()?;
             Ok(rabbit)
         })
+    }
+
+    /// RabbitMQ 3 spends a third of its start on searching the folders of disabled plugins, once for each module.
+    fn shorten_start(&mut self) -> io::Result<()> {
+        let plugins = self.scripts.with_file_name("plugins").display().to_string();
+        let Some(rabbit) = self.root.newest(&plugins, "rabbit-3.", "", "ebin/rabbit.app") else {
+            return Ok(());
+        };
+        let own = self.folder().join("plugins");
+        fs::create_dir(&own)?;
+        symlink(&rabbit, own.join(rabbit.file_name().unwrap()))?;
+        for parent in [&plugins, "/usr/lib/erlang/lib"] {
+            for name in ["rabbit", "rabbit_common", "ra", "stdlib", "kernel", "mnesia", "compiler", "ssl"] {
+                let found = self.root.newest(parent, &format!("{name}-"), "ebin", &format!("{name}.app"));
+                self.code_path.extend(found);
+            }
+        }
+        Ok(())
     }
 
     fn run(&mut self) -> Result<(), Failure> {
@@ -77,6 +106,12 @@ impl Rabbit {
         // With this variable the script becomes the broker instead of waiting for it, so that the
         // process we started is the broker itself. The argument stands in for what it then leaves out.
         command.env("RABBITMQ_ALLOW_INPUT", "1").arg("-noinput");
+        if !self.code_path.is_empty() {
+            command
+                .env("RABBITMQ_PLUGINS_DIR", self.folder().join("plugins"))
+                .arg("-pa")
+                .args(&self.code_path);
+        }
         self.server.start(command, READY)
     }
 

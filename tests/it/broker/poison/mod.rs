@@ -33,6 +33,7 @@ fn narrow() -> &'static Rabbit {
             "channel_max = 16".into(),
             "heartbeat = 0".into(),
         ]);
+        options.plugins = true;
         Rabbit::start(&options)
     });
     &NARROW

@@ -46,6 +46,7 @@ fn listeners() -> &'static Listeners {
         options.config.push("ssl_options.verify = verify_peer".to_owned());
         // With that alone, RabbitMQ 4 turns away clients without a certificate; RabbitMQ 3 lets them in.
         options.config.push("ssl_options.fail_if_no_peer_cert = false".to_owned());
+        options.plugins = true;
         let rabbit = Rabbit::start(&options);
         rabbit.add_user("app", PASSWORD);
         rabbit.set_permissions("/", "app", [".*", ".*", ".*"]);
