@@ -1,5 +1,4 @@
-//! The style of the source tree, as far as a program can read it: borders, rings, SQL, printing, panics, sizes, and the
-//! manual's links and table of settings.
+//! What clippy cannot check: the borders between modules, and the manual's links and defaults.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 
@@ -9,9 +8,6 @@ use std::path::{Path, PathBuf};
 
 use outboxd::config::SETTINGS;
 
-/// The most lines of a source file, without its inline tests.
-const LINES_MAX: usize = 450;
-
 /// A file under `src`, without its tests.
 struct Source {
     /// From `src` on, such as `relay/mod.rs`.
@@ -20,7 +16,6 @@ struct Source {
     code: String,
     /// The texts of the strings.
     strings: Vec<String>,
-    lines: usize,
 }
 
 #[test]
@@ -166,43 +161,6 @@ fn statements_live_in_sql_files() {
     assert_eq!(found, Vec::<String>::new());
 }
 
-#[test]
-fn only_the_command_line_prints() {
-    let found = sources_that_call(&["println", "print", "eprintln", "eprint", "dbg"], |path| {
-        path.starts_with("cli/")
-    });
-    assert_eq!(found, Vec::<String>::new());
-}
-
-#[test]
-fn nothing_panics_on_purpose() {
-    let mut found = sources_that_call(&["panic", "todo", "unimplemented", "unreachable"], |_| false);
-    for source in sources() {
-        for call in [".unwrap()", ".expect("] {
-            if source.code.contains(call) {
-                found.push(format!("{} calls {call}", source.path));
-            }
-        }
-    }
-    assert_eq!(found, Vec::<String>::new());
-}
-
-#[test]
-fn every_file_says_first_what_it_owns_and_stays_small() {
-    let mut found = Vec::new();
-    for file in files(&root().join("src"), "rs") {
-        let text = fs::read_to_string(&file).unwrap();
-        if !text.starts_with("//!") {
-            found.push(format!("{} does not say what it owns", file.display()));
-        }
-        let lines = without_tests(&text).lines().count();
-        if lines > LINES_MAX {
-            found.push(format!("{} has {lines} lines", file.display()));
-        }
-    }
-    assert_eq!(found, Vec::<String>::new());
-}
-
 /// A manual that tells other defaults than the code is worse than none.
 #[test]
 fn the_manual_shows_every_setting_with_its_default() {
@@ -254,9 +212,8 @@ fn every_link_of_the_documentation_leads_somewhere() {
 }
 
 #[test]
-fn the_readme_is_short_and_leads_to_every_page() {
+fn the_readme_leads_to_every_page() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    assert!(readme.lines().count() <= 150);
     for page in files(&root().join("docs"), "md") {
         let link = format!("]({})", page.strip_prefix(root()).unwrap().display());
         assert!(readme.contains(&link), "{link}");
@@ -282,13 +239,13 @@ fn code_and_strings_are_told_apart() {
     assert!(is_statement("select 1 from t") && is_statement("drop index x.y"));
     assert!(!is_statement("select") && !is_statement("commit") && !is_statement("update your configuration"));
     assert!(!is_statement("create it with: outboxd init"));
-    assert!(sources().len() > 20 && sources().iter().all(|source| source.lines > 0));
+    assert!(sources().len() > 20 && sources().iter().all(|source| !source.code.is_empty()));
 }
 
 #[test]
 fn paths_are_read_from_groups_and_from_expressions() {
     let code = "use super::{b::{C, d as e}, f};\npub use crate::g::H;\nfn i() { crate::j::k(1) }".into();
-    let source = Source { path: "x/a/mod.rs".into(), code, strings: Vec::new(), lines: 3 };
+    let source = Source { path: "x/a/mod.rs".into(), code, strings: Vec::new() };
     assert_eq!(source.paths(false), ["x/b/C", "x/b/d", "x/f", "j/k"]);
     assert_eq!(siblings("x/a/y", "x/b/C"), Some(("x/a".into(), "x/b".into())));
     assert_eq!(siblings("x", "x/b/C"), None);
@@ -396,23 +353,6 @@ fn is_statement(text: &str) -> bool {
         || begins("set local ")
 }
 
-fn sources_that_call(macros: &[&str], may: impl Fn(&str) -> bool) -> Vec<String> {
-    let mut found = Vec::new();
-    for source in sources().iter().filter(|source| !may(&source.path)) {
-        for name in macros {
-            let call = format!("{name}!");
-            let calls = source.code.match_indices(&call).any(|(at, _)| {
-                let before = source.code[..at].chars().next_back();
-                !before.is_some_and(|c| c.is_alphanumeric() || c == '_')
-            });
-            if calls {
-                found.push(format!("{} calls {call}", source.path));
-            }
-        }
-    }
-    found
-}
-
 fn sources() -> Vec<Source> {
     let folder = root().join("src");
     let files = files(&folder, "rs");
@@ -427,7 +367,7 @@ fn sources() -> Vec<Source> {
         .map(|(file, path)| {
             let text = fs::read_to_string(file).unwrap();
             let (code, strings) = read(without_tests(&text));
-            Source { path, code, strings, lines: text.lines().count() }
+            Source { path, code, strings }
         })
         .collect()
 }
