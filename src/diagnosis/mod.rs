@@ -80,6 +80,9 @@ pub(crate) fn check(subject: &Subject) -> Report {
             None => {}
         }
     }
+    if let Some(kinds) = &mut kinds {
+        findings.extend(table::or_failure("source", sources::look(settings, kinds)));
+    }
     let mut routes =
         routing.map(|it| routing::routes(it, kinds.as_deref().unwrap_or_default())).unwrap_or_default();
     if *has_broker {
@@ -91,7 +94,6 @@ pub(crate) fn check(subject: &Subject) -> Report {
         // An error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
         findings.extend(events::look(settings, could_send));
-        findings.extend(sources::look(settings));
     }
     Report { findings, routes }
 }

@@ -1,10 +1,14 @@
 //! The state of the sources. Each `[[source]]` counts as one, however many tenants' tables it has.
 
 use crate::error::Result;
+use crate::event::Event;
 use crate::finding::Finding;
-use crate::outbox::Outbox;
 use crate::outbox::source::{self, Survey};
+use crate::outbox::{EventKind, Outbox};
 use crate::settings::Settings;
+
+/// How many pending rows `check` routes.
+const ROUTED_MAX: usize = 100;
 
 /// Pending rows, outages and stuck rows. Sources of one table are added up, because the name is a metric's label.
 pub(crate) fn survey(outbox: &mut Outbox) -> Result<Vec<Survey>> {
@@ -21,8 +25,16 @@ pub(crate) fn survey(outbox: &mut Outbox) -> Result<Vec<Survey>> {
     Ok(all)
 }
 
-/// For `check`: tries the expressions, privileges and indexes.
-pub(super) fn look(settings: &Settings) -> Vec<Finding> {
-    source::trial(&mut Outbox::with(settings), &settings.sources)
-        .unwrap_or_else(|error| vec![Finding::of("source", &error)])
+/// For `check`: tries the expressions, privileges and indexes, and adds the first pending rows to `kinds`.
+pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
+    let mut outbox = Outbox::with(settings);
+    source::preview(&mut outbox, &settings.sources, ROUTED_MAX, |row| {
+        let Event { event_type, exchange, routing_key, ordering_key, .. } = row.event;
+        let (way, keyless) = ((&event_type, &exchange, &routing_key), u64::from(ordering_key.is_none()));
+        match kinds.iter_mut().find(|it| (&it.event_type, &it.exchange, &it.routing_key) == way) {
+            Some(kind) => (kind.count, kind.keyless) = (kind.count + 1, kind.keyless + keyless),
+            None => kinds.push(EventKind { event_type, exchange, routing_key, count: 1, keyless }),
+        }
+    })?;
+    source::trial(&mut outbox, &settings.sources)
 }

@@ -80,7 +80,7 @@ pub(super) fn look(
     Some(kinds)
 }
 
-fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
+pub(super) fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
     findings.unwrap_or_else(|error| vec![Finding::of(item, &error)])
 }
 

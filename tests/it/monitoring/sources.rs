@@ -45,6 +45,8 @@ fn status_and_check_name_pending_rows_stuck_rows_and_outages() {
         &["tenant_*.outbox: 2 pending, the oldest for 1h", "warning: source tenant_a"],
     );
     says(&world, &["check"], 0, &["2 pending", "create index"]);
+    world.client.batch_execute("update tenant_b.outbox set type = 'nobody.listens'").unwrap();
+    says(&world, &["check"], 78, &["queue \"nobody.listens\", which does not exist"]);
     world.client.batch_execute(RENAME).unwrap();
     says(&world, &["status"], 78, &["OUTAGE: source tenant_b.outbox", "body"]);
     says(&world, &["check"], 78, &["error    source", "body"]);
