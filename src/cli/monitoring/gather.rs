@@ -70,26 +70,22 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
     let mut outbox = Outbox::with(&config);
     let path = config.metrics_file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
-        let mut rhythm = Rhythm::new(Instant::now());
-        let mut is_failing = false;
-        loop {
-            if rhythm.is_time_to_look() {
+        let (mut next_look, mut is_failing) = (0, false);
+        for sample in 0.. {
+            if sample >= next_look {
                 // A database that does not answer is asked again at the next sample.
-                let answers = outbox.server();
-                let began = Instant::now();
-                let gathered = answers.and_then(|_| {
+                let gathered = outbox.server().and_then(|_| {
+                    let began = Instant::now();
                     let gathered = Figures::gather(&mut outbox, None);
-                    let dead = gathered.as_ref().map_or(0, |(it, _)| it.unfinished.dead);
-                    let cause = dead_cause(&mut outbox, dead);
+                    let cause =
+                        gathered.iter().find_map(|(it, _)| dead_cause(&mut outbox, it.unfinished.dead));
                     shared.lock().dead_cause = cause;
-                    rhythm.looked(began.elapsed());
+                    next_look = sample + samples_between(began.elapsed());
                     gathered
                 });
                 let mut numbers = shared.lock();
                 match gathered {
-                    Ok((figures, problem)) => {
-                        (numbers.figures, numbers.not_gathered) = (Some(figures), problem);
-                    }
+                    Ok((figures, why)) => (numbers.figures, numbers.not_gathered) = (Some(figures), why),
                     Err(error) => numbers.not_gathered = Some(error.to_string()),
                 }
             }
@@ -102,7 +98,7 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
                 }
                 is_failing = written.is_err();
             }
-            thread::sleep(rhythm.rest(Instant::now()));
+            thread::sleep(SAMPLE_EVERY);
         }
     })?;
     Ok(())
@@ -118,67 +114,17 @@ fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
     Some(format!("Cause{}: {cause}", if is_of_all { "" } else { " of the newest" }))
 }
 
-/// The schedule of samples and looks. It uses the planned times, so a late wake-up does not delay a look by a whole
-/// sample.
-struct Rhythm {
-    sample_at: Instant,
-    look_at: Instant,
-}
-
-impl Rhythm {
-    fn new(now: Instant) -> Self {
-        Self { sample_at: now, look_at: now }
-    }
-
-    fn is_time_to_look(&self) -> bool {
-        self.sample_at >= self.look_at
-    }
-
-    fn looked(&mut self, took: Duration) {
-        self.look_at = self.sample_at + GATHER_EVERY.max(took * REST_FACTOR);
-    }
-
-    /// The time until the next sample. Missed samples are skipped.
-    fn rest(&mut self, now: Instant) -> Duration {
-        self.sample_at = (self.sample_at + SAMPLE_EVERY).max(now);
-        self.sample_at.saturating_duration_since(now)
-    }
+/// How many samples are taken until the next look, after one that took so long.
+fn samples_between(took: Duration) -> u128 {
+    GATHER_EVERY.max(took * REST_FACTOR).as_millis().div_ceil(SAMPLE_EVERY.as_millis())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// At which seconds it looks, when each look takes so long.
-    fn looks(until: u64, look: impl Fn(&mut Rhythm, u64)) -> Vec<u64> {
-        let start = Instant::now();
-        let (mut rhythm, mut now, mut looks) = (Rhythm::new(start), start, Vec::new());
-        while now < start + Duration::from_secs(until) {
-            let second = now.saturating_duration_since(start).as_secs();
-            if rhythm.is_time_to_look() {
-                looks.push(second);
-                look(&mut rhythm, second);
-            }
-            // Nobody wakes up in time to the millisecond.
-            now += Duration::from_millis(3);
-            now += rhythm.rest(now);
-        }
-        looks
-    }
-
     #[test]
     fn the_table_is_looked_at_every_half_a_minute_and_less_often_where_that_is_expensive() {
-        assert_eq!(looks(100, |rhythm, _| rhythm.looked(Duration::from_millis(2))), [0, 30, 60, 90]);
-        assert_eq!(looks(200, |rhythm, _| rhythm.looked(Duration::from_secs(3))), [0, 60, 120, 180]);
-    }
-
-    #[test]
-    fn a_database_that_does_not_answer_is_asked_again_with_the_next_sample() {
-        let back_after_a_minute = |rhythm: &mut Rhythm, second: u64| {
-            if second == 0 || second >= 60 {
-                rhythm.looked(Duration::ZERO);
-            }
-        };
-        assert_eq!(looks(100, back_after_a_minute), [0, 30, 45, 60, 90]);
+        assert_eq!([2, 1600, 3000].map(|ms| samples_between(Duration::from_millis(ms))), [2, 3, 4]);
     }
 }

@@ -13,41 +13,23 @@ pub(super) const BATCH: &[f64] =
 
 #[derive(Debug, Clone)]
 pub(super) struct Histogram {
-    bounds: &'static [f64],
-    /// One per bound, and one for what is above them all.
-    counts: Vec<u64>,
-    sum: f64,
+    /// Each bound, with how many values were at most that. The last is infinite.
+    pub(super) buckets: Vec<(f64, u64)>,
+    pub(super) sum: f64,
 }
 
 impl Histogram {
-    pub(super) fn new(bounds: &'static [f64]) -> Self {
-        Self { bounds, counts: vec![0; bounds.len() + 1], sum: 0.0 }
+    pub(super) fn new(bounds: &[f64]) -> Self {
+        Self { buckets: bounds.iter().chain(&[f64::INFINITY]).map(|it| (*it, 0)).collect(), sum: 0.0 }
     }
 
     pub(super) fn observe(&mut self, value: f64) {
-        // A value on the bound belongs below it.
-        let place = self.bounds.partition_point(|bound| *bound < value);
-        if let Some(count) = self.counts.get_mut(place) {
-            *count += 1;
-        }
+        self.buckets.iter_mut().for_each(|(bound, count)| *count += u64::from(value <= *bound));
         self.sum += value;
     }
 
-    /// The bounds, with how many values were at most that.
-    pub(super) fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
-        let bounds = self.bounds.iter().copied().chain([f64::INFINITY]);
-        bounds.zip(&self.counts).scan(0, |so_far, (bound, count)| {
-            *so_far += count;
-            Some((bound, *so_far))
-        })
-    }
-
-    pub(super) fn sum(&self) -> f64 {
-        self.sum
-    }
-
     pub(super) fn count(&self) -> u64 {
-        self.counts.iter().sum()
+        self.buckets.last().map_or(0, |(_, count)| *count)
     }
 }
 
@@ -61,9 +43,9 @@ mod tests {
         for value in [0.0, 1.0, 1.5, 2.0, 2.5, 100.0] {
             histogram.observe(value);
         }
-        let buckets: Vec<_> = histogram.buckets().collect();
+        let buckets: Vec<_> = histogram.buckets.clone();
         assert_eq!(buckets, [(1.0, 2), (2.0, 4), (f64::INFINITY, 6)]);
-        assert_eq!((histogram.count(), histogram.sum()), (6, 107.0));
+        assert_eq!((histogram.count(), histogram.sum), (6, 107.0));
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub(super) struct Sample {
     pub(super) at: Instant,
     /// Since the start.
     pub(super) published: u64,
+    /// Published per second since the sample before; set by [`History::push`].
+    pub(super) rate: Option<f64>,
     /// Of the oldest due event; none where that is not known.
     pub(super) age: Option<Duration>,
     /// Events that are due; none where that is not known.
@@ -26,7 +28,9 @@ pub(super) struct Sample {
 pub(super) struct History(VecDeque<Sample>);
 
 impl History {
-    pub(super) fn push(&mut self, sample: Sample) {
+    pub(super) fn push(&mut self, mut sample: Sample) {
+        let seconds = |before: &Sample| (sample.at - before.at).as_secs_f64();
+        sample.rate = self.0.back().map(|it| (sample.published - it.published) as f64 / seconds(it));
         if self.0.len() >= SAMPLES_MAX {
             self.0.pop_front();
         }
@@ -42,19 +46,6 @@ impl History {
         let ago = |at: Instant| now.saturating_duration_since(at).as_secs_f64();
         self.0.iter().map(|it| (ago(it.at), read(it))).collect()
     }
-
-    /// The growth per second of a counter between neighbouring samples, each with its age in seconds.
-    pub(super) fn rates(&self, now: Instant, read: impl Fn(&Sample) -> u64) -> Vec<(f64, Option<f64>)> {
-        let pairs = self.0.iter().zip(self.0.iter().skip(1));
-        pairs
-            .map(|(before, after)| {
-                let time = after.at.saturating_duration_since(before.at).as_secs_f64();
-                let grown = read(after).saturating_sub(read(before)) as f64;
-                let ago = now.saturating_duration_since(after.at).as_secs_f64();
-                (ago, (time > 0.0).then(|| grown / time))
-            })
-            .collect()
-    }
 }
 
 #[cfg(test)]
@@ -68,12 +59,12 @@ mod tests {
         for number in 0..1000_u64 {
             at = start + SAMPLE_EVERY * u32::try_from(number).unwrap();
             let due = (number % 2 == 0).then_some(number);
-            history.push(Sample { at, published: number * 150, age: None, due });
+            history.push(Sample { at, published: number * 150, rate: None, age: None, due });
         }
-        let rates = history.rates(at, |it| it.published);
-        assert_eq!(rates.len(), SAMPLES_MAX - 1);
+        let rates = history.points(at, |it| it.rate);
+        assert_eq!(rates.len(), SAMPLES_MAX);
         assert!(rates.iter().all(|(_, rate)| *rate == Some(10.0)));
-        assert_eq!(rates.first().map(|it| it.0), Some(15.0 * 238.0));
+        assert_eq!(rates.first().map(|it| it.0), Some(15.0 * 239.0));
         let points = history.points(at, |it| it.due.map(|due| due as f64));
         assert_eq!((points.len(), points.last()), (SAMPLES_MAX, Some(&(0.0, None))));
         assert_eq!(points[SAMPLES_MAX - 2], (15.0, Some(998.0)));

@@ -8,7 +8,6 @@ mod gather;
 mod health;
 mod histogram;
 mod history;
-mod names;
 mod numbers;
 mod page;
 mod process;
@@ -98,7 +97,7 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
 pub(crate) fn write_last_run(path: &Path, run: &LastRun) {
     let last_success = match run.succeeded {
         true => Some(text::unix(run.ended)),
-        false => file::last_value(path, names::LAST_SUCCESS.name),
+        false => file::last_value(path, "outboxd_last_success_timestamp_seconds"),
     };
     file::write(path, &text::of_once(run, last_success)).unwrap_or_else(print::error);
 }

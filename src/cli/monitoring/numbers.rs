@@ -22,26 +22,8 @@ use crate::text::cut;
 const FAILURES_MAX: usize = 20;
 const REASON_MAX: usize = 300;
 
-/// How many attempts ended with which reason, in the order of [`Reason::ALL`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ByReason([u64; Reason::ALL.len()]);
-
-impl ByReason {
-    fn count(&mut self, reason: Reason) {
-        let place = Reason::ALL.iter().position(|it| *it == reason);
-        if let Some(count) = place.and_then(|place| self.0.get_mut(place)) {
-            *count += 1;
-        }
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Reason, u64)> {
-        Reason::ALL.into_iter().zip(self.0)
-    }
-
-    pub(super) fn sum(&self) -> u64 {
-        self.0.iter().sum()
-    }
-}
+/// How many attempts ended with which reason.
+pub(super) type ByReason = BTreeMap<Reason, u64>;
 
 /// What is known of a server.
 #[derive(Debug, Clone, Default)]
@@ -163,9 +145,9 @@ impl Numbers {
             Happening::Decided { event, settlement } => self.record_settlement(event, settlement),
             // It follows the event's `Decided`, which has become the latest failure.
             Happening::Unpublished { reason, .. } => match self.failures.front().map(|it| it.became) {
-                Some(Became::Failed) => self.failed.count(reason),
-                Some(Became::Dead) => self.dead.count(reason),
-                Some(Became::Unconfirmed) => self.possible_duplicates.count(reason),
+                Some(Became::Failed) => *self.failed.entry(reason).or_default() += 1,
+                Some(Became::Dead) => *self.dead.entry(reason).or_default() += 1,
+                Some(Became::Unconfirmed) => *self.possible_duplicates.entry(reason).or_default() += 1,
                 Some(Became::Expired) | None => {}
             },
             Happening::Claimed { events, took } => {
@@ -211,6 +193,7 @@ impl Numbers {
         let sample = Sample {
             at: Instant::now(),
             published: self.settled.published,
+            rate: None,
             age: backlog.map(|it| it.oldest_due.unwrap_or_default()),
             due: backlog.map(|it| it.due + it.held_back),
         };
@@ -347,7 +330,6 @@ mod tests {
         }
         let dead = numbers.failures.iter().filter(|it| it.became == Became::Dead).count();
         assert_eq!((dead, numbers.failures.len()), (FAILURES_MAX - 1, FAILURES_MAX));
-        assert_eq!(numbers.dead.sum(), 100);
-        assert_eq!(numbers.dead.iter().find(|(_, count)| *count > 0), Some((Reason::Unroutable, 100)));
+        assert_eq!(numbers.dead, [(Reason::Unroutable, 100)].into());
     }
 }

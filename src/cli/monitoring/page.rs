@@ -154,10 +154,10 @@ impl Page<'_> {
     fn outcomes(&self) -> Markup {
         let Numbers { failed, dead, settled, possible_duplicates, unmarked, .. } = self.numbers;
         definitions(&[
-            ("refused, retried", count(failed.sum()), ""),
-            ("became dead", count(dead.sum()), "alarm"),
+            ("refused, retried", count(failed.values().sum()), ""),
+            ("became dead", count(dead.values().sum()), "alarm"),
             ("expired", count(settled.expired), ""),
-            ("sent, unconfirmed", count(possible_duplicates.sum()), ""),
+            ("sent, unconfirmed", count(possible_duplicates.values().sum()), ""),
             ("confirmed, not marked", count(*unmarked), "alarm"),
         ])
     }
@@ -208,7 +208,7 @@ impl Page<'_> {
 
     fn plots(&self) -> Markup {
         let (history, now) = (&self.numbers.history, Instant::now());
-        let rates = history.rates(now, |it| it.published);
+        let rates = history.points(now, |it| it.rate);
         let ages = history.points(now, |it| it.age.map(|age| age.as_secs_f64()));
         let due = history.points(now, |it| it.due.map(|due| due as f64));
         let seconds = |value: f64| text::duration(Duration::try_from_secs_f64(value).unwrap_or_default());

@@ -3,24 +3,23 @@
 use std::fs;
 use std::time::SystemTime;
 
-use super::names::{self, Metric};
 use super::text::unix;
 
 /// Ticks of the kernel's clock per second, as programs see it: 100 on every architecture that Linux runs on today.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// The `process_*` metrics. What cannot be read has no value.
-pub(super) fn read(started: SystemTime) -> [(Metric, Option<f64>); 7] {
+pub(super) fn read(started: SystemTime) -> [(&'static str, Option<f64>); 7] {
     let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
     let status = read("status");
     [
-        (names::CPU, cpu_seconds(&read("stat"))),
-        (names::RESIDENT, status_field(&status, "VmRSS:").map(|kib| kib * 1024.0)),
-        (names::VIRTUAL, status_field(&status, "VmSize:").map(|kib| kib * 1024.0)),
-        (names::OPEN_FDS, fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as f64)),
-        (names::MAX_FDS, status_field(&read("limits"), "Max open files")),
-        (names::THREADS, status_field(&status, "Threads:")),
-        (names::START_TIME, Some(unix(started))),
+        ("process_cpu_seconds_total", cpu_seconds(&read("stat"))),
+        ("process_resident_memory_bytes", status_field(&status, "VmRSS:").map(|kib| kib * 1024.0)),
+        ("process_virtual_memory_bytes", status_field(&status, "VmSize:").map(|kib| kib * 1024.0)),
+        ("process_open_fds", fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as f64)),
+        ("process_max_fds", status_field(&read("limits"), "Max open files")),
+        ("process_threads", status_field(&status, "Threads:")),
+        ("process_start_time_seconds", Some(unix(started))),
     ]
 }
 
@@ -45,7 +44,7 @@ mod tests {
     #[test]
     fn this_process_has_its_figures() {
         let least = [0.0, 1e5, 1e6, 3.0, 16.0, 1.0, 1e9];
-        for ((Metric { name, .. }, figure), least) in read(SystemTime::now()).into_iter().zip(least) {
+        for ((name, figure), least) in read(SystemTime::now()).into_iter().zip(least) {
             assert!(figure.is_some_and(|it| it >= least), "{name}: {figure:?}");
         }
     }

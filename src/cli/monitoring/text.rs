@@ -11,9 +11,12 @@ use outboxd::event::Tally;
 
 use super::gather::Figures;
 use super::histogram::Histogram;
-use super::names::{self, Metric};
 use super::numbers::{ByReason, Numbers};
 use crate::finding::Finding;
+use crate::reason::Reason;
+
+/// Name, type and help of each metric. A test compares docs/monitoring.md with them.
+const METRICS: &str = include_str!("metrics.txt");
 
 /// The format's media type.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -30,42 +33,42 @@ pub(crate) struct LastRun {
 }
 
 /// The metrics of `run`.
-pub(super) fn of_run(numbers: &Numbers, process: &[(Metric, Option<f64>)]) -> String {
+pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> String {
     let mut out = Text::default();
     out.build_info();
-    out.single(&names::INTERVAL, numbers.interval.as_secs_f64());
-    out.labelled(&names::TICKS, "result", ["ok", "trouble"].into_iter().zip(numbers.ticks));
-    out.histogram(&names::TICK_DURATION, &numbers.tick);
-    out.optional(&names::LAST_SUCCESS, numbers.last_success.map(unix));
+    out.single("outboxd_interval_seconds", numbers.interval.as_secs_f64());
+    out.labelled("outboxd_ticks_total", "result", ["ok", "trouble"].into_iter().zip(numbers.ticks));
+    out.histogram("outboxd_tick_duration_seconds", &numbers.tick);
+    out.optional("outboxd_last_success_timestamp_seconds", numbers.last_success.map(unix));
 
-    out.single(&names::CLAIMED, numbers.claimed as f64);
-    out.single(&names::PUBLISHED, numbers.settled.published as f64);
-    out.by_reason(&names::FAILED, &numbers.failed, false);
-    out.by_reason(&names::DEAD, &numbers.dead, false);
-    out.single(&names::EXPIRED, numbers.settled.expired as f64);
-    out.by_reason(&names::POSSIBLE_DUPLICATES, &numbers.possible_duplicates, true);
-    out.single(&names::RELEASED, numbers.settled.released as f64);
-    out.single(&names::GONE, numbers.settled.gone as f64);
-    out.single(&names::UNWRITTEN, numbers.settled.unwritten as f64);
-    out.single(&names::UNMARKED, numbers.unmarked as f64);
+    out.single("outboxd_events_claimed_total", numbers.claimed as f64);
+    out.single("outboxd_events_published_total", numbers.settled.published as f64);
+    out.by_reason("outboxd_events_failed_total", &numbers.failed, false);
+    out.by_reason("outboxd_events_dead_total", &numbers.dead, false);
+    out.single("outboxd_events_expired_total", numbers.settled.expired as f64);
+    out.by_reason("outboxd_possible_duplicates_total", &numbers.possible_duplicates, true);
+    out.single("outboxd_events_released_total", numbers.settled.released as f64);
+    out.single("outboxd_events_gone_total", numbers.settled.gone as f64);
+    out.single("outboxd_events_unwritten_total", numbers.settled.unwritten as f64);
+    out.single("outboxd_unmarked_events", numbers.unmarked as f64);
 
-    out.histogram(&names::BATCH, &numbers.batch);
-    out.histogram(&names::CLAIM_DURATION, &numbers.claim);
-    out.histogram(&names::PUBLISH_DURATION, &numbers.publish);
-    out.histogram(&names::SETTLE_DURATION, &numbers.settle);
-    out.histogram(&names::CONFIRM_DURATION, &numbers.confirm);
+    out.histogram("outboxd_batch_events", &numbers.batch);
+    out.histogram("outboxd_claim_duration_seconds", &numbers.claim);
+    out.histogram("outboxd_publish_duration_seconds", &numbers.publish);
+    out.histogram("outboxd_settle_duration_seconds", &numbers.settle);
+    out.histogram("outboxd_confirm_duration_seconds", &numbers.confirm);
 
     let servers = [("database", &numbers.database), ("broker", &numbers.broker)];
     let is_up = |it: &Condition| matches!(it, Condition::Usable | Condition::Blocked(_));
     let database = is_up(&numbers.database.condition) && numbers.errors("table").next().is_none();
     out.labelled(
-        &names::UP,
+        "outboxd_up",
         "server",
         [("database", database.into()), ("broker", is_up(&numbers.broker.condition).into())],
     );
-    out.single(&names::BROKER_BLOCKED, matches!(numbers.broker.condition, Condition::Blocked(_)).into());
-    out.labelled(&names::RECONNECTS, "server", servers.map(|(name, it)| (name, it.reconnects)));
-    out.single(&names::WAKEUPS, numbers.wakeups as f64);
+    out.single("outboxd_broker_blocked", matches!(numbers.broker.condition, Condition::Blocked(_)).into());
+    out.labelled("outboxd_reconnects_total", "server", servers.map(|(name, it)| (name, it.reconnects)));
+    out.single("outboxd_wakeups_total", numbers.wakeups as f64);
     out.figures(numbers.figures.as_ref());
     out.sources(numbers.figures.as_ref(), numbers.findings.get("sources"));
     process.iter().for_each(|(metric, value)| out.optional(metric, *value));
@@ -76,12 +79,12 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(Metric, Option<f64>)]) -> St
 pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     let mut out = Text::default();
     out.build_info();
-    out.optional(&names::LAST_SUCCESS, last_success);
-    out.single(&names::RUN_TIMESTAMP, unix(run.ended));
-    out.single(&names::RUN_DURATION, run.took.as_secs_f64());
-    out.single(&names::RUN_SUCCESS, run.succeeded.into());
-    out.single(&names::RUN_EXIT_CODE, f64::from(run.exit_code));
-    out.labelled(&names::RUN_EVENTS, "outcome", outcomes(run.tally));
+    out.optional("outboxd_last_success_timestamp_seconds", last_success);
+    out.single("outboxd_last_run_timestamp_seconds", unix(run.ended));
+    out.single("outboxd_last_run_duration_seconds", run.took.as_secs_f64());
+    out.single("outboxd_last_run_success", run.succeeded.into());
+    out.single("outboxd_last_run_exit_code", f64::from(run.exit_code));
+    out.labelled("outboxd_last_run_events", "outcome", outcomes(run.tally));
     out.figures(run.figures.as_ref());
     out.sources(run.figures.as_ref(), None);
     out.0
@@ -107,22 +110,19 @@ pub(crate) fn outcomes(tally: Tally) -> [(&'static str, u64); 9] {
 struct Text(String);
 
 impl Text {
-    fn family(&mut self, metric: &Metric) {
-        let Metric { name, kind, help } = metric;
+    fn family(&mut self, metric: &str) {
+        let described =
+            METRICS.lines().find_map(|it| it.strip_prefix(metric)?.strip_prefix(' ')?.split_once(' '));
+        let (kind, help) = described.unwrap_or(("untyped", ""));
         // Our help texts need no escaping.
-        let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        let _ = write!(self.0, "# HELP {metric} {help}\n# TYPE {metric} {kind}\n");
     }
 
     /// A family with one sample for each value of a label.
-    fn labelled<'a>(
-        &mut self,
-        metric: &Metric,
-        label: &str,
-        samples: impl IntoIterator<Item = (&'a str, u64)>,
-    ) {
+    fn labelled<'a>(&mut self, metric: &str, label: &str, samples: impl IntoIterator<Item = (&'a str, u64)>) {
         self.family(metric);
         for (value, count) in samples {
-            self.line(metric.name, "", &[(label, value)], count as f64);
+            self.line(metric, "", &[(label, value)], count as f64);
         }
     }
 
@@ -138,50 +138,54 @@ impl Text {
         let _ = writeln!(self.0, "{after} {value}");
     }
 
-    fn single(&mut self, metric: &Metric, value: f64) {
+    fn single(&mut self, metric: &str, value: f64) {
         self.optional(metric, Some(value));
     }
 
     /// Writes HELP and TYPE even without a value.
-    fn optional(&mut self, metric: &Metric, value: Option<f64>) {
+    fn optional(&mut self, metric: &str, value: Option<f64>) {
         self.family(metric);
-        value.into_iter().for_each(|value| self.line(metric.name, "", &[], value));
+        value.into_iter().for_each(|value| self.line(metric, "", &[], value));
     }
 
     /// The counts of the reasons that leave a delivery in doubt, or of those that do not.
-    fn by_reason(&mut self, metric: &Metric, counts: &ByReason, in_doubt: bool) {
-        let counts = counts.iter().filter(|(it, _)| it.leaves_doubt() == in_doubt);
-        self.labelled(metric, "reason", counts.map(|(reason, count)| (reason.as_str(), count)));
+    fn by_reason(&mut self, metric: &str, counts: &ByReason, in_doubt: bool) {
+        let reasons = Reason::ALL.into_iter().filter(|it| it.leaves_doubt() == in_doubt);
+        self.labelled(metric, "reason", reasons.map(|it| (it.as_str(), *counts.get(&it).unwrap_or(&0))));
     }
 
-    fn histogram(&mut self, metric: &Metric, histogram: &Histogram) {
+    fn histogram(&mut self, metric: &str, histogram: &Histogram) {
         self.family(metric);
-        for (bound, count) in histogram.buckets() {
+        for &(bound, count) in &histogram.buckets {
             let bound = if bound.is_finite() { bound.to_string() } else { "+Inf".into() };
-            self.line(metric.name, "_bucket", &[("le", &bound)], count as f64);
+            self.line(metric, "_bucket", &[("le", &bound)], count as f64);
         }
-        self.line(metric.name, "_sum", &[], histogram.sum());
-        self.line(metric.name, "_count", &[], histogram.count() as f64);
+        self.line(metric, "_sum", &[], histogram.sum);
+        self.line(metric, "_count", &[], histogram.count() as f64);
     }
 
     fn build_info(&mut self) {
-        self.family(&names::BUILD_INFO);
+        self.family("outboxd_build_info");
         let tls = if cfg!(feature = "tls") { "yes" } else { "no" };
-        self.line(names::BUILD_INFO.name, "", &[("version", env!("CARGO_PKG_VERSION")), ("tls", tls)], 1.0);
+        self.line("outboxd_build_info", "", &[("version", env!("CARGO_PKG_VERSION")), ("tls", tls)], 1.0);
     }
 
     /// What the relay has `found` while moving rows is newer than the figures.
     fn sources(&mut self, figures: Option<&Figures>, found: Option<&Vec<Finding>>) {
         let sources = figures.filter(|it| !it.is_stale()).map_or(&[][..], |it| &it.sources);
-        self.labelled(&names::SOURCE_PENDING, "source", sources.iter().map(|it| (&*it.name, it.pending)));
+        self.labelled(
+            "outboxd_source_pending_rows",
+            "source",
+            sources.iter().map(|it| (&*it.name, it.pending)),
+        );
         let dated = sources.iter().filter(|it| it.pending == 0 || it.oldest.is_some());
         let ages = dated.map(|it| (&*it.name, it.oldest.unwrap_or_default().as_secs()));
-        self.labelled(&names::SOURCE_OLDEST, "source", ages);
+        self.labelled("outboxd_source_oldest_pending_age_seconds", "source", ages);
         let surveyed =
             (!sources.is_empty()).then(|| sources.iter().flat_map(|it| it.findings.clone()).collect());
-        for (metric, is_error) in [(names::SOURCE_OUTAGES, true), (names::SOURCE_WARNINGS, false)] {
+        for (metric, is_error) in [("outboxd_source_outages", true), ("outboxd_source_warnings", false)] {
             let count = |all: &Vec<Finding>| all.iter().filter(|it| it.is_error() == is_error).count() as f64;
-            self.optional(&metric, found.or(surveyed.as_ref()).map(count));
+            self.optional(metric, found.or(surveyed.as_ref()).map(count));
         }
     }
 
@@ -190,7 +194,7 @@ impl Text {
         let figures = figures.filter(|it| !it.is_stale());
         let counts = figures.map(|it| it.unfinished);
         let counts = counts.map(|it| [("waiting", it.waiting), ("failed", it.failed), ("dead", it.dead)]);
-        self.labelled(&names::EVENTS, "status", counts.into_iter().flatten());
+        self.labelled("outboxd_events", "status", counts.into_iter().flatten());
         let backlog = figures.and_then(|it| it.backlog.as_ref());
         let states = backlog.map(|it| {
             [
@@ -201,13 +205,13 @@ impl Text {
                 ("held_back", it.held_back),
             ]
         });
-        self.labelled(&names::BACKLOG, "state", states.into_iter().flatten());
+        self.labelled("outboxd_backlog_events", "state", states.into_iter().flatten());
         let seconds = |age: Option<Duration>| age.unwrap_or_default().as_secs_f64();
-        self.optional(&names::OLDEST_DUE, backlog.map(|it| seconds(it.oldest_due)));
-        self.optional(&names::OLDEST_REFUSED, backlog.map(|it| seconds(it.oldest_refused)));
+        self.optional("outboxd_oldest_due_age_seconds", backlog.map(|it| seconds(it.oldest_due)));
+        self.optional("outboxd_oldest_refused_age_seconds", backlog.map(|it| seconds(it.oldest_refused)));
         let blocked = figures.and_then(|it| it.blocked.as_ref());
-        self.optional(&names::BLOCKED_KEYS, blocked.map(|it| it.count as f64));
-        self.optional(&names::BACKLOG_TIMESTAMP, figures.map(|it| unix(it.at)));
+        self.optional("outboxd_blocked_keys", blocked.map(|it| it.count as f64));
+        self.optional("outboxd_backlog_timestamp_seconds", figures.map(|it| unix(it.at)));
     }
 }
 

@@ -120,9 +120,9 @@ impl Inspector {
     }
 
     pub(crate) fn flaws(&mut self) -> Result<Vec<Finding>> {
-        let (database, max_failures) = (self.database.clone(), self.config.max_failures);
+        let settings = self.config.clone();
         self.on_session("looking at the table", move |client, begin| {
-            advice::flaws(client, begin, &database, max_failures, Depth::Full)
+            advice::flaws(client, begin, &settings, Depth::Full)
         })
     }
 

@@ -7,14 +7,12 @@ use super::{Queried, function, ids, index, row_security, trial};
 use crate::config::{Database, TableName};
 use crate::error::Result;
 use crate::finding::{Finding, State};
-use crate::outbox::connect::session::{Opening, within_limits};
+use crate::outbox::Outbox;
+use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, quoted_table, values};
-use crate::outbox::{Outbox, Ready};
+use crate::settings::Settings;
 
 const WHAT: &str = "looking at the table";
-
-/// The count of failures to try where the relay's settings are not known.
-const USUAL_FAILURES: u32 = 3;
 
 impl Outbox {
     /// One sentence for each flaw that is quick to find: times without a zone, missing or unusable indexes, a status that
@@ -28,8 +26,15 @@ impl Outbox {
 
     /// An error among them means that no event is sent.
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
-        let (database, max_failures) = (self.database.clone(), self.config.max_failures);
-        self.with_session(|ready| on_session(ready, &database, max_failures, Depth::Quick))
+        self.flaws(Depth::Quick)
+    }
+
+    fn flaws(&mut self, depth: Depth) -> Result<Vec<Finding>> {
+        let settings = self.config.clone();
+        self.with_session(|ready| {
+            let (begin, settings) = (ready.session.begin(), settings.clone());
+            ready.session.call(WHAT, move |client| flaws(client, &begin, &settings, depth))
+        })
     }
 }
 
@@ -39,11 +44,8 @@ impl Outbox {
 /// As [`Outbox::advice`].
 #[doc(hidden)]
 pub fn advice(database: &Database) -> Result<Vec<String>> {
-    let mut ready = Ready::open(database, None, &mut Opening::default())?;
-    Ok(on_session(&mut ready, database, USUAL_FAILURES, Depth::Full)?
-        .iter()
-        .map(Finding::to_string)
-        .collect())
+    let mut outbox = Outbox::with(&Settings { database: database.clone(), ..Settings::defaults() });
+    Ok(outbox.flaws(Depth::Full)?.iter().map(Finding::to_string).collect())
 }
 
 /// How closely to look.
@@ -55,33 +57,22 @@ pub(crate) enum Depth {
     Full,
 }
 
-fn on_session(
-    ready: &mut Ready,
-    database: &Database,
-    max_failures: u32,
-    depth: Depth,
-) -> Result<Vec<Finding>> {
-    let (begin, database) = (ready.session.begin(), database.clone());
-    ready.session.call(WHAT, move |client| flaws(client, &begin, &database, max_failures, depth))
-}
-
 pub(crate) fn flaws(
     client: &mut Client,
     begin: &str,
-    database: &Database,
-    max_failures: u32,
+    config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
-    let table = &database.table;
+    let table = &config.database.table;
     let shape = Shape::read(client, begin, table)?;
     within_limits(client, begin, WHAT, |client| {
         let (mut flaws, mut indexes) = (Vec::new(), index::partial());
         flaws.extend(row_security::hidden_from(client, table, &["select", "update"])?);
-        if database.time_zone.is_none() {
+        if config.database.time_zone.is_none() {
             flaws.extend(zoneless(client, &shape)?);
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
-            for flaw in trial::flaws(client, &shape, max_failures)? {
+            for flaw in trial::flaws(client, &shape, config.max_failures)? {
                 // A relay that has come this far still sends some events.
                 let state = if depth == Depth::Quick { State::Warning } else { flaw.state };
                 flaws.push(Finding { text: format!("table {table}: {}", flaw.text), state, ..flaw });

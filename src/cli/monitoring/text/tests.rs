@@ -60,13 +60,13 @@ fn run() -> String {
     (numbers.started, numbers.last_success) = (at(1_700_000_000), Some(at(1_700_000_090)));
     numbers.figures = Some(figures());
     let process = [
-        (names::CPU, Some(1.25)),
-        (names::RESIDENT, Some(1_048_576.0)),
-        (names::VIRTUAL, Some(2_097_152.0)),
-        (names::OPEN_FDS, Some(12.0)),
-        (names::MAX_FDS, Some(1024.0)),
-        (names::THREADS, Some(9.0)),
-        (names::START_TIME, Some(1_700_000_000.0)),
+        ("process_cpu_seconds_total", Some(1.25)),
+        ("process_resident_memory_bytes", Some(1_048_576.0)),
+        ("process_virtual_memory_bytes", Some(2_097_152.0)),
+        ("process_open_fds", Some(12.0)),
+        ("process_max_fds", Some(1024.0)),
+        ("process_threads", Some(9.0)),
+        ("process_start_time_seconds", Some(1_700_000_000.0)),
     ];
     of_run(&numbers, &process)
 }
@@ -87,6 +87,7 @@ fn once() -> String {
 #[test]
 fn the_text_is_what_it_was() {
     for (file, text) in [("run.golden", run()), ("once.golden", once())] {
+        assert!(!text.contains("untyped"), "a metric is not in metrics.txt: {text}");
         let path = format!("{}/src/cli/monitoring/text/{file}", env!("CARGO_MANIFEST_DIR"));
         if std::env::var_os("OUTBOXD_WRITE_GOLDEN").is_some() {
             std::fs::write(&path, &text).unwrap();
@@ -115,7 +116,7 @@ fn what_is_not_known_has_no_sample() {
 #[test]
 fn labels_are_escaped() {
     let mut out = Text::default();
-    out.line(names::EVENTS.name, "", &[("status", "a\"b\\c\nd")], 1.5);
+    out.line("outboxd_events", "", &[("status", "a\"b\\c\nd")], 1.5);
     assert_eq!(out.0, "outboxd_events{status=\"a\\\"b\\\\c\\nd\"} 1.5\n");
 }
 
