@@ -29,6 +29,9 @@ const HELD_KEYS_MAX: usize = 1_000;
 /// The wait before nacked events are sent again.
 const NACK_PAUSE: Duration = Duration::from_millis(200);
 
+/// A stream reports its length only every five seconds.
+const STREAM_LAG: Duration = Duration::from_secs(7);
+
 /// Under a rate, windows shrink to about this part of a second, so that there are no bursts.
 const BURST_SECONDS: f64 = 0.1;
 
@@ -150,6 +153,7 @@ impl Run<'_> {
     /// Sends what comes after the checkpoint, and counts the rest. Returns whether it reached the end.
     fn all(&mut self, objection: Option<Stopped>) -> Result<bool> {
         let (span, mut expected) = (self.checkpoint.span, 0);
+        let (at_start, _) = self.seen;
         for filter in filters(self.replay) {
             let mut cursor = published::walk(&mut self.store.outbox, &filter, Span { after: None, ..span })?;
             while let Some(rows) = cursor.next(&mut self.store.outbox)? {
@@ -170,6 +174,13 @@ impl Run<'_> {
             expected = rows.iter().count() as u64 - self.replayed.postponed;
         }
         self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
+        if self.replayed.dropped > 0 {
+            self.pause_until(Instant::now() + STREAM_LAG)?;
+            let with_all = at_start.map(|(ready, _)| (ready.saturating_add(self.replayed.sent as u32), 0));
+            if self.session.queue_counts(&self.replay.queue) == Ok(Ok(with_all)) {
+                self.replayed.dropped = 0;
+            }
+        }
         Ok(true)
     }
 

@@ -239,6 +239,8 @@ fn a_queue_that_drops_its_head_or_is_replaced_is_no_success() {
         shop.world.broker.delete_queue(&shop.queue);
         shop.world.broker.declare_queue(&shop.queue, arguments);
     };
+    replace(&[("x-queue-type", AmqpValue::LongString("stream".into()))]);
+    shop.json(0, REPLAY, json!({ "sent": 10, "dropped": 0 }));
     for kind in ["quorum", "classic"] {
         replace(&[
             ("x-queue-type", AmqpValue::LongString(kind.into())),
