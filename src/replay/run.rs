@@ -11,7 +11,7 @@ use crate::config::OnDead;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::message::SHORT_STRING_MAX;
-use crate::outbox::checkpoint::{Checkpoint, RENEWAL, Store};
+use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::published::{self, Span};
 use crate::outbox::{Filter, Outbox, Reference};
 use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
@@ -40,7 +40,7 @@ struct Run<'a> {
     config: &'a Settings,
     go_on: &'a mut dyn FnMut(&Replayed) -> bool,
     session: Session,
-    store: Store,
+    store: CheckpointStore,
     checkpoint: Checkpoint,
     /// The queue's ready messages and consumers at the last look, and how many events had been sent by then.
     seen: (Option<(u32, u32)>, u64),
@@ -59,7 +59,7 @@ pub(super) fn run(
     go_on: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
     let (vhost, selection) = (publisher::vhost(config.amqp_url.expose()), selection(replay)?);
-    let mut store = Store::new(Outbox::with(config), vhost, replay.queue.clone(), selection);
+    let mut store = CheckpointStore::new(Outbox::with(config), vhost, replay.queue.clone(), selection);
     let mut session = open(config, Order::Random)?;
     if !replay.dry_run && !store.lock()? {
         session.close(CLOSE_MAX);
@@ -120,7 +120,7 @@ fn selection(replay: &Replay) -> Result<String> {
 }
 
 /// Fails, and deletes the queue's checkpoints: the messages that they count are gone with it.
-fn no_queue<T>(store: &mut Store, Replay { queue, .. }: &Replay, why: &str) -> Result<T> {
+fn no_queue<T>(store: &mut CheckpointStore, Replay { queue, .. }: &Replay, why: &str) -> Result<T> {
     store.forget_queue()?;
     let remedy = "check its name, or have the consumer declare it; the next replay starts from the beginning";
     Err(Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}"))

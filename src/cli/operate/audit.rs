@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::filter;
 use super::report::{events, fields, merged};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, settings, valued};
+use crate::cli::flags::{examples, valued};
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
 use crate::settings::Input;
@@ -27,7 +27,7 @@ const ROUTING_KEY: &str = "audit_routing_key";
 const METRICS_FILE: &str = "audit_metrics_file";
 
 pub(super) fn command() -> Command {
-    let command = settings(Command::new("audit"), &["database_url", "table", "time_zone", "open_timeout"])
+    let command = filter::command("audit", &[])
         .about("List the published events that a consumer's inbox does not have")
         .arg(valued("consumer", "consumer", "NAME").required(true).help("its name in event_inbox"))
         .arg(inbox_url::flag())
@@ -203,12 +203,9 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
         let since = audited.known_since.map_or("an unknown time".into(), time);
         lines.push(format!("not known: {}; the inbox reaches back to {since}", events(not_known)));
     }
-    match audited.first_row {
-        Some(..=1) => {}
-        Some(row) => {
-            lines.push(format!("not known: what was purged from the outbox, which begins at row {row}"))
-        }
-        None => lines.push("not known: what was purged from the outbox, which is empty".into()),
+    if audited.first_row.is_none_or(|row| row > 1) {
+        let start = audited.first_row.map_or("is empty".into(), |row| format!("begins at row {row}"));
+        lines.push(format!("not known: what was purged from the outbox, which {start}"));
     }
     lines.extend(audited.next_after.map(|after| format!("there may be more: --after {after}")));
     lines

@@ -1,10 +1,11 @@
 //! What `retry`, `skip` and `purge` share: find the named events, show progress, and report what was changed.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{ArgMatches, Command};
 use outboxd::error::Result;
-use outboxd::outbox::{Changes, Filter, List, Listed, Outbox};
+use outboxd::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
 use serde_json::{Value, json};
 
 use super::filter;
@@ -17,25 +18,13 @@ use crate::cli::progress::{self, Progress, Total};
 /// How long a command may count its events for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
 
-/// Why a row that `retry` or `skip` has matched could not be locked.
-pub(super) const BEING_SENT: &str = "being sent right now, or finished meanwhile";
-
 /// Is told the changes after each batch, and says whether to go on.
 type GoOn<'a> = &'a mut dyn FnMut(&Changes) -> bool;
 
-/// The words in which a command reports.
-pub(super) struct Verb {
-    /// Such as `retry`.
-    pub(super) command: &'static str,
-    /// Such as `retried`.
-    pub(super) done: &'static str,
-    /// Why a matching row could not be locked.
-    pub(super) locked: &'static str,
-}
-
 /// A command that has run, and is not reported yet.
 pub(super) struct Performed<'a> {
-    verb: &'a Verb,
+    command: &'static str,
+    done: &'static str,
     asked: &'a ArgMatches,
     pub(super) changes: Changes,
     /// Events that `--id` named and the command did not apply to.
@@ -49,41 +38,39 @@ pub(super) fn flags(command: Command) -> Command {
     command.arg(switch("dry-run", "change nothing, say what would be changed")).arg(filter::json())
 }
 
-/// Runs `change`, which gets the filter with its names resolved and whether it is a dry run.
+/// Runs `change`, which gets the filter with its names resolved and whether it is a dry run. `done` is the command's past tense.
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
-    verb: &'a Verb,
+    (command, done): (&'static str, &'static str),
     asked: &'a ArgMatches,
     mut filter: Filter,
     change: impl Fn(&mut Outbox, Filter, bool, GoOn<'_>) -> Result<Changes>,
 ) -> Result<Performed<'a>> {
     let missing = filter::resolve(outbox, &mut filter)?;
-    let mut left = Vec::new();
-    if !filter.events.is_empty() {
-        let filter = Filter { events: filter.events.clone(), ..Filter::default() };
-        left = outbox.list(&List { filter, limit: u64::MAX, newest: false, after: None })?.events;
-    }
+    let rows =
+        filter.events.iter().filter_map(|it| if let Reference::Row(id) = it { Some(*id) } else { None });
+    let mut left = listed(outbox, &Vec::from_iter(BTreeSet::from_iter(rows)))?;
     let dry_run = asked.get_flag("dry-run");
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
-        progress = start_progress(verb.done, |go_on| change(outbox, filter.clone(), true, go_on));
+        progress = start_progress(done, |go_on| change(outbox, filter.clone(), true, go_on));
     }
     let mut changed = 0;
     let result = change(outbox, filter, dry_run, &mut |so_far| {
         changed = so_far.changed;
         progress.iter().for_each(|it| it.count().set(changed));
-        log::debug!("{}: {changed} events so far, {} matched", verb.command, so_far.matched);
+        log::debug!("{command}: {changed} events so far, {} matched", so_far.matched);
         true
     });
     drop(progress);
     if result.is_err() && changed > 0 {
-        print::error(format_args!("{} {changed} events before it failed; the rest is as it was", verb.done));
+        print::error(format_args!("{done} {changed} events before it failed; the rest is as it was"));
     }
     let changes = result?;
     // Which events were left is known only if the examples hold all that matched.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
-    Ok(Performed { verb, asked, changes, left, missing })
+    Ok(Performed { command, done, asked, changes, left, missing })
 }
 
 /// Starts the progress line, with a total from a short dry run.
@@ -129,7 +116,7 @@ impl Performed<'_> {
     fn json(&self, why_left: impl Fn(&Listed) -> String) -> Value {
         let (changes, dry_run) = (&self.changes, self.asked.get_flag("dry-run"));
         json!({
-            "command": self.verb.command,
+            "command": self.command,
             "dry_run": dry_run,
             "matched": changes.matched,
             "changed": changes.changed,
@@ -145,9 +132,12 @@ impl Performed<'_> {
     fn print(&self, why_left: impl Fn(&Listed) -> String, sentences: &[String]) {
         let (changes, dry_run) = (&self.changes, self.asked.get_flag("dry-run"));
         let would = if dry_run { "would have " } else { "" };
-        print::line(format_args!("{would}{} {}", self.verb.done, events(self.count())));
+        print::line(format_args!("{would}{} {}", self.done, events(self.count())));
+        let locked = "being sent right now, or finished meanwhile";
+        let locked =
+            if self.command == "purge" { "locked by another session, or gone meanwhile" } else { locked };
         let kept = "the table kept them as they were (a foreign key, a trigger, a rule, a damaged value, or an id that rows share)";
-        for (count, why) in [(changes.being_sent(), self.verb.locked), (changes.kept, kept)] {
+        for (count, why) in [(changes.being_sent(), locked), (changes.kept, kept)] {
             if count > 0 && !dry_run {
                 print::line(format_args!("left {}: {why}", events(count)));
             }

@@ -8,8 +8,13 @@ use outboxd::outbox::{Filter, List, Outbox, Reference, Status, When};
 use outboxd::route::Pattern;
 
 use super::report::refuse_if;
-use crate::cli::flags::{switch, valued};
+use crate::cli::flags::{settings, switch, valued};
 use crate::cli::print;
+
+/// A command with the database's settings, and these further ones.
+pub(super) fn command(name: &'static str, further: &[&str]) -> Command {
+    settings(Command::new(name), &[&["database_url", "table", "time_zone", "open_timeout"], further].concat())
+}
 
 /// Adds the flags, but for those with these names.
 pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {

@@ -7,15 +7,14 @@ use serde_json::json;
 
 use super::{filter, report};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, settings, switch};
+use crate::cli::flags::{examples, switch};
 use crate::cli::print;
 
 /// How many events are listed when nothing else is said.
 const LIMIT: u64 = 100;
 
 pub(super) fn command() -> Command {
-    let command = settings(Command::new("list"), &["database_url", "table", "time_zone", "open_timeout"])
-        .about("List events, without their payloads");
+    let command = filter::command("list", &[]).about("List events, without their payloads");
     filter::flags_except(command, &[])
         .arg(filter::after())
         .arg(switch("newest", "the highest row ids first"))

@@ -7,17 +7,15 @@ use outboxd::error::{Error, Kind};
 use outboxd::outbox::{self, Listed, Outbox, PURGEABLE};
 use serde_json::Value;
 
-use super::change::{self, Verb};
+use super::change;
 use super::filter;
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, settings};
+use crate::cli::flags::examples;
 
 pub(super) fn command() -> Command {
-    let command = settings(
-        Command::new("purge"),
-        &["database_url", "table", "time_zone", "open_timeout", "retention"],
-    )
-    .about("Delete finished events: published, expired and skipped ones, dead ones only by --status dead");
+    let command = filter::command("purge", &["retention"]).about(
+        "Delete finished events: published, expired and skipped ones, dead ones only by --status dead",
+    );
     let command = filter::flags_except(command, &["newer-than", "since", "until"])
         .mut_arg("filter_older_than", |arg| arg.help("finished at least this long ago"));
     change::flags(command).after_help(examples(
@@ -37,10 +35,9 @@ pub(super) fn purge(
         Error::new(Kind::Invalid, "purge: say how old, with --older-than TIME or the setting retention");
     let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
-    let verb =
-        Verb { command: "purge", done: "purged", locked: "locked by another session, or gone meanwhile" };
+    let verb = ("purge", "purged");
     let limit = filter::limit(asked);
-    let purged = change::perform(outbox, &verb, asked, filter, |outbox, filter, dry_run, go_on| {
+    let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, dry_run, go_on| {
         outbox.purge(&outbox::Purge { filter, finished_before, limit, after: None, dry_run }, go_on)
     })?;
     Ok(purged.report(why_left, &[], Value::Null))

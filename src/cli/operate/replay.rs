@@ -18,15 +18,14 @@ use serde_json::{Value, json};
 use super::filter;
 use super::report::{self, events, fields};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{self, examples, switch, valued};
+use crate::cli::flags::{examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
 use crate::settings::{Input, Settings};
 
 pub(super) fn command() -> Command {
-    let servers = ["database_url", "amqp_url", "table", "time_zone", "open_timeout"];
-    let sending = ["window", "window_bytes", "publish_timeout", "payload_max", "on_dead"];
-    let command = flags::settings(Command::new("replay"), &[servers, sending].concat())
+    let sending = ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead"];
+    let command = filter::command("replay", &sending)
         .about("Send published events again, to one queue alone")
         .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
         .arg(filter::rate().help("rate limit, in events per second"))
@@ -75,18 +74,13 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     if !replay.dry_run {
         guards::explain_signals();
     }
-    let mut outbox = Outbox::with(&config);
+    let mut outbox = Outbox::with(config);
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
-    let mut not_found = 0;
-    if path.is_some() || !names.is_empty() {
-        let found = ids::find(outbox, &names, path.as_deref())?;
-        (replay.rows, not_found) = (Some(found.rows), found.not_found);
-    } else {
-        drop(outbox); // the replay has sessions of its own
-    }
+    let found = ids::find(outbox, &names, path.as_deref())?;
+    replay.rows = (path.is_some() || !names.is_empty()).then_some(found.rows);
     let replayed = send(config, &replay)?;
-    not_found += replayed.gone;
+    let not_found = found.not_found + replayed.gone;
     let stopped = replayed.stopped.map(|why| explain(why, &replay.queue));
     if asked.get_flag("json") {
         let more = json!({ "not_found": not_found, "stopped": stopped.as_ref().map(|it| it.0) });
@@ -171,7 +165,7 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
             "queue_full",
             "took nothing for publish_timeout; it is full or not available: the same command resumes the replay".into(),
         ),
-        _ => ("other", "did not get all events: the same command resumes the replay".into()),
+        Stopped::Asked => ("other", "did not get all events: the same command resumes the replay".into()),
     };
     (word, format!("queue {queue:?} {why}"))
 }

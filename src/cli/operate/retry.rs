@@ -9,16 +9,15 @@ use outboxd::outbox::{self, Deadline, Filter, Listed, Outbox, RETRYABLE, Status,
 use outboxd::shell;
 use serde_json::json;
 
-use super::change::{self, Verb};
+use super::change;
 use super::filter;
 use super::report::{self, refuse_if};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, settings, switch, valued};
+use crate::cli::flags::{examples, switch, valued};
 use crate::text;
 
 pub(super) fn command() -> Command {
-    let names = ["database_url", "table", "time_zone", "open_timeout"];
-    let command = settings(Command::new("retry"), &names)
+    let command = filter::command("retry", &[])
         .about("Make events due again: dead ones and those that back off, or as --status says");
     let command = filter::flags_except(command, &[])
         .arg(filter::all())
@@ -49,9 +48,9 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         refuse_if(until > now, "--until: is still to come; expected a moment before now")?;
         refuse_if(since >= Some(until), "--until: is not after --since, so no event can be meant")?;
     }
-    let verb = Verb { command: "retry", done: "retried", locked: change::BEING_SENT };
+    let verb = ("retry", "retried");
     let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));
-    let retried = change::perform(outbox, &verb, asked, filter.clone(), |outbox, filter, dry_run, go_on| {
+    let retried = change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, dry_run, go_on| {
         outbox.retry(&outbox::Retry { filter, deadline, rate, limit, dry_run }, go_on)
     })?;
     let mut sentences = Vec::new();

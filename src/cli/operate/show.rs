@@ -9,31 +9,24 @@ use outboxd::outbox::{self, Outbox, Reference, Shown};
 use outboxd::shell;
 use serde_json::{Value, json};
 
-use super::{filter, report};
+use super::filter;
+use super::report::{self, fields};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, settings, switch};
+use crate::cli::flags::{examples, switch};
 use crate::cli::logging::is_hidden;
 use crate::cli::print;
 use crate::message::Message;
 use crate::routing::Routing;
 use crate::text;
 
+/// The order of the lines for people.
+const LINES: &str = "id event_id event_type ordering_key status fail_count created_at available_at expired_at \
+    last_retried_at published_at last_error headers exchange routing_key payload route";
+
 pub(super) fn command() -> Command {
-    let names = [
-        "database_url",
-        "table",
-        "time_zone",
-        "open_timeout",
-        "min_age",
-        "listen",
-        "max_age",
-        "max_failures",
-        "on_dead",
-        "payload_max",
-        "exchange",
-        "routing_key",
-    ];
-    settings(Command::new("show"), &names)
+    let names =
+        ["min_age", "listen", "max_age", "max_failures", "on_dead", "payload_max", "exchange", "routing_key"];
+    filter::command("show", &names)
         .about("Show one event, and why it is or is not due now")
         // Or it would take the event for its value.
         .mut_arg("listen", |it| it.require_equals(true))
@@ -97,13 +90,14 @@ struct Details {
     why: String,
 }
 
+fn columns(shown: &Shown) -> Value {
+    let further = fields!(shown: last_retried_at, expired_at, published_at, exchange, routing_key);
+    report::merged(report::event(&shown.listed), further)
+}
+
 fn document(Details { shown, rows, unreadable, way, message, why }: Details, payload: bool) -> Value {
     let way = match way {
-        Ok(way) => json!({
-            "exchange": way.exchange,
-            "routing_key": way.routing_key,
-            "mandatory": way.mandatory,
-        }),
+        Ok(way) => fields!(way: exchange, routing_key, mandatory),
         Err(reason) => json!({ "error": reason }),
     };
     let headers = match &shown.headers {
@@ -113,12 +107,7 @@ fn document(Details { shown, rows, unreadable, way, message, why }: Details, pay
         Headers::TooLarge(length) => json!(format!("{length} bytes")),
     };
     let further = json!({
-        "last_retried_at": shown.last_retried_at,
-        "expired_at": shown.expired_at,
-        "published_at": shown.published_at,
-        "headers": headers,
-        "exchange": shown.exchange,
-        "routing_key": shown.routing_key,
+    "headers": headers,
         "payload_bytes": shown.payload_length,
         "route": way,
         "message": message,
@@ -128,15 +117,14 @@ fn document(Details { shown, rows, unreadable, way, message, why }: Details, pay
     });
     let payload =
         payload.then(|| json!({ "payload": shown.payload.as_deref().map(String::from_utf8_lossy) }));
-    report::merged(report::merged(report::event(&shown.listed), further), payload.unwrap_or_default())
+    report::merged(report::merged(columns(&shown), further), payload.unwrap_or_default())
 }
 
 fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
     let listed = &shown.listed;
-    let or_none = |text: &Option<String>| text.as_deref().map_or("-".into(), print::one_line);
     let headers = match &shown.headers {
         Headers::None => "-".into(),
-        Headers::Json(text) => print::one_line(text),
+        Headers::Json(text) => text.clone(),
         Headers::TooLarge(length) => format!("{length} bytes"),
     };
     let age = match (&listed.created_at, listed.age) {
@@ -153,30 +141,19 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
             way.routing_key,
             if way.mandatory { "" } else { ", fine if no queue is bound" }
         ),
-        Err(reason) => format!("cannot be sent: {}", print::one_line(&reason)),
+        Err(reason) => format!("cannot be sent: {reason}"),
     };
-    let lines = [
-        ("id", listed.id.to_string()),
-        ("event_id", print::one_line(&listed.event_id)),
-        ("event_type", print::one_line(&listed.event_type)),
-        ("ordering_key", or_none(&listed.ordering_key)),
-        ("status", print::one_line(&listed.status)),
-        ("fail_count", listed.fail_count.to_string()),
-        ("created_at", or_none(&listed.created_at) + &age),
-        ("available_at", or_none(&listed.available_at)),
-        ("expired_at", or_none(&shown.expired_at)),
-        ("last_retried_at", or_none(&shown.last_retried_at)),
-        ("published_at", or_none(&shown.published_at)),
-        ("last_error", or_none(&listed.last_error)),
-        ("headers", headers),
-        ("exchange", or_none(&shown.exchange)),
-        ("routing_key", or_none(&shown.routing_key)),
-        ("payload", shown.payload_length.map_or("null".into(), |length| format!("{length} bytes"))),
-        ("route", way),
-    ];
-    for (name, value) in
-        lines.into_iter().chain(message.map(|it| ("message", print::one_line(&it.to_string()))))
-    {
+    let further = json!({
+        "created_at": format!("{}{age}", listed.created_at.as_deref().unwrap_or("-")),
+        "headers": headers,
+        "payload": shown.payload_length.map_or("null".into(), |length| format!("{length} bytes")),
+        "route": way,
+        "message": message,
+    });
+    let values = report::merged(columns(&shown), further);
+    for name in LINES.split(' ').chain(message.map(|_| "message")) {
+        let value = values.get(name).filter(|it| !it.is_null());
+        let value = value.map_or("-".into(), |it| print::one_line(it.as_str().unwrap_or(&it.to_string())));
         match unreadable.iter().find(|(column, _)| *column == name) {
             Some((_, reason)) => print::line(format_args!("{name:<16} cannot be read: {reason}")),
             None => print::line(format_args!("{name:<16} {value}")),

@@ -5,16 +5,15 @@ use outboxd::error::Error;
 use outboxd::outbox::{self, Changes, Listed, Outbox, SKIPPABLE};
 use serde_json::Value;
 
-use super::change::{self, Verb};
+use super::change;
 use super::{filter, report};
 use crate::cli::exit::Exit;
-use crate::cli::flags::{examples, settings, switch, valued};
+use crate::cli::flags::{examples, switch, valued};
 use crate::cli::print;
 
 pub(super) fn command() -> Command {
-    let command =
-        settings(Command::new("skip"), &["database_url", "table", "time_zone", "open_timeout", "on_dead"])
-            .about("Mark unfinished events SKIPPED, so that they are never published");
+    let command = filter::command("skip", &["on_dead"])
+        .about("Mark unfinished events SKIPPED, so that they are never published");
     let command = filter::flags_except(command, &["since", "until"])
         .arg(filter::all())
         .arg(
@@ -34,10 +33,10 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     let is_unfiltered = filter.is_empty() && !asked.get_flag("all");
     report::refuse_if(is_unfiltered, "skip: say which events, or --all for every unfinished one")?;
     filter::refuse(&filter, &SKIPPABLE, "such events are finished")?;
-    let verb = Verb { command: "skip", done: "skipped", locked: change::BEING_SENT };
+    let verb = ("skip", "skipped");
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
     let mut skipped =
-        change::perform(outbox, &verb, asked, filter.clone(), |outbox, filter, dry_run, go_on| {
+        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, dry_run, go_on| {
             let reason = filter::one(asked, "reason");
             outbox.skip(&outbox::Skip { filter, head_only, reason, limit, dry_run }, go_on)
         })?;

@@ -32,7 +32,7 @@ pub(crate) struct Checkpoint {
 }
 
 /// One replay's place in the checkpoint table. It writes only while it holds the queue's lock, so a dry run never does.
-pub(crate) struct Store {
+pub(crate) struct CheckpointStore {
     pub(crate) outbox: Outbox,
     key: Values<'static>,
     /// Its open transaction holds no snapshot and no row.
@@ -45,7 +45,7 @@ pub(crate) fn schema_sql(table: &TableName) -> String {
     filled(schema!("0011_replays"), &[("replays", &quoted_replays(table))])
 }
 
-impl Store {
+impl CheckpointStore {
     pub(crate) fn new(outbox: Outbox, vhost: String, queue: String, selection: String) -> Self {
         let key = values![vhost, queue, selection];
         Self { outbox, key, lock: None, renewed: Instant::now(), has_table: false }

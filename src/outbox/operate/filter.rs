@@ -167,15 +167,7 @@ impl Filter {
 
 /// A pattern of event types as a LIKE pattern. Only `*` is special.
 fn like(pattern: &Pattern) -> String {
-    let mut text = String::new();
-    for c in pattern.to_string().chars() {
-        match c {
-            '*' => text.push('%'),
-            '%' | '_' | '\\' => text.extend(['\\', c]),
-            c => text.push(c),
-        }
-    }
-    text
+    pattern.to_string().replace('\\', r"\\").replace('%', r"\%").replace('_', r"\_").replace('*', "%")
 }
 
 #[cfg(test)]

@@ -14,9 +14,11 @@ const EVENT: &str = "event:";
 pub(super) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64>>> {
     let readings: Vec<Vec<Reference>> = names.iter().map(|name| readings(name)).collect();
     let mut rows = rows_of(outbox, &readings.concat())?.into_iter();
-    let found = readings.into_iter().map(|it| it.into_iter().zip(rows.by_ref()).collect());
-    let found: Vec<Vec<(Reference, Vec<i64>)>> = found.collect();
-    names.iter().zip(found).map(|(name, found)| meant(name, found)).collect()
+    names
+        .iter()
+        .zip(readings)
+        .map(|(name, it)| meant(name, it.into_iter().zip(rows.by_ref()).collect()))
+        .collect()
 }
 
 /// The rows of each of these events, the lowest first.

@@ -17,9 +17,6 @@ use crate::row::Row;
 
 const FETCHING: &str = "fetching events to replay";
 
-/// `max_age` does not apply to a replay.
-const AGELESS: &[(&str, &str)] = &[("over_max_age", "false")];
-
 /// The part of the table that a walk covers.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Span {
@@ -59,8 +56,7 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<C
 
 /// Splits rows into runs of at most so many bytes. A larger row goes alone.
 pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
-    let query =
-        Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]).filling(AGELESS).by_index();
+    let query = Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]).by_index();
     let Ok(sized) = query.attempt(outbox)? else {
         return Ok(rows.iter().map(|row| vec![*row]).collect());
     };
@@ -81,7 +77,7 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Re
 
 /// Those of these rows that are still PUBLISHED, in id order.
 pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
-    let query = |ids| Query::new(FETCHING, sql::replay::FETCH, values![ids]).filling(AGELESS);
+    let query = |ids| Query::new(FETCHING, sql::replay::FETCH, values![ids]);
     let unreadable = |outbox: &mut Outbox, row, bad: BadValue| {
         let Some(it) = listed(outbox, &[row])?.pop() else { return Ok(None) };
         // Cut as in `{fetched}`.

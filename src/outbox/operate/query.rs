@@ -19,8 +19,6 @@ pub(super) struct Query {
     parameters: Values<'static>,
     /// Statements that go before it in its transaction.
     setup: Vec<&'static str>,
-    values: &'static [(&'static str, &'static str)],
-    deletes: bool,
 }
 
 /// A row of a result, read by the names of its columns.
@@ -36,12 +34,7 @@ pub(super) struct BadValue {
 impl Query {
     /// `what` says in an error what was being done.
     pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
-        Self { what, text: text.into(), parameters, setup: Vec::new(), values: &[], deletes: false }
-    }
-
-    /// Gives values to placeholders in its shared parts.
-    pub(super) fn filling(self, values: &'static [(&'static str, &'static str)]) -> Self {
-        Self { values, ..self }
+        Self { what, text: text.into(), parameters, setup: Vec::new() }
     }
 
     /// Runs this statement first, in the same transaction.
@@ -62,7 +55,7 @@ impl Query {
 
     /// Makes a row that a constraint or a trigger protects a [`BadValue`].
     pub(super) fn deleting(self) -> Self {
-        Self { deletes: true, ..self.after(sql::operate::CHECK_AT_ONCE) }
+        self.after(sql::operate::CHECK_AT_ONCE)
     }
 
     pub(super) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
@@ -79,8 +72,10 @@ impl Query {
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
         let parameters = self.parameters.or(&claim_values(&outbox.config));
         outbox.with_session(|ready| {
-            let (what, text) = (self.what, ready.statements.with(&self.text, self.values));
-            let (setup, parameters, deletes) = (self.setup.clone(), parameters.clone(), self.deletes);
+            // Only a replay fetches events here, and `max_age` does not apply to it.
+            let (what, text) = (self.what, ready.statements.with(&self.text, &[("over_max_age", "false")]));
+            let deletes = self.setup.contains(&sql::operate::CHECK_AT_ONCE);
+            let (setup, parameters) = (self.setup.clone(), parameters.clone());
             ready.session.within_limits(what, move |client| {
                 setup.iter().try_for_each(|it| client.batch_execute(it))?;
                 match client.rows(&text, parameters) {

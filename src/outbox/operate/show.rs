@@ -1,6 +1,6 @@
 //! Everything about one event, and why it is or is not due. Reads only, but for a lock that is gone at once.
 
-use super::filter::{Reference, Status};
+use super::filter::Reference;
 use super::list::{Listed, text};
 use super::named::rows_of;
 use super::query::{Fields, Query};
@@ -81,8 +81,6 @@ impl Shown {
             headers: self.headers.clone(),
             exchange: self.exchange.clone(),
             routing_key: self.routing_key.clone(),
-            failed: listed.status == Status::Failed.name(),
-            fail_count: u32::try_from(listed.fail_count).unwrap_or(u32::MAX),
             last_error: listed.last_error.clone(),
             ..Event::new(listed.id, listed.event_id.clone(), listed.event_type.clone())
         };

@@ -25,23 +25,15 @@ pub(super) fn read(
 ) -> Result<Option<Database>, Problems> {
     let problem = |source, why: &str| Problems(vec![Problem::new(source, why)]);
     let variable = |name| environment.iter().find(|it| it.0 == name && !it.1.is_empty()).map(|it| &it.1);
-    let (source, url) =
-        match (filter::one::<String>(asked, VARIABLE), variable(VARIABLE), variable(FILE_VARIABLE)) {
-            (Some(url), ..) => {
-                warn_of_password(&url);
-                ("--inbox-url", Secret::new(url))
-            }
-            (None, Some(_), Some(_)) => {
-                return Err(problem(FILE_VARIABLE, "INBOX_URL is set, too; which one is meant?"));
-            }
-            (None, Some(url), None) => {
-                (VARIABLE, url.to_str().map(Secret::new).ok_or_else(|| problem(VARIABLE, "is not UTF-8"))?)
-            }
-            (None, None, Some(path)) => {
-                (FILE_VARIABLE, Secret::from_file(path).map_err(|it| problem(FILE_VARIABLE, &why(&it)))?)
-            }
-            (None, None, None) => return Ok(None),
-        };
+    let flag = filter::one::<String>(asked, VARIABLE).inspect(|url| warn_of_password(url));
+    let (source, url) = match (flag, variable(VARIABLE), variable(FILE_VARIABLE)) {
+        (Some(url), ..) => ("--inbox-url", Ok(Secret::new(url))),
+        (None, Some(_), Some(_)) => (FILE_VARIABLE, Err("INBOX_URL is set, too; which one is meant?".into())),
+        (None, Some(url), None) => (VARIABLE, url.to_str().map(Secret::new).ok_or("is not UTF-8".into())),
+        (None, None, Some(path)) => (FILE_VARIABLE, Secret::from_file(path).map_err(|it| why(&it))),
+        (None, None, None) => return Ok(None),
+    };
+    let url = url.map_err(|why: String| problem(source, &why))?;
     if url.expose().lines().count() != 1 {
         return Err(problem(source, "expected one line with the database's URL"));
     }

@@ -14,6 +14,7 @@ use crate::outbox::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::operate::query::Fields;
 use crate::outbox::sql::{self, Run, values};
 use crate::outbox::{Outbox, describe, row_security};
+use crate::shell;
 
 const WHAT: &str = "reading event_inbox";
 
@@ -100,13 +101,9 @@ impl<'a> InboxReader<'a> {
             client.batch_execute(sql::session::BY_INDEX)?;
             Ok(query(client))
         })?;
-        let other = match self.audit.inbox {
-            Some(_) => "check the inbox's URL",
-            None => "name the consumer's database with --inbox-url",
-        };
-        let init = match self.audit.inbox.is_some() {
-            true => "outboxd init --inbox --database-url INBOX_URL".into(),
-            false => crate::shell::command("init --inbox", None),
+        let (other, init) = match self.audit.inbox {
+            Some(_) => ("check the inbox's URL", "outboxd init --inbox --database-url INBOX_URL".into()),
+            None => ("name the consumer's database with --inbox-url", shell::command("init --inbox", None)),
         };
         let remedy = format!("database {} has no inbox: {other}, or create it with: {init}", self.place);
         answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
