@@ -1,4 +1,4 @@
-//! Durations and long texts, shortened for people. Pure.
+//! Texts for and from people: durations, long texts, quotes. Pure.
 
 use std::time::Duration;
 
@@ -23,6 +23,17 @@ pub(crate) fn cut(text: &str, chars_max: usize) -> String {
         Some(beginning) => format!("{beginning}..."),
         None => text.into(),
     }
+}
+
+/// The text within quotes, in which a quote is doubled, and what follows it. `None` without the closing quote.
+pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
+    let (mut pieces, mut rest) = (Vec::new(), text);
+    while let Some(inside) = rest.strip_prefix(quote) {
+        let (piece, after) = inside.split_once(quote)?;
+        pieces.push(piece);
+        rest = after;
+    }
+    Some((pieces.join(&quote.to_string()), rest))
 }
 
 #[cfg(test)]

@@ -21,10 +21,7 @@ pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
             explain(table, &proposal);
             Exit::Done
         }
-        Err(error) => {
-            print::error(&error);
-            error.kind().into()
-        }
+        Err(error) => print::failure(&error),
     }
 }
 

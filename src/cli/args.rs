@@ -7,77 +7,22 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use outboxd::config::{Group, SETTINGS};
 
-use super::enqueue;
 use super::flags::{all, examples, flag, settings, switch};
-use super::once::{self, Once};
-use super::operate::{self, Operate};
 use super::settings::CONFIG;
-use super::{check, config};
+use super::{check, config, enqueue, once, operate};
 use crate::config::TableName;
 use crate::connection_string::may_be_secret;
 
-/// A command line that was understood.
-#[derive(Debug)]
-pub(crate) struct Args {
-    /// What to do.
-    pub(crate) action: Action,
-    /// How often `-v` was given.
-    pub(crate) verbose: u8,
-    /// What else was given: the flags of settings and `--config`, for `settings.rs`.
-    pub(crate) matches: ArgMatches,
-}
-
-/// What the relay is asked to do.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Action {
-    /// Creates the outbox, or only prints the SQL that would.
-    Init {
-        /// Print instead.
-        print: bool,
-        /// The consumer's inbox, and not the outbox.
-        inbox: bool,
-        /// Also the trigger that tells relays of commits.
-        notify: bool,
-    },
-    /// Prints a configuration for an application's own table.
-    Adopt(TableName),
-    /// Relays until it is told to end.
-    Run,
-    /// Relays what is due and ends.
-    Once(Once),
-    /// Looks at everything that could keep events from being sent.
-    Check {
-        /// As JSON.
-        json: bool,
-    },
-    /// Prints the settings in effect.
-    Config {
-        /// As JSON.
-        json: bool,
-    },
-    /// Appends one event.
-    Enqueue,
-    /// Says what the outbox holds.
-    Status {
-        /// As JSON.
-        json: bool,
-    },
-    /// Works on events by hand.
-    Operate(Operate),
-}
-
-/// Understands a command line, program name first.
+/// The command's name and its arguments, from a line that begins with the program's name.
 ///
 /// # Errors
 /// A usage error, or a request for help or the version: `use_stderr()` of the error tells them apart, and the
 /// exit codes are 64 and 0. Never clap's own `exit()`, whose code is 2.
-pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Args, clap::Error> {
+pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String, ArgMatches), clap::Error> {
     let mut matches = command().try_get_matches_from(line).map_err(without_addresses)?;
-    // `command` requires one of its subcommands, and `action` knows them all.
-    let missing = || command().error(ErrorKind::MissingSubcommand, "a command is required");
-    let (name, matches) = matches.remove_subcommand().ok_or_else(missing)?;
-    let action = action(&name, &matches).ok_or_else(missing)?;
-    Ok(Args { action, verbose: matches.get_count("verbose"), matches })
+    matches
+        .remove_subcommand()
+        .ok_or_else(|| command().error(ErrorKind::MissingSubcommand, "a command is required"))
 }
 
 /// clap quotes the arguments that it does not understand. An address among the arguments may hold a password.
@@ -90,24 +35,6 @@ fn without_addresses(mut error: clap::Error) -> clap::Error {
         error.insert(kind, ContextValue::String("(hidden)".into()));
     }
     error
-}
-
-fn action(name: &str, matches: &ArgMatches) -> Option<Action> {
-    Some(match name {
-        "init" => Action::Init {
-            print: matches.get_flag("print"),
-            inbox: matches.get_flag("inbox"),
-            notify: matches.get_flag("notify"),
-        },
-        "adopt" => Action::Adopt(matches.get_one("source").cloned()?),
-        "run" => Action::Run,
-        "once" => Action::Once(once::read(matches)),
-        "check" => Action::Check { json: matches.get_flag("json") },
-        "config" => Action::Config { json: matches.get_flag("json") },
-        "enqueue" => Action::Enqueue,
-        "status" => Action::Status { json: matches.get_flag("json") },
-        name => Action::Operate(operate::read(name, matches)?),
-    })
 }
 
 /// The whole command line.
@@ -207,12 +134,10 @@ fn status() -> Command {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
-    fn parsed(line: &[&str]) -> Result<Args, clap::Error> {
-        parse(["outboxd"].iter().chain(line).map(OsString::from))
+    fn parsed(line: &[&str]) -> Result<ArgMatches, clap::Error> {
+        parse(["outboxd"].iter().chain(line).map(OsString::from)).map(|(_, matches)| matches)
     }
 
     #[test]
@@ -221,32 +146,9 @@ mod tests {
     }
 
     #[test]
-    fn commands_say_what_to_do() {
-        let cases: [(&[&str], Action); 8] = [
-            (&["init"], Action::Init { print: false, inbox: false, notify: false }),
-            (&["init", "--print", "--notify"], Action::Init { print: true, inbox: false, notify: true }),
-            (&["run"], Action::Run),
-            (&["-v", "once", "--workers", "1"], Action::Once(Once::default())),
-            (&["once", "--dry-run"], Action::Once(Once { dry_run: true, ..Once::default() })),
-            (
-                &["once", "--max-duration", "50s", "--max-events=7", "--json"],
-                Action::Once(Once {
-                    dry_run: false,
-                    max_duration: Some(Duration::from_secs(50)),
-                    max_events: Some(7),
-                    json: true,
-                }),
-            ),
-            (&["check", "--json"], Action::Check { json: true }),
-            (&["status", "--json"], Action::Status { json: true }),
-        ];
-        for (line, expected) in cases {
-            assert_eq!(parsed(line).unwrap().action, expected, "{line:?}");
-        }
-        let standard_input = parsed(&["enqueue", "t", "-"]).unwrap().matches;
-        assert_eq!(standard_input.get_one::<String>("payload").unwrap(), "-");
+    fn verbosity_counts_before_and_after_the_command() {
         for (line, verbose) in [(&["run"][..], 0), (&["run", "-v"], 1), (&["-vv", "run"], 2)] {
-            assert_eq!(parsed(line).unwrap().verbose, verbose, "{line:?}");
+            assert_eq!(parsed(line).unwrap().get_count("verbose"), verbose, "{line:?}");
         }
     }
 
@@ -276,7 +178,7 @@ mod tests {
             assert_eq!(apart, !setting.is_switch(), "{}", setting.name);
         }
         let listen = |line: &[&str]| {
-            let matches = parsed(line).unwrap().matches;
+            let matches = parsed(line).unwrap();
             matches.get_one::<String>("listen").cloned().unwrap_or_default()
         };
         for (line, expected) in [

@@ -1,28 +1,31 @@
 //! `outboxd check`: prints the library's findings as text or JSON.
 
-use clap::{Arg, ArgAction, Command};
+use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
+use super::environment::Environment;
 use super::exit::Exit;
-use super::flags::{all, examples, settings};
+use super::flags::{all, examples, settings, switch};
 use super::print;
-use super::settings::{Checked, exposed, hiding};
-use crate::diagnosis::{self, Report, Routed, Seen};
+use super::settings::{Gathered, exposed_passwords, gather};
+use crate::config::origins;
+use crate::diagnosis::{self, Report, Routed, Seen, Subject};
 use crate::finding::{Finding, State};
 
 /// Its command line.
 pub(super) fn command() -> Command {
     settings(Command::new("check"), &all())
         .about("Check settings, servers, privileges and routes, and suggest fixes; send nothing")
-        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("print JSON"))
+        .arg(switch("json", "print JSON"))
         .after_help(examples("outboxd check", "outboxd check --json --config /etc/outboxd.toml"))
 }
 
 /// Checks and prints. The worst error decides the exit code.
-pub(crate) fn check(checked: Checked, as_json: bool) -> Exit {
-    let mut report = diagnosis::check(&checked.subject);
-    report.findings.splice(0..0, configuration(&checked));
-    if as_json {
+pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
+    let gathered = gather(matches, environment);
+    let mut report = diagnosis::check(&Subject::of(&gathered.input, gathered.is_half_read));
+    report.findings.splice(0..0, [configuration(&gathered), exposed_passwords(matches)].concat());
+    if matches.get_flag("json") {
         print::line(document(&report));
     } else {
         print(&report);
@@ -30,20 +33,17 @@ pub(crate) fn check(checked: Checked, as_json: bool) -> Exit {
     worst(&report.findings)
 }
 
-fn configuration(checked: &Checked) -> Vec<Finding> {
-    let mut findings: Vec<_> = checked.problems.iter().map(|it| it.finding.clone()).collect();
-    if findings.is_empty() {
-        let routes = match checked.routes {
-            0 => String::new(),
-            1 => ", and 1 route".into(),
-            count => format!(", and {count} routes"),
-        };
-        let text = format!("valid; given by {}{routes}", checked.origins.join(", "));
-        findings.push(Finding::ok("configuration", text));
+fn configuration(gathered: &Gathered) -> Vec<Finding> {
+    if let Err(problems) = gathered.finish(gathered.input.for_relay()) {
+        return problems.0.into_iter().map(|it| it.finding).collect();
     }
-    let passwords = checked.exposed.iter();
-    findings.extend(passwords.map(|it| Finding::warning("command_line", exposed(it), hiding(it))));
-    findings
+    let routes = match gathered.input.routes.len() {
+        0 => String::new(),
+        1 => ", and 1 route".into(),
+        count => format!(", and {count} routes"),
+    };
+    let origins = origins(&gathered.input.given).join(", ");
+    vec![Finding::ok("configuration", format!("valid; given by {origins}{routes}"))]
 }
 
 fn print(report: &Report) {

@@ -1,7 +1,6 @@
 //! `outboxd config`: prints the settings in effect and where each comes from. Asks no server and runs no command.
 
-use std::ffi::OsString;
-
+use super::environment::Environment;
 use crate::settings::Input;
 use clap::{ArgMatches, Command};
 use outboxd::config::{InEffect, Problems};
@@ -20,12 +19,8 @@ pub(super) fn command() -> Command {
 }
 
 /// Prints the settings even if some are wrong: that is when their origins are needed.
-pub(super) fn show(
-    matches: &ArgMatches,
-    environment: &[(OsString, OsString)],
-    as_json: bool,
-) -> Result<Exit, Problems> {
-    settings::read(matches, environment.iter().cloned(), |input| {
+pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: bool) -> Result<Exit, Problems> {
+    settings::read(matches, environment, |input| {
         let Input { routes, sources, .. } = input;
         let sources = sources.iter().map(InEffect::source);
         let (settings, keys) = (InEffect::of(input), routes.iter().map(InEffect::route));

@@ -113,10 +113,7 @@ pub(crate) fn enqueue(target: &Target, asked: &ArgMatches) -> Exit {
             print::line(id);
             Exit::Done
         }
-        Err(error) => {
-            print::error(&error);
-            error.kind().into()
-        }
+        Err(error) => print::failure(&error),
     }
 }
 

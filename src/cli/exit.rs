@@ -7,39 +7,29 @@ use outboxd::error::Kind;
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// 0: done, also when nothing was due.
-    Done,
-    /// 64: the command line was not understood.
-    Usage,
-    /// 66: what was asked for is not there.
-    Missing,
-    /// 69: a server cannot be reached, or the broker blocks; or a run was not done within `grace`.
-    Unavailable,
-    /// 70: a bug.
-    Internal,
-    /// 74: done, but what it printed was not written in full.
-    Lost,
-    /// 75: ran, but events were refused, remain due, or were never handled.
-    Incomplete,
-    /// 77: credentials or permissions were refused.
-    Denied,
-    /// 78: configuration or schema, or an event that the table does not take.
-    Configuration,
+    /// Done, also when nothing was due.
+    Done = 0,
+    /// The command line was not understood.
+    Usage = 64,
+    /// What was asked for is not there.
+    Missing = 66,
+    /// A server cannot be reached, or the broker blocks; or a run was not done within `grace`.
+    Unavailable = 69,
+    /// A bug.
+    Internal = 70,
+    /// Done, but what it printed was not written in full.
+    Lost = 74,
+    /// Ran, but events were refused, remain due, or were never handled.
+    Incomplete = 75,
+    /// Credentials or permissions were refused.
+    Denied = 77,
+    /// Configuration or schema, or an event that the table does not take.
+    Configuration = 78,
 }
 
 impl Exit {
     pub(crate) fn code(self) -> u8 {
-        match self {
-            Self::Done => 0,
-            Self::Usage => 64,
-            Self::Missing => 66,
-            Self::Unavailable => 69,
-            Self::Internal => 70,
-            Self::Lost => 74,
-            Self::Incomplete => 75,
-            Self::Denied => 77,
-            Self::Configuration => 78,
-        }
+        self as u8
     }
 }
 

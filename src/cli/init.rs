@@ -15,10 +15,7 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
         Ok(Initialised::Created) => print::line(format_args!("table {table} is created")),
         Ok(Initialised::Completed) => print::line(format_args!("table {table} has what it lacked")),
         Ok(Initialised::Unchanged) => print::line(format_args!("table {table} is complete already")),
-        Err(error) => {
-            print::error(&error);
-            return error.kind().into();
-        }
+        Err(error) => return print::failure(&error),
     }
     match outbox::advice(database) {
         Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
@@ -45,10 +42,7 @@ pub(crate) fn apply_inbox(database: &Database) -> Exit {
             print::line("table event_inbox is there");
             Exit::Done
         }
-        Err(error) => {
-            print::error(&error);
-            error.kind().into()
-        }
+        Err(error) => print::failure(&error),
     }
 }
 

@@ -1,8 +1,6 @@
 //! The settings of the packaged service, for commands that are given none. With them the commands that a log or the
 //! status page suggests work as printed.
 
-use std::fs::File;
-use std::io::ErrorKind;
 use std::path::Path;
 
 use outboxd::config::{Problem, read_text};
@@ -23,21 +21,6 @@ const VARIABLES_MAX: u64 = 64 * 1024;
 pub(super) fn store_of(file: &Path) -> Option<String> {
     let name = file.to_str()?.strip_prefix("/etc/outboxd/")?.strip_suffix(".toml")?;
     Some(if name == "outboxd" { STORE.into() } else { format!("{STORE}{name}.") })
-}
-
-pub(super) enum Access {
-    Absent,
-    Denied,
-    /// Any other fault shows when the file is read.
-    Granted,
-}
-
-pub(super) fn access(path: &Path) -> Access {
-    match File::open(path).map_err(|error| error.kind()) {
-        Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => Access::Absent,
-        Err(ErrorKind::PermissionDenied) => Access::Denied,
-        _ => Access::Granted,
-    }
 }
 
 /// Says that this user may not read the file, and repeats the command with `sudo`.

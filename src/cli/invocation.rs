@@ -1,10 +1,10 @@
 //! Which of this process's flags the commands that it prints must repeat.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Command};
 
+use super::environment::{Environment, variable};
 use crate::config::{SETTINGS, Setting};
 use crate::connection_string::may_be_secret;
 use crate::shell::{Invocation, word};
@@ -12,12 +12,8 @@ use crate::shell::{Invocation, word};
 /// Besides the table and the servers, these change what a command finds or writes.
 const REPEATED: [&str; 2] = ["time_zone", "on_dead"];
 
-pub(super) fn of(
-    program: &Command,
-    matches: &ArgMatches,
-    environment: &[(OsString, OsString)],
-) -> Invocation {
-    let variable = |name: &str| environment.iter().find(|it| it.0 == name && !it.1.is_empty())?.1.to_str();
+pub(super) fn of(program: &Command, matches: &ArgMatches, environment: &Environment) -> Invocation {
+    let variable = |name: &str| variable(environment, name)?.to_str();
     let repeat = |setting: &Setting| {
         let flag = matches.try_get_one::<String>(setting.name).ok().flatten().map(String::as_str);
         // URLs in the environment stay there. A secret becomes a placeholder, so that no other server is used instead.

@@ -5,6 +5,7 @@ mod args;
 mod check;
 mod config;
 mod enqueue;
+mod environment;
 mod exit;
 mod flags;
 mod init;
@@ -24,13 +25,13 @@ mod signals;
 mod status;
 mod systemd;
 
-use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::settings::Input;
 use outboxd::config::{Database, LogFormat, Problems, TableName};
 
-use args::{Action, Args};
+use clap::ArgMatches;
+use environment::Environment;
 use exit::Exit;
 use systemd::Manager;
 
@@ -41,14 +42,11 @@ pub fn command() -> clap::Command {
 
 /// Runs the command that the process's arguments name.
 pub fn main() -> std::process::ExitCode {
-    run(std::env::args_os(), std::env::vars_os()).into()
+    run(&Vec::from_iter(std::env::vars_os())).into()
 }
 
-fn run(
-    arguments: impl IntoIterator<Item = OsString>,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Exit {
-    let args = match args::parse(arguments) {
+fn run(environment: &Environment) -> Exit {
+    let (name, matches) = match args::parse(std::env::args_os()) {
         Ok(args) => args,
         Err(error) => {
             if !error.use_stderr() {
@@ -65,47 +63,45 @@ fn run(
             return Exit::Usage;
         }
     };
-    logging::start(args.verbose);
+    logging::start(matches.get_count("verbose"));
     // The panic hook has logged it. Exit with the code for a bug.
-    let exit = catch_unwind(AssertUnwindSafe(|| perform(&args, environment))).unwrap_or(Exit::Internal);
+    let exit =
+        catch_unwind(AssertUnwindSafe(|| perform(&name, &matches, environment))).unwrap_or(Exit::Internal);
     let exit = print::end(exit);
     logging::flush();
     exit
 }
 
-fn perform(args: &Args, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Exit {
-    let environment: Vec<_> = environment.into_iter().collect();
-    crate::shell::INVOCATION.get_or_init(|| invocation::of(&command(), &args.matches, &environment));
+fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit {
+    crate::shell::INVOCATION.get_or_init(|| invocation::of(&command(), matches, environment));
     // `check` reports exposed passwords as findings.
-    if !matches!(args.action, Action::Check { .. }) {
-        settings::warn_of_passwords(&args.matches);
+    if name != "check" {
+        settings::exposed_passwords(matches).iter().for_each(|it| log::warn!("{it}"));
     }
-    let (matches, variables) = (&args.matches, || environment.iter().cloned());
-    let config = || settings::read(matches, variables(), Input::for_relay);
-    let database = || settings::read(matches, variables(), |input| Database::from_given(&input.given));
-    let table = || settings::read(matches, variables(), |input| TableName::from_given(&input.given));
-    let done = match &args.action {
-        Action::Init { print: true, inbox: true, .. } => Ok(init::print_inbox()),
-        Action::Init { inbox: true, .. } => database().map(|it| init::apply_inbox(&it)),
-        Action::Init { print: true, notify, .. } => table().map(|it| init::print(&it, *notify)),
-        Action::Init { notify, .. } => database().map(|it| init::apply(&it, *notify)),
-        Action::Enqueue => settings::read(matches, variables(), enqueue::Target::from_given)
+    let has = |switch| matches.get_flag(switch);
+    let config = || settings::read(matches, environment, Input::for_relay);
+    let database = || settings::read(matches, environment, |input| Database::from_given(&input.given));
+    let table = || settings::read(matches, environment, |input| TableName::from_given(&input.given));
+    let done = match name {
+        "init" if has("inbox") && has("print") => Ok(init::print_inbox()),
+        "init" if has("inbox") => database().map(|it| init::apply_inbox(&it)),
+        "init" if has("print") => table().map(|it| init::print(&it, has("notify"))),
+        "init" => database().map(|it| init::apply(&it, has("notify"))),
+        "adopt" => {
+            database().map(|it| matches.get_one("source").map_or(Exit::Usage, |of| adopt::adopt(&it, of)))
+        }
+        "enqueue" => settings::read(matches, environment, enqueue::Target::from_given)
             .map(|it| enqueue::enqueue(&it, matches)),
-        Action::Run => config().map(|it| relay::run(it, Manager::of(&environment, std::process::id()))),
-        Action::Once(asked) if asked.dry_run => config().map(|it| preview::preview(&it)),
-        Action::Once(asked) => config().map(|it| once::once(it, asked)),
-        Action::Adopt(table) => database().map(|it| adopt::adopt(&it, table)),
-        Action::Check { json } => Ok(check::check(settings::checked(matches, variables()), *json)),
-        Action::Config { json } => config::show(matches, &environment, *json),
-        Action::Status { json } => config().map(|it| status::status(it, *json)),
-        Action::Operate(asked) => operate::perform(asked, &environment),
+        "run" => config().map(|it| relay::run(it, Manager::of(environment, std::process::id()))),
+        "once" if has("dry-run") => config().map(|it| preview::preview(&it)),
+        "once" => config().map(|it| once::once(it, &once::read(matches))),
+        "check" => Ok(check::check(matches, environment)),
+        "config" => config::show(matches, environment, has("json")),
+        "status" => config().map(|it| status::status(it, has("json"))),
+        _ => operate::perform(name, matches, environment),
     };
-    done.unwrap_or_else(|problems| misconfigured(&problems))
-}
-
-fn misconfigured(problems: &Problems) -> Exit {
-    for problem in &problems.0 {
-        print::error(problem);
-    }
-    Exit::Configuration
+    done.unwrap_or_else(|Problems(problems)| {
+        problems.iter().for_each(print::error);
+        Exit::Configuration
+    })
 }

@@ -19,10 +19,10 @@ use super::exit::Exit;
 use super::flags::{switch, valued};
 use super::monitoring::{self, LastRun};
 use super::operate::merged;
+use super::print;
 use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
-use super::{preview, print};
 use crate::shell;
 use run::Run;
 
@@ -32,8 +32,6 @@ const MAX_EVENTS: &str = "max_events";
 /// How a run is bounded, and how it reports.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Once {
-    /// Only says what it would do.
-    pub(crate) dry_run: bool,
     /// Claims nothing after this time.
     pub(crate) max_duration: Option<Duration>,
     /// Claims no more than so many events.
@@ -46,17 +44,17 @@ pub(crate) struct Once {
 pub(super) fn flags(command: Command) -> Command {
     let time = valued(MAX_DURATION, "max-duration", "TIME").value_parser(duration);
     let events = valued(MAX_EVENTS, "max-events", "N").value_parser(value_parser!(u64).range(1..));
+    let preview = switch("dry-run", "show what would be published, change nothing");
     command
         .arg(time.help("claim nothing once this time is over"))
         .arg(events.help("claim at most N events"))
         .arg(switch("json", "print the summary as JSON"))
-        .arg(preview::flag().conflicts_with_all([MAX_DURATION, MAX_EVENTS, "json"]))
+        .arg(preview.conflicts_with_all([MAX_DURATION, MAX_EVENTS, "json"]))
 }
 
 /// What the flags say.
 pub(super) fn read(matches: &ArgMatches) -> Once {
     Once {
-        dry_run: preview::is_asked_for(matches),
         max_duration: matches.get_one(MAX_DURATION).copied(),
         max_events: matches.get_one(MAX_EVENTS).copied(),
         json: matches.get_flag("json"),

@@ -1,11 +1,9 @@
 //! `outboxd once --dry-run`: what a run would do.
 
 use crate::settings::Settings;
-use clap::{Arg, ArgMatches};
 use outboxd::relay::{Plan, Previewed, preview_with};
 
 use super::exit::Exit;
-use super::flags::switch;
 use super::print;
 use crate::finding::Finding;
 use crate::outbox::Outbox;
@@ -13,26 +11,11 @@ use crate::outbox::Outbox;
 /// Most events that are shown.
 const SHOWN_MAX: usize = 100;
 
-const DRY_RUN: &str = "dry_run";
-
-/// Its flag.
-pub(super) fn flag() -> Arg {
-    switch("dry-run", "say what would be published, change nothing").id(DRY_RUN)
-}
-
-/// Whether it was given.
-pub(super) fn is_asked_for(matches: &ArgMatches) -> bool {
-    matches.get_flag(DRY_RUN)
-}
-
 /// Prints what would be done with the first events that are due.
 pub(crate) fn preview(config: &Settings) -> Exit {
     let (seen, findings) = match preview_with(config, SHOWN_MAX) {
         Ok(seen) => seen,
-        Err(error) => {
-            print::error(&error);
-            return error.kind().into();
-        }
+        Err(error) => return print::failure(&error),
     };
     Outbox::with(config).findings().iter().flatten().for_each(Finding::log);
     seen.events.iter().for_each(|it| print::line(print::one_line(&sentence(it))));

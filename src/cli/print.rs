@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 
 use super::exit::Exit;
 use super::logging;
+use crate::error::Error;
 
 pub(crate) use logging::one_line;
 
@@ -32,6 +33,12 @@ pub(crate) fn end(exit: Exit) -> Exit {
     let Some(reason) = LOST.get() else { return exit };
     error(format_args!("standard output could not be written in full: {reason}"));
     if exit == Exit::Done { Exit::Lost } else { exit }
+}
+
+/// Prints the error that ends a command, and returns its exit code.
+pub(crate) fn failure(cause: &Error) -> Exit {
+    error(cause);
+    cause.kind().into()
 }
 
 /// Prints an error as one line, after the log lines that are waiting. With a JSON log it is a log line.

@@ -1,91 +1,51 @@
 //! Secrets in files: those that a variable names (`DATABASE_URL_FILE`), and systemd's credentials. Reads only the ones
 //! that the command uses, and does not check them.
 
-use std::ffi::OsString;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::ArgMatches;
 use outboxd::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
+use super::environment::{Environment, variable};
 use crate::connection_string::may_be_secret;
 
 /// Where systemd puts a service's credentials.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
-/// Where secrets may be found, by the environment.
-#[derive(Default)]
-pub(super) struct Secrets {
-    files: Vec<(&'static Setting, PathBuf)>,
-    credentials: Option<PathBuf>,
+/// Reads the files that variables name, then the credentials of the URLs that are still lacking. Returns the problems.
+pub(super) fn add(matches: &ArgMatches, environment: &Environment, given: &mut Vec<Given>) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it)) {
+        let (name, direct) = (setting.file_variable(), setting.variable());
+        let Some(path) = variable(environment, &name).map(Path::new) else { continue };
+        if variable(environment, &direct).is_some() {
+            problems.push(Problem::new(&name, format!("{direct} is set, too; which one is meant?")));
+            continue;
+        }
+        match read(path, &name, Origin::VariableFile) {
+            Ok(entries) => given.extend(entries),
+            Err(error) => problems.push(Problem::new(format!("{name} {}", shown(path)), why(&error))),
+        }
+    }
+    let Some(folder) = variable(environment, CREDENTIALS_VARIABLE).map(Path::new) else { return problems };
+    for Setting { name, .. } in lacking(matches, given) {
+        match read(&folder.join(name), name, Origin::Credential) {
+            Ok(entries) => given.extend(entries),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => problems.push(Problem::new(format!("the credential {name}"), why(&error))),
+        }
+    }
+    problems
 }
 
-impl Secrets {
-    /// Keeps the variable and returns true if it says where secrets are. An empty one counts as not set.
-    pub(super) fn take(&mut self, name: &str, value: &OsString) -> bool {
-        if name == CREDENTIALS_VARIABLE {
-            self.credentials = (!value.is_empty()).then(|| value.into());
-            return true;
-        }
-        let Some(setting) = SETTINGS.iter().find(|it| it.is_url() && it.file_variable() == name) else {
-            return false;
-        };
-        if !value.is_empty() {
-            self.files.push((setting, value.into()));
-        }
-        true
-    }
-
-    /// Reads the files that variables name.
-    pub(super) fn add_files(
-        &self,
-        matches: &ArgMatches,
-        given: &mut Vec<Given>,
-        problems: &mut Vec<Problem>,
-    ) {
-        for (setting, path) in self.files.iter().filter(|(setting, _)| uses(matches, setting)) {
-            let name = setting.file_variable();
-            let variable = setting.variable();
-            if given
-                .iter()
-                .any(|it| it.origin == Origin::Environment && it.name == variable && !it.value.is_empty())
-            {
-                problems.push(Problem::new(&name, format!("{variable} is set, too; which one is meant?")));
-                continue;
-            }
-            match read(path, &name, Origin::VariableFile) {
-                Ok(entries) => given.extend(entries),
-                Err(error) => problems.push(Problem::new(format!("{name} {}", shown(path)), why(&error))),
-            }
-        }
-    }
-
-    /// Reads the credentials of those settings that nobody else has given.
-    pub(super) fn add_credentials(
-        &self,
-        matches: &ArgMatches,
-        given: &mut Vec<Given>,
-        problems: &mut Vec<Problem>,
-    ) {
-        let Some(folder) = &self.credentials else { return };
-        for setting in lacking(matches, given) {
-            match read(&folder.join(setting.name), setting.name, Origin::Credential) {
-                Ok(entries) => given.extend(entries),
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => {
-                    problems.push(Problem::new(format!("the credential {}", setting.name), why(&error)));
-                }
-            }
-        }
-    }
-
-    /// Whether any URL is given, in any way, even one that the command does not use.
-    pub(super) fn has_url(&self, given: &[Given]) -> bool {
-        let is_credential =
-            |it: &Setting| self.credentials.as_ref().is_some_and(|folder| folder.join(it.name).exists());
-        !self.files.is_empty()
-            || SETTINGS.iter().any(|it| it.is_url() && (is_given(it, given) || is_credential(it)))
-    }
+/// Whether any URL is given, in any way, even one that the command does not use.
+pub(super) fn has_url(environment: &Environment, given: &[Given]) -> bool {
+    let folder = variable(environment, CREDENTIALS_VARIABLE).map(Path::new);
+    SETTINGS.iter().filter(|it| it.is_url()).any(|it| {
+        let is_credential = folder.is_some_and(|folder| folder.join(it.name).exists());
+        is_credential || is_given(it, given) || variable(environment, &it.file_variable()).is_some()
+    })
 }
 
 /// The URLs that the command uses and nobody has given.

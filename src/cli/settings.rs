@@ -1,20 +1,22 @@
 //! Collects the given values from flags, environment and files. The library decides which win and whether they are valid.
 
-use std::ffi::OsString;
+use std::fs::File;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 use outboxd::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
-    is_libpq_variable, origins, read_text,
+    is_libpq_variable, read_text,
 };
 
-use super::installed::{self, Access};
+use super::environment::{Environment, variable};
+use super::installed;
 use super::logging;
-use super::secrets::{self, Secrets, why};
+use super::secrets::{self, why};
 use crate::connection_string::may_be_secret;
-use crate::diagnosis::Subject;
-use crate::settings::{Input, Settings};
+use crate::finding::Finding;
+use crate::settings::Input;
 
 /// Collects the given values, and has `build` read them.
 ///
@@ -22,7 +24,7 @@ use crate::settings::{Input, Settings};
 /// All problems of all sources at once.
 pub(crate) fn read<T>(
     matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
+    environment: &Environment,
     build: impl FnOnce(&Input) -> Result<T, Problems>,
 ) -> Result<T, Problems> {
     let gathered = gather(matches, environment);
@@ -30,87 +32,60 @@ pub(crate) fn read<T>(
 }
 
 /// The log's format by the environment alone, for a command line that is not understood.
-pub(crate) fn log_format(environment: impl IntoIterator<Item = (OsString, OsString)>) -> LogFormat {
+pub(crate) fn log_format(environment: &Environment) -> LogFormat {
     let mut gathered = Gathered::default();
     gathered.add_environment(environment);
     LogFormat::from_given(&gathered.input.given)
 }
 
-/// What `check` looks at.
-pub(crate) struct Checked {
-    /// As much of the configuration as is right.
-    pub(crate) subject: Subject,
-    /// What is wrong with it.
-    pub(crate) problems: Vec<Problem>,
-    /// Where the values come from that are not defaults.
-    pub(crate) origins: Vec<String>,
-    /// The flags that hold a password.
-    pub(crate) exposed: Vec<&'static Setting>,
-    /// How many routes there are.
-    pub(crate) routes: usize,
+/// The settings that are given as flags.
+fn flags(matches: &ArgMatches) -> Vec<Given> {
+    let given = |setting: &Setting| {
+        // An error means that this command has no such flag.
+        let value = matches.try_get_one::<String>(setting.name).ok()??.clone();
+        Some(Given { name: setting.flag(), value, origin: Origin::Flag })
+    };
+    SETTINGS.iter().filter_map(given).collect()
 }
 
-/// The configuration for `check`, which goes on with the valid parts.
-pub(crate) fn checked(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Checked {
-    let gathered = gather(matches, environment);
-    let Input { given, routes, .. } = &gathered.input;
-    Checked {
-        subject: Subject::of(&gathered.input, gathered.is_half_read),
-        problems: gathered.finish(gathered.input.for_relay()).err().map_or_else(Vec::new, |it| it.0),
-        origins: origins(given),
-        exposed: exposed_flags(given),
-        routes: routes.len(),
-    }
+/// A warning for each flag that holds a password.
+pub(super) fn exposed_passwords(matches: &ArgMatches) -> Vec<Finding> {
+    let warning = |it: &Setting| {
+        let text = format!("{} holds a password, which everyone on this machine can see (ps)", it.flag());
+        let (direct, file) = (it.variable(), it.file_variable());
+        Finding::warning(
+            "command_line",
+            text,
+            format!("give it as {direct}, {file}, or in the configuration file"),
+        )
+    };
+    exposed_flags(&flags(matches)).into_iter().map(warning).collect()
 }
 
-/// Warns of passwords that everyone on the machine can see.
-pub(crate) fn warn_of_passwords(matches: &ArgMatches) {
-    let mut gathered = Gathered::default();
-    gathered.add_flags(matches);
-    for setting in exposed_flags(&gathered.input.given) {
-        log::warn!("{}: {}", exposed(setting), hiding(setting));
-    }
-}
-
-/// What is wrong with a password on the command line.
-pub(crate) fn exposed(setting: &Setting) -> String {
-    format!("{} holds a password, which everyone on this machine can see (ps)", setting.flag())
-}
-
-/// Where to put the password instead.
-pub(crate) fn hiding(setting: &Setting) -> String {
-    format!("give it as {}, {}, or in the configuration file", setting.variable(), setting.file_variable())
-}
-
+/// All that was given, not checked yet.
 #[derive(Default)]
-struct Gathered {
-    input: Input,
+pub(super) struct Gathered {
+    pub(super) input: Input,
     problems: Vec<Problem>,
     /// Whether a source could not be read.
-    is_half_read: bool,
-    secrets: Secrets,
-    /// libpq's variables that are set and not supported.
-    ignored: Vec<String>,
-    /// Whether any of libpq's variables is set.
-    has_libpq_variable: bool,
+    pub(super) is_half_read: bool,
     /// The service's files that were read.
     installed: Vec<String>,
     /// One of them that this user may not read.
     denied: Option<Problem>,
 }
 
-fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString, OsString)>) -> Gathered {
+pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathered {
     let mut gathered = Gathered::default();
-    gathered.add_flags(matches);
-    let variable = gathered.add_environment(environment);
+    gathered.input.given = flags(matches);
+    gathered.add_environment(environment);
+    let names = || environment.iter().filter(|it| !it.1.is_empty()).filter_map(|it| it.0.to_str());
+    let variable = variable(environment, FILE_VARIABLE).map(PathBuf::from);
     let flag = matches.get_one::<PathBuf>(CONFIG);
     let file = flag.map(|it| ("--config", it)).or(variable.as_ref().map(|it| (FILE_VARIABLE, it)));
     let names_no_server = gathered.problems.is_empty()
-        && !gathered.has_libpq_variable
-        && !gathered.secrets.has_url(&gathered.input.given);
+        && !names().any(|it| is_libpq_variable(it) || is_ignored_variable(it))
+        && !secrets::has_url(environment, &gathered.input.given);
     if let Some((given_as, path)) = file {
         gathered.add_file(given_as, path);
         if let Some(store) = installed::store_of(path).filter(|_| names_no_server) {
@@ -120,9 +95,7 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
         gathered.add_file("the service's file", Path::new(installed::FILE));
         gathered.add_store(matches, installed::STORE);
     }
-    let Gathered { secrets, input: Input { given, .. }, problems, .. } = &mut gathered;
-    secrets.add_files(matches, given, problems);
-    secrets.add_credentials(matches, given, problems);
+    gathered.problems.extend(secrets::add(matches, environment, &mut gathered.input.given));
     // Only now is the log's format known.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     if !gathered.installed.is_empty() {
@@ -131,7 +104,7 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
     if !gathered.installed.is_empty() && file.is_none() {
         installed::warn_of_variables(is_ours);
     }
-    for name in &gathered.ignored {
+    for name in names().filter(|it| is_ignored_variable(it)) {
         log::warn!(variable = name; "{name} is set, and outboxd does not look at it: put the connection settings into DATABASE_URL");
     }
     gathered
@@ -139,7 +112,7 @@ fn gather(matches: &ArgMatches, environment: impl IntoIterator<Item = (OsString,
 
 impl Gathered {
     /// Reports sources that could not be read first. Missing values are then not reported: they may be in those sources.
-    fn finish<T>(&self, result: Result<T, Problems>) -> Result<T, Problems> {
+    pub(super) fn finish<T>(&self, result: Result<T, Problems>) -> Result<T, Problems> {
         // A command that needs no server, such as `init --print`, works without the service's files.
         let lacks = result.as_ref().is_err_and(|it| it.0.iter().any(Problem::is_missing));
         let denied = self.denied.as_ref().filter(|_| lacks);
@@ -169,72 +142,41 @@ impl Gathered {
 
     /// Whether one of the service's files is there and open to this user. Notes it as read, or as denied.
     fn may_read(&mut self, path: &str) -> bool {
-        let access = installed::access(Path::new(path));
-        match access {
-            Access::Granted => self.installed.push(path.into()),
-            Access::Denied if self.denied.is_none() => self.denied = Some(installed::denied(Path::new(path))),
-            Access::Denied | Access::Absent => {}
-        }
-        matches!(access, Access::Granted)
-    }
-
-    fn add_flags(&mut self, matches: &ArgMatches) {
-        for setting in SETTINGS {
-            // An error means that this command has no such flag.
-            if let Ok(Some(value)) = matches.try_get_one::<String>(setting.name) {
-                self.input.given.push(Given {
-                    name: setting.flag(),
-                    value: value.clone(),
-                    origin: Origin::Flag,
-                });
+        match File::open(path).map_err(|error| error.kind()) {
+            Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => false,
+            Err(ErrorKind::PermissionDenied) => {
+                self.denied.get_or_insert_with(|| installed::denied(Path::new(path)));
+                false
+            }
+            // Any other fault shows when the file is read.
+            _ => {
+                self.installed.push(path.into());
+                true
             }
         }
     }
 
-    /// Adds the settings' variables and gives back the path of the configuration file, if the environment has
-    /// one.
-    fn add_environment(
-        &mut self,
-        variables: impl IntoIterator<Item = (OsString, OsString)>,
-    ) -> Option<PathBuf> {
-        let (mut file, mut home, mut passfile) = (None, None, false);
-        for (name, value) in variables {
-            let name = name.to_string_lossy();
-            if is_ignored_variable(&name) && !value.is_empty() {
-                self.ignored.push(name.clone().into());
-            }
-            self.has_libpq_variable |=
-                (is_libpq_variable(&name) || is_ignored_variable(&name)) && !value.is_empty();
-            passfile |= name == PASSWORD_FILE_VARIABLE && !value.is_empty();
-            if self.secrets.take(&name, &value) {
-            } else if name == "HOME" {
-                home = (!value.is_empty()).then(|| PathBuf::from(value));
-            } else if name == FILE_VARIABLE {
-                // An empty variable is how a unit file or a container unsets one.
-                file = (!value.is_empty()).then(|| value.into());
-            } else if is_ours(&name) {
-                match value.into_string() {
-                    Ok(value) => {
-                        self.input.given.push(Given {
-                            name: name.into(),
-                            value,
-                            origin: Origin::Environment,
-                        });
-                    }
-                    Err(_) => {
-                        self.is_half_read = true;
-                        self.problems.push(Problem::new(name.escape_debug(), "is not UTF-8"));
-                    }
+    /// Adds the variables that hold a value, as opposed to the path of a file.
+    fn add_environment(&mut self, environment: &Environment) {
+        let origin = || Origin::Environment;
+        for (name, value) in environment {
+            let name = name.to_string_lossy().into_owned();
+            let is_path = SETTINGS.iter().any(|it| it.is_url() && it.file_variable() == name);
+            match value.to_str() {
+                _ if is_path || name == FILE_VARIABLE || !is_ours(&name) => {}
+                Some(value) => self.input.given.push(Given { name, value: value.into(), origin: origin() }),
+                None => {
+                    self.is_half_read = true;
+                    self.problems.push(Problem::new(name.escape_debug(), "is not UTF-8"));
                 }
             }
         }
         // As psql has it: the file is read if it is there.
-        let default = home.and_then(|home| home.join(".pgpass").into_os_string().into_string().ok());
-        if let Some(value) = default.filter(|_| !passfile) {
-            let name = PASSWORD_FILE_VARIABLE.into();
-            self.input.given.push(Given { name, value, origin: Origin::Environment });
+        let home = variable(environment, "HOME").and_then(|it| it.to_str());
+        if let (Some(home), None) = (home, variable(environment, PASSWORD_FILE_VARIABLE)) {
+            let value = Path::new(home).join(".pgpass").display().to_string();
+            self.input.given.push(Given { name: PASSWORD_FILE_VARIABLE.into(), value, origin: origin() });
         }
-        file
     }
 
     fn add_file(&mut self, given_as: &str, path: &Path) {
@@ -273,25 +215,27 @@ const FILE_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsString;
     use std::fs;
     use std::os::unix::ffi::OsStringExt;
 
     use super::*;
     use crate::cli::args;
+    use crate::settings::Settings;
     use outboxd::config::{Database, TableName};
 
     fn database(
         matches: &ArgMatches,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Database, Problems> {
-        read(matches, variables, |input| Database::from_given(&input.given))
+        read(matches, &Vec::from_iter(variables), |input| Database::from_given(&input.given))
     }
 
     fn config(
         matches: &ArgMatches,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Settings, Problems> {
-        read(matches, variables, Input::for_relay)
+        read(matches, &Vec::from_iter(variables), Input::for_relay)
     }
 
     /// A file in the system's folder for temporary ones, removed at the end of the test.
@@ -316,7 +260,7 @@ mod tests {
     }
 
     fn matches(line: &[&str]) -> ArgMatches {
-        args::parse(["outboxd"].iter().chain(line).map(OsString::from)).unwrap().matches
+        args::parse(["outboxd"].iter().chain(line).map(OsString::from)).unwrap().1
     }
 
     fn environment(variables: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
@@ -402,7 +346,8 @@ mod tests {
         assert_eq!(unread.0.len(), 1, "{unread}");
         let missing = database(&matches(&["init"]), none()).unwrap_err();
         assert!(missing.0.iter().all(Problem::is_missing));
-        let table = read(&matches(&["init", "--print"]), none(), |input| TableName::from_given(&input.given));
+        let table =
+            read(&matches(&["init", "--print"]), &none(), |input| TableName::from_given(&input.given));
         assert_eq!(table.unwrap().name, "event_outbox");
     }
 

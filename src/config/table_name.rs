@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::text::unquoted;
+
 /// The name of a table, perhaps with its schema. Each part is the name itself: case is kept, nothing is
 /// quoted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +37,7 @@ impl TableName {
 /// The first part of a name, and what follows it.
 fn name_part(text: &str) -> Option<(String, &str)> {
     let (part, rest) = match text.strip_prefix('"') {
-        Some(quoted) => quoted_part(quoted)?,
+        Some(_) => unquoted(text, '"')?,
         None => {
             let (part, rest) = text.split_at_checked(text.find('.').unwrap_or(text.len()))?;
             (part.to_owned(), rest)
@@ -45,23 +47,6 @@ fn name_part(text: &str) -> Option<(String, &str)> {
     // A quote in an unquoted part is a mistyped quoted one.
     let valid = valid && (text.starts_with('"') || !part.contains('"'));
     valid.then_some((part, rest))
-}
-
-/// A part up to its closing quote, and what follows it; `text` begins after the opening one.
-fn quoted_part(text: &str) -> Option<(String, &str)> {
-    let mut part = String::new();
-    let mut rest = text;
-    loop {
-        let (before, after) = rest.split_once('"')?;
-        part.push_str(before);
-        match after.strip_prefix('"') {
-            Some(after) => {
-                part.push('"');
-                rest = after;
-            }
-            None => return Some((part, after)),
-        }
-    }
 }
 
 impl fmt::Display for TableName {

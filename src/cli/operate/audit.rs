@@ -3,7 +3,6 @@
 mod inbox_url;
 mod metrics;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -15,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::filter;
 use super::report::{events, fields, merged};
+use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, valued};
 use crate::cli::print::{self, one_line};
@@ -57,10 +57,7 @@ pub(super) fn command() -> Command {
         ))
 }
 
-pub(super) fn audit(
-    asked: &ArgMatches,
-    environment: &[(OsString, OsString)],
-) -> std::result::Result<Exit, Problems> {
+pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::result::Result<Exit, Problems> {
     let mut audit = Audit::new(filter::one::<String>(asked, "consumer").unwrap_or_default());
     audit.filter = filter::read(asked);
     if let Err(error) = filter::refuse_times(&audit.filter) {
@@ -69,7 +66,7 @@ pub(super) fn audit(
     audit.routing_keys = filter::many(asked, ROUTING_KEY);
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
     (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
-    let operator = crate::cli::settings::read(asked, environment.iter().cloned(), Input::for_operator);
+    let operator = crate::cli::settings::read(asked, environment, Input::for_operator);
     let result = operator.and_then(|config| {
         audit.inbox = inbox_url::read(asked, environment, &config.database)?;
         Ok(list_missing(&mut Outbox::with(&config), &audit, asked.get_flag("json")))

@@ -11,8 +11,7 @@ mod retry;
 mod show;
 mod skip;
 
-use std::ffi::OsString;
-
+use crate::cli::environment::Environment;
 use crate::settings::Input;
 use clap::{ArgMatches, Command};
 use outboxd::config::Problems;
@@ -23,13 +22,6 @@ use super::exit::Exit;
 use super::{print, settings};
 
 pub(super) use report::merged;
-
-/// One of the commands, with what it was given.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Operate {
-    name: String,
-    asked: ArgMatches,
-}
 
 /// Their command lines.
 pub(super) fn commands() -> [Command; 7] {
@@ -44,25 +36,16 @@ pub(super) fn commands() -> [Command; 7] {
     ]
 }
 
-/// Reads one of them; none when `name` is another command.
-pub(super) fn read(name: &str, matches: &ArgMatches) -> Option<Operate> {
-    let is_ours = commands().iter().any(|it| it.get_name() == name);
-    is_ours.then(|| Operate { name: name.into(), asked: matches.clone() })
-}
-
 /// Runs the command, and prints its result or its error.
-pub(super) fn perform(
-    Operate { name, asked }: &Operate,
-    environment: &[(OsString, OsString)],
-) -> Result<Exit, Problems> {
-    match name.as_str() {
+pub(super) fn perform(name: &str, asked: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
+    match name {
         "audit" => return audit::audit(asked, environment),
         "replay" => return replay::replay(asked, environment),
         _ => {}
     }
-    let config = settings::read(asked, environment.iter().cloned(), Input::for_operator)?;
+    let config = settings::read(asked, environment, Input::for_operator)?;
     let outbox = &mut Outbox::with(&config);
-    let result = match name.as_str() {
+    let result = match name {
         "show" => show::show(outbox, &config.routing, asked),
         "retry" => retry::retry(outbox, asked),
         "skip" => skip::skip(outbox, asked),

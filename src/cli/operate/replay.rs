@@ -5,7 +5,6 @@ mod ids;
 mod input;
 mod lines;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Command, value_parser};
@@ -17,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::filter;
 use super::report::{self, events, fields};
+use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
@@ -47,14 +47,13 @@ pub(super) fn command() -> Command {
         ))
 }
 
-pub(super) fn replay(asked: &ArgMatches, environment: &[(OsString, OsString)]) -> Result<Exit, Problems> {
-    let variables = environment.iter().cloned();
+pub(super) fn replay(asked: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
     let Some(queue) = filter::one::<String>(asked, "to") else {
-        let table = settings::read(asked, variables, |input| TableName::from_given(&input.given))?;
+        let table = settings::read(asked, environment, |input| TableName::from_given(&input.given))?;
         print::line(replay::schema_sql(&table).trim_end());
         return Ok(Exit::Done);
     };
-    let config = settings::read(asked, variables, Input::for_relay)?;
+    let config = settings::read(asked, environment, Input::for_relay)?;
     let mut replay = Replay::to(queue);
     replay.filter = filter::read(asked);
     replay.rate = filter::one(asked, "rate");

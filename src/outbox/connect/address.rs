@@ -22,14 +22,9 @@ use super::passfile::{self, PasswordKey};
 use super::target::Target;
 use super::tls::{Mode, Tls};
 
-/// How the session appears in `pg_stat_activity`, unless the URL says otherwise.
-const APPLICATION_NAME: &str = "outboxd";
-
-/// A vanished server is noticed by these: keepalives while we wait for an answer, the user timeout while we send.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-const KEEPALIVE_RETRIES: u32 = 3;
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(10);
+/// These apply unless the URL says otherwise; times are in seconds. A vanished server is noticed by keepalives while we
+/// wait for an answer, and by the user timeout while we send.
+const DEFAULTS: &str = "application_name=outboxd keepalives_idle=10 keepalives_interval=5 keepalives_retries=3 tcp_user_timeout=10";
 
 const PORT: u16 = 5432;
 
@@ -144,29 +139,10 @@ impl Address {
             return Err("load_balance_hosts: hosts are tried in their order; expected disable".into());
         }
         let target = Target::parse(parameters.remove("target_session_attrs").as_deref(), places.len())?;
-        if let Some(count) = parameters.remove("keepalives_count") {
-            parameters.insert("keepalives_retries", count);
-        }
         let mut options = postgres::Config::from_str(&text(&parameters)).map_err(|error| {
             // The source names the parameter, and never its value.
             error.source().map_or_else(|| FORM.into(), ToString::to_string)
         })?;
-        let given = |name: &str| parameters.contains_key(name);
-        if !given("application_name") {
-            options.application_name(APPLICATION_NAME);
-        }
-        if !given("tcp_user_timeout") {
-            options.tcp_user_timeout(TCP_USER_TIMEOUT);
-        }
-        if !given("keepalives_idle") {
-            options.keepalives_idle(KEEPALIVE_IDLE);
-        }
-        if !given("keepalives_interval") {
-            options.keepalives_interval(KEEPALIVE_INTERVAL);
-        }
-        if !given("keepalives_retries") {
-            options.keepalives_retries(KEEPALIVE_RETRIES);
-        }
         options.ssl_mode(match tls.mode {
             Mode::Disable => SslMode::Disable,
             Mode::Prefer => SslMode::Prefer,
@@ -345,12 +321,12 @@ fn places(parameters: &mut Parameters) -> std::result::Result<Vec<Place>, String
         .collect()
 }
 
-/// The parameters as the crate reads them.
+/// The parameters as the crate reads them: a later one replaces an earlier one.
 fn text(parameters: &Parameters) -> String {
     let pair = |(name, value): (&&str, &String)| {
         format!("{name}='{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
     };
-    parameters.iter().map(pair).collect::<Vec<_>>().join(" ")
+    [DEFAULTS.into()].into_iter().chain(parameters.iter().map(pair)).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ const KEYWORDS: &str = "host|server hostaddr port dbname|database|db user|userna
     passfile connect_timeout|timeout|login_timeout application_name options sslmode sslrootcert|root_certificate \
     sslcert|ssl_certificate sslkey sslsni sslnegotiation channel_binding load_balance_hosts tcp_user_timeout \
     target_session_attrs|target_session_attributes|target_server_type keepalives keepalives_idle \
-    keepalives_interval keepalives_count keepalives_retries ssl search_path|current_schema";
+    keepalives_interval keepalives_retries|keepalives_count ssl search_path|current_schema";
 
 /// These tune the application's own driver or pool. None decides on server, schema, login or TLS.
 const IGNORED: &str = "charset client_encoding encoding server_version fallback_application_name \

@@ -6,6 +6,7 @@ use percent_encoding::percent_decode_str;
 
 use super::keywords::{self, Parameters, keyword};
 use crate::connection_string::{has_login, has_stray_password, is_among, names_password};
+use crate::text::unquoted;
 
 /// The form that errors show.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
@@ -166,13 +167,7 @@ fn semicolon_value(text: &str) -> Result<(String, &str), String> {
         let (value, after) = text.split_once(';').unwrap_or((text, ""));
         return Ok((value.trim_end().into(), after));
     };
-    let (mut pieces, mut rest) = (Vec::new(), text);
-    while let Some(inside) = rest.strip_prefix(quote) {
-        let (piece, after) = inside.split_once(quote).ok_or("has a value without its closing quote")?;
-        pieces.push(piece);
-        rest = after;
-    }
-    Ok((pieces.join(&quote.to_string()), rest))
+    unquoted(text, quote).ok_or_else(|| "has a value without its closing quote".into())
 }
 
 /// A value up to a space or in single quotes, and what follows it. A backslash escapes the next character.

@@ -79,7 +79,8 @@ mod tests {
             let what = if after % 2 == 0 { "refused" } else { "denied" };
             assert_eq!(words(what, after), format!("outage continues error={what}"));
         }
-        let told = (0..1000).filter(|n| !words(&format!("{n} of them"), 1000).starts_with("still"));
+        let told =
+            (0..1000).filter(|n| !words(&format!("{n} of them"), 1000).starts_with("outage continues"));
         assert_eq!(told.count(), REASONS_MAX - 2);
         let end = report.ended(&error("denied"), SECOND * 1000).map(|line| line.to_string());
         assert_eq!(end.as_deref(), Some("the broker is usable again after an outage lasted=\"16m 40s\""));
@@ -90,7 +91,11 @@ mod tests {
         let (mut report, start) = (OutageLog::default(), Instant::now());
         let mut told = Vec::new();
         for second in 0..180 {
-            if !report.met(&error("refused"), start + SECOND * second).to_string().starts_with("still") {
+            if !report
+                .met(&error("refused"), start + SECOND * second)
+                .to_string()
+                .starts_with("outage continues")
+            {
                 told.push(second);
             }
             assert_eq!(report.ended(&error("refused"), SECOND).is_some(), told.last() == Some(&second));
@@ -98,7 +103,7 @@ mod tests {
         assert_eq!(told, [0, 60, 120]);
         // One that stays away is told when the minute is over, and so is its end.
         let mut late = |second| report.met(&error("refused"), start + SECOND * second).to_string();
-        assert!(late(179).starts_with("still") && late(180).starts_with(BEGAN));
+        assert!(late(179).starts_with("outage continues") && late(180).starts_with(BEGAN));
         assert!(report.ended(&error("refused"), SECOND * 9).is_some());
     }
 }

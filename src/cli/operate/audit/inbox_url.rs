@@ -1,11 +1,10 @@
 //! Where the inbox is: a flag, a variable or a file. It is no setting, because each consumer has its own.
 
-use std::ffi::OsString;
-
 use clap::{Arg, ArgMatches};
 use outboxd::config::{Database, Given, Origin, Problem, Problems, Secret, exposed_flags};
 use outboxd::outbox::check_url;
 
+use crate::cli::environment::{Environment, variable};
 use crate::cli::flags::valued;
 use crate::cli::operate::filter;
 use crate::cli::secrets::why;
@@ -20,11 +19,11 @@ pub(super) fn flag() -> Arg {
 /// The inbox's database, if one is named. No problem repeats the URL.
 pub(super) fn read(
     asked: &ArgMatches,
-    environment: &[(OsString, OsString)],
+    environment: &Environment,
     outbox: &Database,
 ) -> Result<Option<Database>, Problems> {
     let problem = |source, why: &str| Problems(vec![Problem::new(source, why)]);
-    let variable = |name| environment.iter().find(|it| it.0 == name && !it.1.is_empty()).map(|it| &it.1);
+    let variable = |name| variable(environment, name);
     let flag = filter::one::<String>(asked, VARIABLE).inspect(|url| warn_of_password(url));
     let (source, url) = match (flag, variable(VARIABLE), variable(FILE_VARIABLE)) {
         (Some(url), ..) => ("--inbox-url", Ok(Secret::new(url))),
