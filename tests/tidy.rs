@@ -201,7 +201,7 @@ fn every_link_of_the_documentation_leads_somewhere() {
         for target in targets.filter(|target| !target.contains("://")) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
             let path = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
-            let there = fs::read_to_string(path).unwrap_or_default();
+            let there = String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
             let mut headings = there.lines().filter(|line| line.starts_with('#')).map(anchor_of);
             if there.is_empty() || !(anchor.is_empty() || headings.any(|heading| heading == anchor)) {
                 lost.push(format!("{}: {target}", page.display()));
