@@ -18,7 +18,6 @@ use crate::row::Row;
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
 pub use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
-pub(crate) use properties::Property;
 
 /// The `app_id` of every message.
 pub const APP_ID: &str = "outboxd";

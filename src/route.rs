@@ -84,21 +84,9 @@ impl Pattern {
     /// Whether `event_type` is one that the pattern names. Case matters.
     pub fn matches(&self, event_type: &str) -> bool {
         let mut parts = self.0.split('*');
-        // `split` yields at least one part, so `head` is what stands before the first `*`.
-        let head = parts.next().unwrap_or_default();
-        let Some(mut rest) = event_type.strip_prefix(head) else {
-            return false;
-        };
-        let Some(tail) = parts.next_back() else {
-            return rest.is_empty(); // no `*` at all
-        };
-        for part in parts {
-            match rest.find(part) {
-                Some(at) => rest = rest.get(at + part.len()..).unwrap_or_default(),
-                None => return false,
-            }
-        }
-        rest.ends_with(tail)
+        let Some(rest) = parts.next().and_then(|head| event_type.strip_prefix(head)) else { return false };
+        let Some(tail) = parts.next_back() else { return rest.is_empty() };
+        parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)).is_some_and(|it| it.ends_with(tail))
     }
 }
 

@@ -106,33 +106,24 @@ fn of_kind(routing: &Routing, kind: &EventKind) -> Routed {
     let found = routing.routes.iter().zip(1..).find(|(route, _)| route.event_type.matches(&kind.event_type));
     let by = found.map(|(route, number)| name(route, number));
     let route = routing.route(&kind.event_type);
-    let goes = |key: Option<&str>| {
-        let event = event(&kind.event_type, key, kind.exchange.as_deref(), kind.routing_key.as_deref());
-        way(&event, routing)
+    let goes = |key| {
+        let (exchange, routing_key) = (kind.exchange.clone(), kind.routing_key.clone());
+        way(Event { exchange, routing_key, ..event(&kind.event_type, key) }, route, routing)
     };
-    let all_lack = kind.keyless == kind.count;
-    let needs_key = kind.keyless > 0 && goes(None).is_err() && goes(Some(KEY)).is_ok();
-    Routed {
-        event_type: kind.event_type.clone(),
-        seen: Seen::Table(kind.count),
-        by,
-        to: goes(if all_lack { None } else { Some(KEY) }),
-        there: There::NotKnown,
-        accepts_unroutable: route.unroutable == Unroutable::Accept,
-        without_key: if needs_key && !all_lack { kind.keyless } else { 0 },
-    }
+    let to = goes(Some(KEY).filter(|_| kind.keyless < kind.count));
+    let without_key = if to.is_ok() && goes(None).is_err() { kind.keyless } else { 0 };
+    let (event_type, seen) = (kind.event_type.clone(), Seen::Table(kind.count));
+    Routed { event_type, seen, to, without_key, ..named(routing, route, by) }
 }
 
 /// Where events of a pattern go.
 fn named(routing: &Routing, route: &Route, by: Option<String>) -> Routed {
     let pattern = route.event_type.to_string();
-    let event = event(if pattern.contains(ANY) { TYPE } else { &pattern }, Some(KEY), None, None);
-    let alone = Routing { routes: Vec::new(), fallback: route.clone(), ..*routing };
     Routed {
+        to: way(event(if pattern.contains(ANY) { TYPE } else { &pattern }, Some(KEY)), route, routing),
         event_type: pattern,
         seen: Seen::Route,
         by,
-        to: way(&event, &alone),
         there: There::NotKnown,
         accepts_unroutable: route.unroutable == Unroutable::Accept,
         without_key: 0,
@@ -143,20 +134,14 @@ fn name(route: &Route, number: usize) -> String {
     format!("route {number}, {}", route.event_type)
 }
 
-fn event(event_type: &str, key: Option<&str>, exchange: Option<&str>, routing_key: Option<&str>) -> Event {
-    Event {
-        ordering_key: key.map(Into::into),
-        exchange: exchange.map(Into::into),
-        routing_key: routing_key.map(Into::into),
-        created_at: Some(0),
-        ..Event::new(0, SAMPLE_ID, event_type)
-    }
+fn event(event_type: &str, key: Option<&str>) -> Event {
+    Event { ordering_key: key.map(Into::into), created_at: Some(0), ..Event::new(0, SAMPLE_ID, event_type) }
 }
 
-fn way(event: &Event, routing: &Routing) -> std::result::Result<(String, String), String> {
-    let message = Message::of(&event.clone().into(), Payload::Stored("0".into()), routing)
-        .map_err(Attempt::into_text)?;
-    Ok((message.exchange, message.routing_key.replace(SAMPLE_ID, ID)))
+fn way(event: Event, route: &Route, routing: &Routing) -> Result<(String, String), String> {
+    let alone = Routing { routes: Vec::new(), fallback: route.clone(), ..*routing };
+    let message = Message::of(&event.into(), Payload::Stored("0".into()), &alone);
+    message.map(|it| (it.exchange, it.routing_key.replace(SAMPLE_ID, ID))).map_err(Attempt::into_text)
 }
 
 impl Routed {
@@ -227,18 +212,12 @@ pub(super) fn delayed(routing: &Routing, kinds: &[EventKind]) -> Vec<Finding> {
             routed.event_type,
             routed.by()
         );
-        Some(Finding::warning(
-            "route",
-            text,
-            "for such an exchange, set unroutable = \"accept\" on the route",
-        ))
+        let remedy = "for such an exchange, set unroutable = \"accept\" on the route";
+        (!routed.accepts_unroutable).then(|| Finding::warning("route", text, remedy))
     };
-    kinds
-        .iter()
-        .map(|it| of_kind(routing, it))
-        .filter(|it| !it.accepts_unroutable)
-        .filter_map(warning)
-        .collect()
+    let delaying = routing.routes.iter().zip(1..).filter(|(it, _)| it.headers.contains_key("x-delay"));
+    let of_routes = delaying.map(|(route, number)| named(routing, route, Some(name(route, number))));
+    kinds.iter().map(|it| of_kind(routing, it)).chain(of_routes).filter_map(warning).collect()
 }
 
 /// Warns of routes that never match: they take `#` for a wildcard, or an earlier route matches all their types.

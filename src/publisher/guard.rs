@@ -75,7 +75,10 @@ pub(super) struct Guard {
     stream: Box<dyn Plain>,
     /// The socket under `stream`, for the client to poll.
     socket: TcpStream,
-    incoming: Incoming,
+    heartbeat_s: u16,
+    greeting: Arc<Greeting>,
+    /// The bytes still to come of a frame that is handed on in parts.
+    left: usize,
     /// What was read and is not handed on yet.
     kept: Vec<u8>,
     outgoing: Contents,
@@ -89,20 +92,10 @@ impl Guard {
         heartbeat_s: u16,
         greeting: Arc<Greeting>,
     ) -> Self {
-        let incoming = Incoming { left: 0, heartbeat_s, greeting };
-        Self { stream, socket, incoming, kept: Vec::new(), outgoing: Contents::default() }
+        let outgoing = Contents::default();
+        Self { stream, socket, heartbeat_s, greeting, left: 0, kept: Vec::new(), outgoing }
     }
-}
 
-/// What the broker sends.
-struct Incoming {
-    /// The bytes still to come of a frame that is handed on in parts.
-    left: usize,
-    heartbeat_s: u16,
-    greeting: Arc<Greeting>,
-}
-
-impl Incoming {
     /// Checks and mends these bytes. Returns how many may be handed on; the others wait for the rest of their frame.
     fn follow(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let refused = |reason| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
@@ -174,7 +167,7 @@ impl Read for Guard {
             before.iter_mut().zip(&self.kept).for_each(|(to, from)| *to = *from);
             let filled = before.len() + count;
             let bytes = buffer.get_mut(..filled).unwrap_or_default();
-            let passed = self.incoming.follow(bytes)?;
+            let passed = self.follow(bytes)?;
             self.kept.clear();
             self.kept.extend(bytes.iter().skip(passed));
             if passed > 0 {

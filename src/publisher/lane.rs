@@ -137,7 +137,7 @@ impl Lane {
                 answered.push((job, verdict));
             }
         }
-        self.shared.saw_confirm();
+        *self.shared.last_confirm() = self.waiting_since;
         if !answered.is_empty() {
             let _ = self.shared.updates.send(Update::Answered(self.number, answered, times));
         }

@@ -100,14 +100,8 @@ impl Nodes {
         let is_first = |host: &Host| matches!(&order, Order::First(it) if it.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
         let untried = hosts.into_iter().map(Node::from).collect();
-        Self {
-            untried,
-            order,
-            deadline: began + open_timeout,
-            open_timeout,
-            reached: Vec::new(),
-            failed: Vec::new(),
-        }
+        let deadline = began + open_timeout;
+        Self { untried, order, deadline, open_timeout, reached: Vec::new(), failed: Vec::new() }
     }
 
     /// Goes on to the next node on which `open` succeeds.

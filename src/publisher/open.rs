@@ -61,30 +61,25 @@ impl Session {
     }
 
     pub(crate) fn open_in(config: &Settings, order: Order) -> Result<Self> {
-        Self::open_then(config, order, |session, _, _| session)
+        Ok(Self::open_first(config, order)?.0)
     }
 
     /// Like [`Session::open`], and tries the other nodes too.
     pub(crate) fn survey(config: &Settings) -> Result<Survey> {
-        Self::open_then(config, Order::Random, |session, mut nodes, handshake| {
-            let look = |node: &Node, socket, share: Share| {
-                let other = Self::open_on(config, handshake, node, socket, share)?;
-                let site = other.site.clone();
-                other.close(share.left());
-                Ok(site)
-            };
-            let usable =
-                [session.site.clone()].into_iter().chain(std::iter::from_fn(|| nodes.next(look))).collect();
-            Survey { session, usable, failed: nodes.failures() }
-        })
+        let (session, mut nodes, handshake) = Self::open_first(config, Order::Random)?;
+        let look = |node: &Node, socket, share: Share| {
+            let other = Self::open_on(config, &handshake, node, socket, share)?;
+            let site = other.site.clone();
+            other.close(share.left());
+            Ok(site)
+        };
+        let usable =
+            [session.site.clone()].into_iter().chain(std::iter::from_fn(|| nodes.next(look))).collect();
+        Ok(Survey { session, usable, failed: nodes.failures() })
     }
 
-    /// Opens a session, and hands it to `then` with the nodes that are left.
-    fn open_then<T>(
-        config: &Settings,
-        order: Order,
-        then: impl FnOnce(Self, Nodes, &Handshake) -> T,
-    ) -> Result<T> {
+    /// Opens a session, and returns it with the nodes that are left.
+    fn open_first(config: &Settings, order: Order) -> Result<(Self, Nodes, Handshake)> {
         let began = Instant::now();
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
         let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
@@ -94,7 +89,7 @@ impl Session {
         match nodes.next(|node, socket, share| Self::open_on(config, &handshake, node, socket, share)) {
             Some(mut session) => {
                 session.term = login.expires.map(|expires| Term::new(Instant::now(), expires));
-                Ok(then(session, nodes, &handshake))
+                Ok((session, nodes, handshake))
             }
             None => Err(login.explain(nodes.error(&handshake.address))),
         }

@@ -19,19 +19,9 @@ const BCC: &str = "BCC";
 
 /// Marks the unconfirmed message that is most like the returned one. A tie marks them all, so no return is ever missed.
 pub(super) fn mark(ledger: &mut Ledger<Job>, returned: &Return) {
-    let (mut best, mut ids) = (0, Vec::new());
-    for job in ledger.outstanding() {
-        let likeness = likeness(returned, &job.message);
-        if likeness > best {
-            best = likeness;
-            ids.clear();
-        }
-        if likeness == best {
-            ids.push(job.id);
-        }
-    }
-    ledger
-        .returned(|job| ids.contains(&job.id), &format!("{} ({})", returned.reply_text, returned.reply_code));
+    let best = ledger.outstanding().map(|job| likeness(returned, &job.message)).max();
+    let reply = format!("{} ({})", returned.reply_text, returned.reply_code);
+    ledger.returned(|job| Some(likeness(returned, &job.message)) == best, &reply);
 }
 
 /// How many tests the message passes before it fails one. Headers come last, because the broker may add some.

@@ -5,7 +5,8 @@ use amiquip::{AmqpProperties, AmqpValue, Channel, FieldTable, Publish};
 use serde_json::Value;
 
 use crate::error::{Error, Kind, Server};
-use crate::message::{APP_ID, Message, Property};
+use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
+use crate::message::{APP_ID, Message, SHORT_STRING_MAX};
 use crate::reason::Reason;
 
 use super::url::BrokerAddress;
@@ -27,13 +28,15 @@ pub(super) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<(
     if let Some(ms) = message.expiration_ms {
         properties = properties.with_expiration(ms.to_string());
     }
-    for property in message.properties() {
-        properties = match property {
-            Property::Priority(priority) => properties.with_priority(priority),
-            Property::CorrelationId(id) => properties.with_correlation_id(id.into()),
-            Property::ReplyTo(queue) => properties.with_reply_to(queue.into()),
-            Property::ContentEncoding(name) => properties.with_content_encoding(name.into()),
-            Property::ContentType(name) => properties.with_content_type(name.into()),
+    for (name, value) in &message.headers {
+        properties = match (name.as_str(), value.as_str(), value.as_f64()) {
+            (PRIORITY, _, Some(priority)) => properties.with_priority(priority as u8),
+            (_, Some(text), _) if text.len() > SHORT_STRING_MAX => properties,
+            (CORRELATION_ID, Some(id), _) => properties.with_correlation_id(id.into()),
+            (REPLY_TO, Some(queue), _) => properties.with_reply_to(queue.into()),
+            (CONTENT_ENCODING, Some(name), _) => properties.with_content_encoding(name.into()),
+            (CONTENT_TYPE, Some(name), _) => properties.with_content_type(name.into()),
+            _ => properties,
         };
     }
     let headers = table(message.plain_headers());

@@ -1,8 +1,8 @@
 //! How a lane starts, when it counts as stalled, and what it hands back when it exits.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
@@ -54,31 +54,17 @@ pub(crate) struct LaneShared {
     pub(crate) blocked: AtomicBool,
     /// Claims numbered below this are given up: nothing of them may be published any more.
     pub(crate) void_below: AtomicU64,
-    started: Instant,
-    /// When any lane heard a confirm, in milliseconds since the start.
-    last_confirm_ms: AtomicU64,
+    /// When any lane last heard a confirm.
+    last_confirm: Mutex<Instant>,
 }
 
 impl LaneShared {
     pub(in crate::publisher) fn new(updates: Sender<Update>) -> Self {
-        Self {
-            updates,
-            blocked: AtomicBool::new(false),
-            void_below: AtomicU64::new(0),
-            started: Instant::now(),
-            last_confirm_ms: AtomicU64::new(0),
-        }
+        Self { updates, blocked: false.into(), void_below: 0.into(), last_confirm: Instant::now().into() }
     }
 
-    pub(super) fn saw_confirm(&self) {
-        let now_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.last_confirm_ms.fetch_max(now_ms, Ordering::Relaxed);
-    }
-
-    /// How long the connection has brought no confirm.
-    fn silence(&self) -> Duration {
-        let last = Duration::from_millis(self.last_confirm_ms.load(Ordering::Relaxed));
-        self.started.elapsed().saturating_sub(last)
+    pub(super) fn last_confirm(&self) -> MutexGuard<'_, Instant> {
+        self.last_confirm.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -160,7 +146,7 @@ impl Lane {
         let waited = self.waiting_since.elapsed();
         // On a slow link our messages queue behind those of other lanes, so their confirms count as progress. But not
         // for ever: our destination may never confirm.
-        let is_silent = waited > self.timeout && self.shared.silence() > self.timeout;
+        let is_silent = waited > self.timeout && self.shared.last_confirm().elapsed() > self.timeout;
         !self.ledger.is_empty() && (is_silent || waited > PATIENCE * self.timeout)
     }
 }
