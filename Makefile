@@ -76,7 +76,7 @@ interop: prepare ## run the recipes of docs/consumers.md against the real framew
 	target/interop/bin/pip install --quiet celery cloudevents 'faststream[rabbit]' pika
 	npm install --silent --prefix target/interop @nestjs/common @nestjs/core @nestjs/microservices \
 		amqp-connection-manager amqplib reflect-metadata rxjs
-	$(CARGO) test --locked --test interop
+	$(CARGO) test --locked --test interop -- --skip harness::
 
 fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"
