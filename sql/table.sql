@@ -27,7 +27,7 @@ select
         where attname = 'id' and inhparent = attrelid and not relispartition
     ) as child,
     attgenerated <> '' or attidentity <> '' as is_generated,
-    coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default_value,
+    coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default,
     -- The statuses that an enum, or a CHECK that looks like a list of statuses, does not mention. Only a hint.
     array(
         select status

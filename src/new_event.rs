@@ -92,27 +92,22 @@ impl NewEvent {
     /// The message's body. Published byte by byte as it stands, unless the column is `jsonb`. Default: `{}`.
     ///
     /// Bytes must be UTF-8, and hold no NUL; at most 512 MiB (and `payload_max` of the relay, 16 MiB by default).
-    pub fn payload(mut self, payload: impl Into<NewPayload>) -> Self {
-        self.payload = payload.into();
-        self.is_binary = false;
-        self
+    pub fn payload(self, payload: impl Into<NewPayload>) -> Self {
+        Self { payload: payload.into(), is_binary: false, ..self }
     }
 
     /// A body of any bytes, such as compressed JSON or Protobuf. Replaces [`NewEvent::payload`].
     ///
     /// The table's `payload` column must be `bytea`, or appending fails. Tell consumers what the bytes are with
     /// [`NewEvent::content_encoding`] or [`NewEvent::content_type`].
-    pub fn binary_payload(mut self, bytes: impl Into<Vec<u8>>) -> Self {
-        self.payload = NewPayload(bytes.into());
-        self.is_binary = true;
-        self
+    pub fn binary_payload(self, bytes: impl Into<Vec<u8>>) -> Self {
+        Self { payload: NewPayload(bytes.into()), is_binary: true, ..self }
     }
 
     /// Events with one key leave in the order of their rows, one at a time. At most 1,024 bytes. Default: none, and
     /// with that no order.
-    pub fn ordering_key(mut self, key: impl Into<String>) -> Self {
-        self.ordering_key = Some(key.into());
-        self
+    pub fn ordering_key(self, key: impl Into<String>) -> Self {
+        Self { ordering_key: Some(key.into()), ..self }
     }
 
     /// Locks the ordering key until the transaction ends, so that the key's events leave in the order of their commits.
@@ -121,9 +116,8 @@ impl NewEvent {
     ///
     /// The session's `lock_timeout` bounds the wait. Transactions that lock several keys in different orders can
     /// deadlock. To avoid that, append all events with one [`append_all`](crate::append_all), as the last step.
-    pub fn ordered(mut self) -> Self {
-        self.is_ordered = true;
-        self
+    pub fn ordered(self) -> Self {
+        Self { is_ordered: true, ..self }
     }
 
     /// One more header of the message; one of the same name is replaced. Default: none.
@@ -140,9 +134,8 @@ impl NewEvent {
 
     /// All headers at once, as a JSON object. Replaces those that were there, including those that
     /// [`NewEvent::priority`] and the other properties have set.
-    pub fn headers(mut self, headers: impl Into<Value>) -> Self {
-        self.headers = Some(headers.into());
-        self
+    pub fn headers(self, headers: impl Into<Value>) -> Self {
+        Self { headers: Some(headers.into()), ..self }
     }
 
     /// The message's priority, stored as the header `x-outboxd-priority`. It counts in the broker's queue, not in the
@@ -176,42 +169,36 @@ impl NewEvent {
     }
 
     /// Where it goes, whatever its route says; at most 200 bytes. Empty is the default exchange. Default: the route's.
-    pub fn exchange(mut self, exchange: impl Into<String>) -> Self {
-        self.exchange = Some(exchange.into());
-        self
+    pub fn exchange(self, exchange: impl Into<String>) -> Self {
+        Self { exchange: Some(exchange.into()), ..self }
     }
 
     /// Its routing key, whatever its route says; at most 255 bytes. Default: the route's.
-    pub fn routing_key(mut self, key: impl Into<String>) -> Self {
-        self.routing_key = Some(key.into());
-        self
+    pub fn routing_key(self, key: impl Into<String>) -> Self {
+        Self { routing_key: Some(key.into()), ..self }
     }
 
     /// The event expires after this time, by the database's clock. It must be above zero and above `available_in`, and
     /// at most 100 years. Default: it never expires.
-    pub fn expires_in(mut self, life: Duration) -> Self {
-        self.expires_in = Some(life);
-        self
+    pub fn expires_in(self, life: Duration) -> Self {
+        Self { expires_in: Some(life), ..self }
     }
 
     /// Not sent before this time is over, by the database's clock. At most 100 years. Default: due at once.
-    pub fn available_in(mut self, delay: Duration) -> Self {
-        self.due = Due::In(delay);
-        self
+    pub fn available_in(self, delay: Duration) -> Self {
+        Self { due: Due::In(delay), ..self }
     }
 
     /// Not sent before this moment; takes a `SystemTime`, too. Replaces [`NewEvent::available_in`]. The database
     /// compares it with its own clock.
-    pub fn available_at(mut self, time: impl Into<DateTime<Utc>>) -> Self {
-        self.due = Due::At(time.into());
-        self
+    pub fn available_at(self, time: impl Into<DateTime<Utc>>) -> Self {
+        Self { due: Due::At(time.into()), ..self }
     }
 
     /// Its id, which consumers deduplicate on: a ULID, a UUID or any text of at most 255 bytes that is unique in the
     /// table. Default: a ULID that is higher than all that this process has made before.
-    pub fn event_id(mut self, id: impl Into<String>) -> Self {
-        self.event_id = Some(id.into());
-        self
+    pub fn event_id(self, id: impl Into<String>) -> Self {
+        Self { event_id: Some(id.into()), ..self }
     }
 
     /// Refuses what the relay could never send. Appending an event does this first.
@@ -271,15 +258,10 @@ impl NewEvent {
 
     fn check_times(&self) -> Result<(), String> {
         let days = TIME_MAX.as_secs() / (24 * 60 * 60);
-        let too_long = |time: Option<Duration>| time.is_some_and(|time| time > TIME_MAX);
-        if too_long(self.expires_in) {
-            return Err(format!("expires_in is more than {days} days"));
-        }
-        if self.expires_in == Some(Duration::ZERO) {
-            return Err("expires_in is zero".into());
-        }
         match self.due {
-            Due::In(delay) if too_long(Some(delay)) => Err(format!("available_in is more than {days} days")),
+            _ if self.expires_in > Some(TIME_MAX) => Err(format!("expires_in is more than {days} days")),
+            _ if self.expires_in == Some(Duration::ZERO) => Err("expires_in is zero".into()),
+            Due::In(delay) if delay > TIME_MAX => Err(format!("available_in is more than {days} days")),
             Due::In(delay) if self.expires_in.is_some_and(|life| delay >= life) => {
                 Err("it would expire before it is available".into())
             }
@@ -324,45 +306,21 @@ fn holds_nul(value: &Value) -> bool {
     }
 }
 
-impl From<&str> for NewPayload {
-    fn from(text: &str) -> Self {
-        Self(text.as_bytes().to_vec())
-    }
+macro_rules! payload_from {
+    ($bytes:expr => $($type:ty),*) => {$(
+        impl From<$type> for NewPayload {
+            fn from(value: $type) -> Self {
+                Self($bytes(value))
+            }
+        }
+    )*};
 }
-
-impl From<String> for NewPayload {
-    fn from(text: String) -> Self {
-        Self(text.into_bytes())
-    }
-}
-
-impl From<&[u8]> for NewPayload {
-    fn from(bytes: &[u8]) -> Self {
-        Self(bytes.to_vec())
-    }
-}
+payload_from!(Vec::from => &str, String, &[u8], Vec<u8>);
+payload_from!(|json| format!("{json}").into_bytes() => Value, &Value);
 
 impl<const N: usize> From<&[u8; N]> for NewPayload {
     fn from(bytes: &[u8; N]) -> Self {
         Self(bytes.to_vec())
-    }
-}
-
-impl From<Vec<u8>> for NewPayload {
-    fn from(bytes: Vec<u8>) -> Self {
-        Self(bytes)
-    }
-}
-
-impl From<Value> for NewPayload {
-    fn from(value: Value) -> Self {
-        Self(value.to_string().into_bytes())
-    }
-}
-
-impl From<&Value> for NewPayload {
-    fn from(value: &Value) -> Self {
-        Self(value.to_string().into_bytes())
     }
 }
 

@@ -9,6 +9,7 @@ use postgres::error::SqlState;
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::new_event::{Due, NewEvent};
+use crate::shell::DEFAULT_TABLE;
 
 use super::Ready;
 use super::connect::failure::failure;
@@ -23,9 +24,6 @@ const ROWS_MAX: usize = 10_000;
 
 /// The most bytes that go to the server at once; one larger event goes alone.
 const BYTES_MAX: usize = 64 << 20;
-
-/// The table that [`append`] writes into.
-const DEFAULT_TABLE: &str = "event_outbox";
 
 /// Writes events into an outbox of any name, in the caller's transactions.
 ///
@@ -132,12 +130,7 @@ impl Writer {
             event_ids = &ids,
         ];
         let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
-        let rows =
-            transaction.rows(&filled(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
-        if rows.len() != events.len() {
-            let what = format!("writing {} events wrote {} rows", events.len(), rows.len());
-            return Err(Error::new(Kind::Internal, what));
-        }
+        transaction.rows(&filled(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
         Ok(ids)
     }
 }
@@ -150,6 +143,7 @@ fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> V
 /// The error of a failed append. A refused value means an invalid event.
 fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Error {
     let error_of = failure(&format!("writing an event into {table}"), error);
+    let init = init_command(table);
     match error.code().and_then(|it| it.code().get(..2)) {
         Some("22" | "23") => error_of.of_kind(Kind::Invalid),
         _ if function == Function::LockKeys && error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED) => error_of
@@ -158,7 +152,6 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
             error_of.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
         }
         _ if function == Function::AppendBytes && error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => {
-            let init = init_command(table);
             let what = format!("table {table} takes no binary payload");
             Error::new(error_of.kind(), what).with_remedy(format!("that needs a payload column of type bytea; once it is one, run: {init}"))
         }
@@ -171,7 +164,6 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         // The function is out of date, or one of the table's triggers fails.
         Some("42") if error_of.remedy().is_none() => {
-            let init = init_command(table);
             error_of.with_remedy(format!(
                 "bring table and function up to date with: {init}; or fix the table's own triggers"
             ))

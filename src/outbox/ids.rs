@@ -11,12 +11,8 @@ static LAST: Mutex<Generator> = Mutex::new(Generator::new());
 pub(super) fn next() -> String {
     // Nothing in here can be left half done by a panic.
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    let id = match last.generate() {
-        Ok(id) => id,
-        // Its random part is used up within one millisecond: on with the next one.
-        Err(overflow) => overflow.commit_overflow_increment(),
-    };
-    id.to_string()
+    // If the random part is used up within one millisecond, go on with the next one.
+    last.generate().unwrap_or_else(|overflow| overflow.commit_overflow_increment()).to_string()
 }
 
 #[cfg(test)]

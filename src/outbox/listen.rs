@@ -92,14 +92,10 @@ impl Listener {
     /// The session is lost, and so are the notifications sent meanwhile.
     pub fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
         let what = "listening";
-        let Some(session) = self.session.as_mut() else {
-            return Err(unavailable(what, "there is no session"));
-        };
-        let heard = session.call_for(limit + SLACK, what, move |client| hear(client, limit, what));
-        if heard.is_err() {
-            self.session = None;
-        }
-        heard
+        let mut session = self.session.take().ok_or_else(|| unavailable(what, "there is no session"))?;
+        let heard = session.call_for(limit + SLACK, what, move |client| hear(client, limit, what))?;
+        self.session = Some(session);
+        Ok(heard)
     }
 
     /// Sends a message from a session of its own, which ends then.
@@ -141,16 +137,13 @@ fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, boo
 
 fn hear(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>> {
     let failed = |error: postgres::Error| failure(what, &error);
-    let mut heard = Vec::new();
     let first = client.notifications().timeout_iter(limit).next().map_err(failed)?;
-    heard.extend(first.map(|it| it.payload().to_owned()));
     // Those that have arrived with it.
     let more: Vec<_> = client.notifications().iter().take(MESSAGES_MAX - 1).collect().map_err(failed)?;
-    heard.extend(more.iter().map(|it| it.payload().to_owned()));
     if client.is_closed() {
         return Err(unavailable(what, "the server closed the session"));
     }
-    Ok(heard)
+    Ok(first.iter().chain(&more).map(|it| it.payload().to_owned()).collect())
 }
 
 fn unavailable(what: &str, why: &str) -> Error {

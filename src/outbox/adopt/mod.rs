@@ -8,7 +8,7 @@ use postgres::Row;
 
 use super::connect::session::{DatabaseSession, Opening};
 use super::source;
-use super::sql::{self, Run, filled, quoted_table, values};
+use super::sql::{self, Run, filled, from_row, quoted_table, values};
 use super::table::Queried;
 use super::table::shape::Shape;
 use crate::config::{Database, TableName};
@@ -62,14 +62,7 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
 }
 
 fn column(row: &Row) -> Queried<Column> {
-    Ok(Column {
-        name: row.try_get("name")?,
-        kind: row.try_get("kind")?,
-        is_not_null: row.try_get("is_not_null")?,
-        is_unique: row.try_get("is_unique")?,
-        is_serial: row.try_get("is_serial")?,
-        starts_set: row.try_get("starts_set")?,
-    })
+    Ok(from_row!(row => Column { name, kind, is_not_null, is_unique, is_serial, starts_set }))
 }
 
 fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> {
@@ -78,8 +71,7 @@ fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> 
         let Some(row) = client.rows(sql::adopt::SIMILAR, values![name])?.pop() else {
             return Ok("check its name, and the database in DATABASE_URL".into());
         };
-        let similar = TableName { schema: row.try_get("schema")?, name: row.try_get("name")? };
-        Ok(format!("did you mean {similar}?"))
+        Ok(format!("did you mean {}?", from_row!(row => TableName { schema, name })))
     })?;
     Ok(Error::new(Kind::Configuration, format!("there is no table {table}")).with_remedy(remedy))
 }

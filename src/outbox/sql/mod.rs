@@ -19,7 +19,7 @@ use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
 use crate::settings::Settings;
 
-pub(crate) use named::{Run, Values, columns, values};
+pub(crate) use named::{Run, Values, columns, from_row, values};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
 

@@ -41,7 +41,15 @@ macro_rules! columns {
         }
     };
 }
-pub(crate) use {columns, values};
+
+/// A struct whose fields are the row's columns of the same names: `from_row!(row => Point { x, y; z: 0 })`. Returns from
+/// the function if one cannot be read.
+macro_rules! from_row {
+    ($row:ident => $type:ident { $($name:ident),* $(; $($others:tt)*)? }) => {
+        $type { $($name: $row.try_get(stringify!($name))?,)* $($($others)*)? }
+    };
+}
+pub(crate) use {columns, from_row, values};
 
 /// The values of a statement's parameters.
 #[derive(Clone, Default)]

@@ -4,6 +4,10 @@ use crate::config::TableName;
 
 use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, without_comments};
 
+/// Creates the table, or adds the columns that it lacks.
+pub(super) const COLUMNS: &str = schema!("0014_event_outbox");
+pub(super) const VALIDATION: &str = schema!("0007_validation");
+pub(super) const AUTOVACUUM: &str = schema!("0003_autovacuum");
 const INDEXES: &str = schema!("0002_indexes");
 
 /// How the names of our indexes end, in the order of the schema's files.
@@ -12,23 +16,7 @@ pub(super) const INDEX_SUFFIXES: [&str; 6] =
 
 /// Creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
-    let indexes = named(&INDEXES.replace(" {concurrently}", ""), table);
-    [columns(table), validation(table), indexes, autovacuum(table)].join("\n")
-}
-
-/// Creates the table, or adds the columns that it lacks.
-pub(super) fn columns(table: &TableName) -> String {
-    named(schema!("0014_event_outbox"), table)
-}
-
-/// Validates the constraint that was added with the columns.
-pub(super) fn validation(table: &TableName) -> String {
-    named(schema!("0007_validation"), table)
-}
-
-/// Sets autovacuum for a queue.
-pub(super) fn autovacuum(table: &TableName) -> String {
-    named(schema!("0003_autovacuum"), table)
+    named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", ""), AUTOVACUUM].join("\n"), table)
 }
 
 /// Builds one index without blocking writers. Cannot run in a transaction.
@@ -82,7 +70,7 @@ pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
 }
 
 /// Fills in the names of the table and its indexes.
-fn named(text: &str, table: &TableName) -> String {
+pub(super) fn named(text: &str, table: &TableName) -> String {
     let (name, literal) = (quoted_table(table), literal(table));
     let indexes = INDEX_SUFFIXES.map(|it| (format!("index_{it}"), quoted(&suffixed(table, it))));
     let mut values =

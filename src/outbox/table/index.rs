@@ -9,23 +9,12 @@ use crate::config::TableName;
 use crate::finding::Finding;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
-/// How to recognise one of our partial indexes.
-struct PartialIndex {
-    /// Pieces of its definition, as the server prints it.
-    parts: &'static [&'static str],
-    /// The statuses that its rows have.
-    statuses: &'static [&'static str],
-}
-
-const KEY: &str = "ordering_key";
-const UNFINISHED: &[&str] = &["DEAD", "FAILED", "WAITING"];
-
-/// In the order of the schema.
-const PARTIAL: [PartialIndex; 4] = [
-    PartialIndex { parts: &["(id)"], statuses: &["FAILED", "WAITING"] },
-    PartialIndex { parts: &[KEY, "COLLATE \"C\"", ", id)"], statuses: UNFINISHED },
-    PartialIndex { parts: &[KEY, "COLLATE \"C\"", ", id)", "available_at"], statuses: UNFINISHED },
-    PartialIndex { parts: &["(id)"], statuses: &["DEAD", "FAILED"] },
+/// What the definitions of our partial indexes hold, in the order of the schema.
+const PARTIAL: [&[&str]; 4] = [
+    &["(id)", "'WAITING'", "'FAILED'"],
+    &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'"],
+    &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'", "available_at"],
+    &["(id)", "'FAILED'", "'DEAD'"],
 ];
 
 /// What bears the name of one of our indexes.
@@ -62,7 +51,7 @@ pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Que
     let rows = client.rows(sql::table::INDEX_STATE, values![index, table])?;
     let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
     let definition = row.try_get("definition")?;
-    let fits = INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, it)| *name == suffix && it.fits(definition));
+    let fits = INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, it)| *name == suffix && fits(it, definition));
     Ok(match (row.try_get("is_ours")?, row.try_get("is_valid")?) {
         (false, _) => IndexState::Foreign,
         (true, false) => IndexState::Invalid,
@@ -75,14 +64,11 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
     let mut flaws = Vec::new();
     for suffix in suffixes {
         let (index, run) = (quoted_index(table, suffix), format!("run {}", init_command(table)));
-        let effect = if partial().contains(suffix) {
-            ""
-        } else {
-            ", so a lookup by event_id may read the whole table"
-        };
+        let lacks = format!("table {table} lacks the index {index}");
         let (what, remedy) = match state(client, table, suffix)? {
             IndexState::Usable => continue,
-            IndexState::Missing => (format!("table {table} lacks the index {index}{effect}"), run),
+            IndexState::Missing if partial().contains(suffix) => (lacks, run),
+            IndexState::Missing => (lacks + ", so a lookup by event_id may read the whole table", run),
             IndexState::Invalid => {
                 (format!("the index {index} is not valid, its build was interrupted"), run)
             }
@@ -96,26 +82,10 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
     Ok(flaws)
 }
 
-impl PartialIndex {
-    /// Whether this is its definition. The server writes casts that depend on the columns' types, so only what matters is
-    /// compared: the columns in their order, and the statuses.
-    fn fits(&self, definition: &str) -> bool {
-        let (_, condition) = definition.split_once(" WHERE ").unwrap_or_default();
-        let mut statuses: Vec<&str> = condition
-            .split('\'')
-            .skip(1)
-            .step_by(2)
-            .filter(|word| word.chars().all(char::is_uppercase))
-            .collect();
-        statuses.sort_unstable();
-        statuses.dedup();
-        let keyed = self.parts.contains(&KEY);
-        statuses == self.statuses
-            && definition.starts_with("btree (")
-            && definition.contains(KEY) == keyed
-            && definition.contains("available_at") == self.parts.contains(&"available_at")
-            && self.parts.iter().all(|part| definition.contains(part))
-    }
+/// The server writes casts that depend on the columns' types, so only the pieces that matter are compared.
+fn fits(pieces: &[&str], definition: &str) -> bool {
+    let mut all = PARTIAL.concat().into_iter().chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
+    definition.starts_with("btree (") && all.all(|it| definition.contains(it) == pieces.contains(&it))
 }
 
 #[cfg(test)]
@@ -132,16 +102,16 @@ mod tests {
         let all = [unfinished, keys, held, refused];
         for (n, kind) in PARTIAL.iter().enumerate() {
             for (m, definition) in all.iter().enumerate() {
-                assert_eq!(kind.fits(definition), n == m, "{n} {definition}");
+                assert_eq!(fits(kind, definition), n == m, "{n} {definition}");
             }
             for other in [
                 "",
                 "btree (id)",
                 "btree (event_id) WHERE (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text]))",
             ] {
-                assert!(!kind.fits(other), "{other}");
+                assert!(!fits(kind, other), "{other}");
             }
         }
-        assert!(PARTIAL[0].fits(cast));
+        assert!(fits(PARTIAL[0], cast));
     }
 }

@@ -138,7 +138,7 @@ impl Init<'_> {
         }
         let pid = self.patiently(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
         let _logging = wait::log_blockers(database.clone(), pid);
-        self.patiently(|client| client.batch_execute(&ddl::validation(table)))?;
+        self.patiently(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
         let mut is_changed = is_upgraded || !changes.is_empty();
         for suffix in indexes {
             is_changed |= self.patiently(|client| build_index(client, &home.table, suffix))?;
@@ -181,17 +181,15 @@ impl Init<'_> {
 
     fn indexes_to_build(&mut self, shape: &Shape, home: &Home) -> Result<Vec<&'static str>> {
         let mut suffixes = Vec::new();
-        for suffix in
-            [index::partial(), self.patiently(|client| index::for_event_id(client, shape))?].concat()
-        {
+        let optional = self.patiently(|client| index::for_event_id(client, shape))?;
+        for &suffix in index::partial().iter().chain(&optional) {
             match self.patiently(|client| index::state(client, &home.table, suffix))? {
                 IndexState::Missing | IndexState::Invalid => suffixes.push(suffix),
-                IndexState::Usable | IndexState::Different => {}
-                IndexState::Foreign if !index::partial().contains(&suffix) => {}
-                IndexState::Foreign => {
+                IndexState::Foreign if !optional.contains(&suffix) => {
                     let index = ddl::quoted_index(self.table, suffix);
                     return Err(self.name_taken(&format!("{index} exists and is not an index of")));
                 }
+                IndexState::Usable | IndexState::Different | IndexState::Foreign => {}
             }
         }
         Ok(suffixes)
@@ -204,8 +202,8 @@ impl Init<'_> {
             changes.push(ddl::create(table));
             return Ok(changes);
         }
-        changes.extend((!shape.is_complete()).then(|| ddl::columns(table)));
-        changes.extend((!home.has_autovacuum).then(|| ddl::autovacuum(table)));
+        changes.extend((!shape.is_complete()).then(|| ddl::named(ddl::COLUMNS, table)));
+        changes.extend((!home.has_autovacuum).then(|| ddl::named(ddl::AUTOVACUUM, table)));
         let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {
             return Ok(changes);
         };

@@ -9,7 +9,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::finding::Finding;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Fit, Run, quoted_table, values};
+use crate::outbox::sql::{self, Fit, Run, from_row, quoted_table, values};
 use crate::shell;
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];
@@ -88,21 +88,11 @@ pub(super) struct Column {
 
 impl Column {
     fn read(row: &Row) -> Queried<Self> {
-        Ok(Self {
-            name: row.try_get("name")?,
-            kind: row.try_get("kind")?,
-            declared: row.try_get("declared")?,
-            base: row.try_get("base")?,
-            holds_words: row.try_get("holds_words")?,
-            is_restricted: row.try_get("is_restricted")?,
-            is_not_null: row.try_get("is_not_null")?,
-            is_unique: row.try_get("is_unique")?,
-            child: row.try_get("child")?,
-            is_generated: row.try_get("is_generated")?,
-            unlisted: row.try_get("unlisted")?,
-            default: row.try_get("default_value")?,
-            length: row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok()),
-        })
+        let length = row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok());
+        Ok(from_row!(row => Self {
+            name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
+            default, unlisted; length
+        }))
     }
 
     pub(super) fn is_time(&self) -> bool {
@@ -159,13 +149,9 @@ impl Shape {
     }
 
     pub(crate) fn fit(&self) -> Fit {
-        Fit {
-            payload_text: self.payload().as_text,
-            last_error_max: self.last_error_max(),
-            loose_ids: self
-                .column("id")
-                .is_some_and(|it| !it.is_unique || !it.is_not_null || it.child.is_some()),
-        }
+        let loose_ids =
+            self.column("id").is_some_and(|it| !it.is_unique || !it.is_not_null || it.child.is_some());
+        Fit { payload_text: self.payload().as_text, last_error_max: self.last_error_max(), loose_ids }
     }
 
     pub(super) fn lacking(&self, wanted: &[(&'static str, &[&str])]) -> Vec<&'static str> {
@@ -205,13 +191,8 @@ impl Home {
     pub(super) fn read(client: &mut Client, table: &TableName) -> Queried<Self> {
         let row =
             client.row(sql::table::HOME, values![table = quoted_table(table), schema = &table.schema])?;
-        Ok(Self {
-            table: TableName { schema: row.try_get("schema")?, name: table.name.clone() },
-            has_schema: row.try_get("has_schema")?,
-            has_autovacuum: row.try_get("has_autovacuum")?,
-            rewrites_updates: row.try_get("rewrites_updates")?,
-            unsupported: row.try_get("unsupported")?,
-        })
+        let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
+        Ok(from_row!(row => Self { has_schema, has_autovacuum, rewrites_updates, unsupported; table }))
     }
 
     /// `init` can complete plain tables only.
