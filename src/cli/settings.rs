@@ -239,23 +239,17 @@ mod tests {
     }
 
     /// A file in the system's folder for temporary ones, removed at the end of the test.
-    struct Scratch(PathBuf);
+    struct Scratch(tempfile::TempPath);
 
     impl Scratch {
-        fn new(name: &str, text: &[u8]) -> Self {
-            let path = std::env::temp_dir().join(format!("outboxd-settings-{}-{name}", std::process::id()));
+        fn new(text: &[u8]) -> Self {
+            let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
             fs::write(&path, text).unwrap();
             Self(path)
         }
 
         fn path(&self) -> &str {
             self.0.to_str().unwrap()
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            let _ = fs::remove_file(&self.0);
         }
     }
 
@@ -274,7 +268,7 @@ mod tests {
 
     #[test]
     fn flags_beat_the_environment_and_that_beats_the_file() {
-        let file = Scratch::new("precedence", b"batch_rows = 1\nwindow = 1\nworkers = 1\n");
+        let file = Scratch::new(b"batch_rows = 1\nwindow = 1\nworkers = 1\n");
         let variables =
             [("OUTBOXD_BATCH_ROWS", "2"), ("OUTBOXD_WINDOW", "2"), ("PATH", "/bin"), ("OUTBOX", "x")];
         let config = read_config(&["run", "--config", file.path(), "--batch-rows", "3"], &variables).unwrap();
@@ -283,7 +277,7 @@ mod tests {
 
     #[test]
     fn the_file_is_the_one_that_was_named() {
-        let (one, two) = (Scratch::new("one", b"workers = 1"), Scratch::new("two", b"workers = 3"));
+        let (one, two) = (Scratch::new(b"workers = 1"), Scratch::new(b"workers = 3"));
         let cases = [
             (&["once"][..], &[][..], 2),
             (&["once"], &[("OUTBOXD_CONFIG", "")], 2),
@@ -298,8 +292,7 @@ mod tests {
 
     #[test]
     fn a_file_that_was_named_must_be_readable() {
-        let (latin, large) =
-            (Scratch::new("latin", b"\xe9"), Scratch::new("large", &vec![b'#'; 1024 * 1024 + 1]));
+        let (latin, large) = (Scratch::new(b"\xe9"), Scratch::new(&vec![b'#'; 1024 * 1024 + 1]));
         let cases = [
             ("/nowhere/o.toml", "No such file"),
             ("/", "directory"),
@@ -324,7 +317,7 @@ mod tests {
 
     #[test]
     fn all_sources_report_at_once() {
-        let file = Scratch::new("all", b"windw = 1\nworkers = [1]\n");
+        let file = Scratch::new(b"windw = 1\nworkers = [1]\n");
         let text = read_config(
             &["run", "--config", file.path(), "--interval", "-5s"],
             &[("OUTBOXD_GRACE", "10"), ("OUTBOXD_SHARD", "1")],

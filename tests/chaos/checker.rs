@@ -23,8 +23,8 @@ fn each_known_defect_still_applies_to_the_code() {
 #[test]
 fn the_ledger_gives_back_what_was_put_in() {
     use ledger::{End, Entry, Fault, Ledger, Life, Outcome};
-    let path = std::env::temp_dir().join(format!("outboxd-ledger-{}", std::process::id()));
-    let _ = std::fs::remove_file(&path);
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("ledger");
     let ledger = Ledger::create(&path);
     let entries = vec![
         Entry::Ended { tx: 1, outcome: Outcome::Unknown, at: 5 },
@@ -42,6 +42,5 @@ fn the_ledger_gives_back_what_was_put_in() {
     ledger.append(&entries[..1]);
     ledger.append(&entries[1..]);
     let read = ledger.read();
-    std::fs::remove_file(&path).unwrap();
     assert_eq!(read, entries);
 }

@@ -1,8 +1,10 @@
 //! What most tests start from: an outbox in a database of its own, a broker, and the relay as a process.
 
+use std::fs;
 use std::time::Duration;
 
 use postgres::Client;
+use tempfile::{NamedTempFile, TempPath};
 
 use crate::harness::{Broker, Database, Output, Proc, Servers, unique};
 
@@ -18,7 +20,7 @@ pub struct World {
     pub client: Client,
     pub broker: Broker,
     pub amqp_url: String,
-    config: config_file::ConfigFile,
+    config: TempPath,
 }
 
 /// A row of the outbox, as far as tests look at it.
@@ -42,6 +44,11 @@ pub fn init(database_url: &str) {
     assert_eq!(made.code, Some(0), "{made:?}");
 }
 
+/// The path of a file that does not exist yet, and is removed on drop.
+pub fn temp_path() -> TempPath {
+    tempfile::Builder::new().prefix("outboxd-test-").make(|_| Ok(())).unwrap().into_temp_path()
+}
+
 /// The text as it stands in quotes in a line of the log.
 pub fn as_logged(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"")
@@ -62,7 +69,7 @@ impl World {
     pub fn on(database: Database, amqp_url: &str) -> World {
         let client = database.connect();
         let broker = Broker::open(amqp_url);
-        let config = config_file::ConfigFile::new();
+        let config = NamedTempFile::with_suffix(".toml").unwrap().into_temp_path();
         World { database, client, broker, amqp_url: amqp_url.into(), config }
     }
 
@@ -138,12 +145,12 @@ impl World {
 
     /// The configuration file that `once` and `run` of this world read; TOML.
     pub fn configure(&self, toml: &str) {
-        self.config.write(toml);
+        fs::write(&self.config, toml).unwrap();
     }
 
     /// The path of that file.
     pub fn config_path(&self) -> &str {
-        self.config.path()
+        self.config.to_str().unwrap()
     }
 
     /// Runs `outboxd once` with these further arguments, and expects the exit code.
@@ -164,47 +171,10 @@ impl World {
     }
 
     fn arguments<'a>(&'a self, command: &'a str, further: &[&'a str]) -> Vec<&'a str> {
-        [&[command, "--config", self.config.path()], further].concat()
+        [&[command, "--config", self.config_path()], further].concat()
     }
 
     fn environment(&self) -> [(&str, &str); 2] {
         [("DATABASE_URL", &self.database.url), ("AMQP_URL", &self.amqp_url)]
-    }
-}
-
-mod config_file {
-    //! A configuration file that is gone with its world.
-
-    use std::path::PathBuf;
-    use std::{env, fs};
-
-    use crate::harness::unique;
-
-    pub struct ConfigFile {
-        path: PathBuf,
-        text: String,
-    }
-
-    impl ConfigFile {
-        pub fn new() -> ConfigFile {
-            let path = env::temp_dir().join(unique("outboxd-test")).with_extension("toml");
-            fs::write(&path, "").unwrap();
-            let text = path.to_str().unwrap().to_owned();
-            ConfigFile { path, text }
-        }
-
-        pub fn path(&self) -> &str {
-            &self.text
-        }
-
-        pub fn write(&self, toml: &str) {
-            fs::write(&self.path, toml).unwrap();
-        }
-    }
-
-    impl Drop for ConfigFile {
-        fn drop(&mut self) {
-            let _ = fs::remove_file(&self.path);
-        }
     }
 }

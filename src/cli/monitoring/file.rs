@@ -61,8 +61,8 @@ mod tests {
 
     #[test]
     fn a_file_is_replaced_as_a_whole_and_nothing_is_left_beside_it() {
-        let folder = std::env::temp_dir().join(format!("outboxd-file-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path();
         let path = folder.join("outboxd.prom");
         write(&path, "a 1\n").unwrap();
         let before = fs::File::open(&path).unwrap();
@@ -73,9 +73,9 @@ mod tests {
         (&before).read_to_string(&mut old).unwrap();
         assert_eq!(old, "a 1\n", "who has it open reads on in the old one");
         assert_eq!((last_value(&path, "a"), last_value(&path, "b")), (Some(2.0), None));
-        assert_eq!((last_value(&path, "bc"), last_value(&folder, "a")), (Some(4.0), None));
+        assert_eq!((last_value(&path, "bc"), last_value(folder, "a")), (Some(4.0), None));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(folder).unwrap().count(), 1);
         let nowhere = folder.join("none").join("x.prom");
         let error = write(&nowhere, "").unwrap_err();
         assert!(error.contains("none/x.prom failed: No such file"), "{error}");
@@ -84,9 +84,8 @@ mod tests {
         let error = write(&socket, "").unwrap_err();
         assert!(error.ends_with("failed: what is there is not a file"), "{error}");
         assert_eq!(
-            (fs::metadata(&socket).unwrap().is_file(), fs::read_dir(&folder).unwrap().count()),
+            (fs::metadata(&socket).unwrap().is_file(), fs::read_dir(folder).unwrap().count()),
             (false, 2)
         );
-        fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -1,7 +1,6 @@
 //! `outboxd audit`: which published events a consumer never handled.
 
 use std::time::Duration;
-use std::{env, fs};
 
 use outboxd::inbox;
 use outboxd::outbox::{Audit, Outbox};
@@ -9,7 +8,7 @@ use serde_json::json;
 
 use super::shop::{AUDIT, Shop, missing, named, pipe};
 use crate::harness::{Servers, unique};
-use crate::world::World;
+use crate::world::{World, temp_path};
 
 #[test]
 fn each_event_is_handled_missing_on_its_way_or_not_known() {
@@ -126,7 +125,7 @@ fn an_inbox_in_another_database_is_read_and_its_password_kept() {
 #[test]
 fn the_metrics_file_has_the_counts_or_the_failure() {
     let mut shop = Shop::with(3);
-    let file = env::temp_dir().join(unique("audit.prom"));
+    let file = temp_path();
     let audit = format!("{AUDIT} --metrics-file {file:?}; cat {file:?}");
     let failed = shop.says(0, &audit, &["outboxd_audit_success{consumer=\"billing\"} 0\n"]);
     assert!(!failed.contains("missing_events"), "{failed}");
@@ -136,7 +135,6 @@ fn the_metrics_file_has_the_counts_or_the_failure() {
         &audit,
         &["_success{consumer=\"billing\"} 1\n", "_missing_events{consumer=\"billing\"} 2\n"],
     );
-    fs::remove_file(&file).unwrap();
     shop.run(75, &format!("OUTBOXD_METRICS_FILE={file:?} {AUDIT}"));
     assert!(!file.exists(), "that is the relay's file");
 }

@@ -1,37 +1,28 @@
 //! Secrets: from files and systemd's credentials, warned about on the command line, and told by no output.
 
 use std::fs;
-use std::path::PathBuf;
 
 use super::{PASSWORD, Told, run};
 use crate::harness::{Servers, unique};
 use crate::world::World;
 
 /// A folder for files with secrets, gone with its test.
-struct Folder(PathBuf);
+struct Folder(tempfile::TempDir);
 
 impl Folder {
     fn new() -> Folder {
-        let path = std::env::temp_dir().join(unique("outboxd-secrets"));
-        fs::create_dir(&path).unwrap();
-        Folder(path)
+        Folder(tempfile::tempdir().unwrap())
     }
 
     fn path(&self) -> &str {
-        self.0.to_str().unwrap()
+        self.0.path().to_str().unwrap()
     }
 
     /// Writes a file, and returns its path.
     fn file(&self, name: &str, text: &[u8]) -> String {
-        let path = self.0.join(name);
+        let path = self.0.path().join(name);
         fs::write(&path, text).unwrap();
         path.to_str().unwrap().into()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -1,21 +1,14 @@
 //! `once` beside servers that do not answer, or a table that takes long, with `--max-duration` or ended by a signal: it ends all the same, and says and
 //! leaves what it knows.
 
-use std::path::PathBuf;
+use std::fs;
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
-use crate::harness::{
-    Direction, Output, Postgres, PostgresOptions, Proc, Proxy, Servers, unique, wait_until,
-};
-use crate::world::{DEADLINE, OUTBOXD, World, init};
+use crate::harness::{Direction, Output, Postgres, PostgresOptions, Proc, Proxy, Servers, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 /// Far less than what a broker or a database that is silent may take without a bound (15 s and more).
 const SOON: Duration = Duration::from_secs(13);
-
-fn file() -> PathBuf {
-    env::temp_dir().join(unique("outboxd-bounded"))
-}
 
 /// A way to the world's broker that can be made silent.
 fn way(world: &mut World) -> Proxy {
@@ -94,7 +87,7 @@ fn a_trigger_that_takes_long_is_left_at_the_end_of_grace_and_named_as_what_it_ma
 fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -> Output {
     let postgres = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
-    let (queue, path) = (world.queue(), file());
+    let (queue, path) = (world.queue(), temp_path());
     world.insert_many(&queue, 5000);
     // A stop waits only for a settle, so one has to be under way.
     let sql = "create function linger() returns trigger language plpgsql as $$
@@ -116,7 +109,6 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
     assert!(took < SOON, "{took:?}: {ended:?}");
     assert_eq!(ended.code, Some(69), "{ended:?}");
     let left = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{error}: {ended:?}"));
-    fs::remove_file(&path).unwrap();
     for line in ["outboxd_last_run_exit_code 69", "outboxd_last_run_success 0"] {
         assert!(left.lines().any(|it| it == line), "{left}");
     }
@@ -133,7 +125,7 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
 fn the_backlog_is_read_once_for_the_summary_and_the_file() {
     let postgres = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
-    let (queue, path) = (world.queue(), file());
+    let (queue, path) = (world.queue(), temp_path());
     let sql = format!("alter database {} set log_statement = 'all'", world.database.name);
     world.client.batch_execute(&sql).unwrap();
     let reads = || {
@@ -149,5 +141,4 @@ fn the_backlog_is_read_once_for_the_summary_and_the_file() {
         assert!(fs::read_to_string(&path).unwrap().contains("\noutboxd_oldest_due_age_seconds "));
         assert_eq!(reads(), expected, "{arguments:?}");
     }
-    fs::remove_file(&path).unwrap();
 }

@@ -21,13 +21,12 @@ mod rotation;
 mod status;
 mod unusable;
 
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
-use std::{env, fs};
 
 use url::Url;
 
-use crate::harness::{Output, Proc, free_port, unique};
+use crate::harness::{Output, Proc, free_port};
 use crate::world::{DEADLINE, OUTBOXD};
 
 /// A password that no output may hold.
@@ -54,22 +53,20 @@ fn no_broker() -> String {
 }
 
 /// A folder that is gone with its test.
-struct Folder(PathBuf);
+struct Folder(tempfile::TempDir);
 
 impl Folder {
     fn new() -> Folder {
-        let path = env::temp_dir().join(unique("outboxd-test-folder"));
-        fs::create_dir(&path).unwrap();
-        Folder(path)
+        Folder(tempfile::tempdir().unwrap())
     }
 
     fn path(&self, name: &str) -> String {
-        self.0.join(name).to_str().unwrap().into()
+        self.0.path().join(name).to_str().unwrap().into()
     }
 
     /// Replaces a file in one step, and returns its path.
     fn write(&self, name: &str, text: &str) -> String {
-        fs::create_dir_all(self.0.join(name).parent().unwrap()).unwrap();
+        fs::create_dir_all(self.0.path().join(name).parent().unwrap()).unwrap();
         fs::write(self.path("new"), text).unwrap();
         fs::rename(self.path("new"), self.path(name)).unwrap();
         self.path(name)
@@ -81,12 +78,6 @@ impl Folder {
 
     fn set_mode(&self, name: &str, mode: u32) {
         fs::set_permissions(self.path(name), fs::Permissions::from_mode(mode)).unwrap();
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

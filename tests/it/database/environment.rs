@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use super::{RUN, amqp_url, goes_on};
-use crate::harness::{Output, Postgres, PostgresOptions, Proc, unique, wait_until};
+use crate::harness::{Output, Postgres, PostgresOptions, Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
 /// A server where `app` needs the password `right`.
@@ -23,12 +23,11 @@ fn guarded() -> (Postgres, World) {
 }
 
 /// A folder with a `.pgpass`, gone with the test.
-struct Home(PathBuf);
+struct Home(tempfile::TempDir);
 
 impl Home {
     fn with(text: &str) -> Home {
-        let home = Home(std::env::temp_dir().join(unique("outboxd-test-home")));
-        fs::create_dir(&home.0).unwrap();
+        let home = Home(tempfile::tempdir().unwrap());
         home.write(text);
         home
     }
@@ -43,17 +42,11 @@ impl Home {
     }
 
     fn file(&self) -> PathBuf {
-        self.0.join(".pgpass")
+        self.0.path().join(".pgpass")
     }
 
     fn path(&self) -> &str {
-        self.0.to_str().unwrap()
-    }
-}
-
-impl Drop for Home {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        self.0.path().to_str().unwrap()
     }
 }
 

@@ -1,11 +1,10 @@
 //! The alerts and the dashboard that come along: they name metrics that there are, and the alerts fire.
 
 use std::collections::BTreeSet;
-use std::{env, fs};
+use std::fs;
 
 use super::{get, promtool, shown};
-use crate::harness::unique;
-use crate::world::World;
+use crate::world::{World, temp_path};
 
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/alerts.yml");
 const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/grafana-dashboard.json");
@@ -21,7 +20,7 @@ fn named(text: &str) -> BTreeSet<String> {
 fn known() -> BTreeSet<String> {
     let mut world = World::new();
     let (_relay, addr) = shown(&world, &[]);
-    let file = env::temp_dir().join(unique("outboxd-alerts"));
+    let file = temp_path();
     world.once(&["--metrics-file", file.to_str().unwrap()], 0);
     let text = get(addr, "/metrics").body + &fs::read_to_string(&file).unwrap();
     let consumer = "a \"b\"\\\nc";
@@ -31,7 +30,6 @@ fn known() -> BTreeSet<String> {
     let audited = fs::read_to_string(&file).unwrap();
     promtool(&["check", "metrics"], &audited);
     let text = text + &audited;
-    fs::remove_file(&file).unwrap();
     let mut names = BTreeSet::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
         let (name, kind) = line.split_once(' ').unwrap();
@@ -86,10 +84,9 @@ fn the_alerts_about_time_know_the_beat() {
             );
         }
     }
-    let file = env::temp_dir().join(unique("outboxd-rules"));
+    let file = temp_path();
     fs::write(&file, &text).unwrap();
     let said = promtool(&["test", "rules", file.to_str().unwrap()], "");
-    fs::remove_file(&file).unwrap();
     assert!(said.contains("SUCCESS"), "{said}");
 }
 
@@ -158,9 +155,8 @@ fn the_alerts_are_rules_and_fire_when_they_should() {
             labels.trim_end_matches(", ").replace(": ", "=\"").replace(", ", "\", ") + "\"",
         );
     }
-    let file = env::temp_dir().join(unique("outboxd-rules"));
+    let file = temp_path();
     fs::write(&file, &text).unwrap();
     let said = promtool(&["test", "rules", file.to_str().unwrap()], "");
-    fs::remove_file(&file).unwrap();
     assert!(said.contains("SUCCESS"), "{said}");
 }

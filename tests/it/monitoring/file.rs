@@ -4,35 +4,27 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use super::{promtool, samples};
-use crate::harness::{free_port, unique, wait_until};
+use crate::harness::{free_port, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// A folder that is gone with the test.
-struct Folder(PathBuf);
+struct Folder(tempfile::TempDir);
 
 impl Folder {
     fn new() -> Folder {
-        let path = env::temp_dir().join(unique("outboxd-textfile"));
-        fs::create_dir(&path).unwrap();
-        Folder(path)
+        Folder(tempfile::tempdir().unwrap())
     }
 
     fn file(&self) -> PathBuf {
-        self.0.join("outboxd.prom")
+        self.0.path().join("outboxd.prom")
     }
 
     /// The names of all that is in it.
     fn entries(&self) -> Vec<String> {
         fs::read_dir(&self.0).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap()).collect()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

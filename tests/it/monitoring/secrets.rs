@@ -1,11 +1,11 @@
 //! What must not be shown: passwords, URLs and payloads, wherever they were put.
 
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
 use super::{address, get, shown, wait_for_samples};
-use crate::harness::{Proc, free_port, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::harness::{Proc, free_port, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
 const PASSWORD: &str = "s3cr3t-marker";
 const PAYLOAD: &str = "payload-marker";
@@ -17,7 +17,7 @@ fn passwords_are_not_shown_whatever_is_in_trouble() {
     let (database, broker) = (free_port(), free_port());
     let database = format!("postgres://app:{PASSWORD}@127.0.0.1:{database}/app?application_name={PASSWORD}");
     let broker = format!("amqp://app:{PASSWORD}@127.0.0.1:{broker}/%2F");
-    let file = env::temp_dir().join(unique("outboxd-secrets"));
+    let file = temp_path();
     let path = file.to_str().unwrap();
     let arguments = [
         "run",
@@ -46,7 +46,6 @@ fn passwords_are_not_shown_whatever_is_in_trouble() {
         assert!(!told.contains(PASSWORD) && !told.contains("://app"), "{path}: {told}");
     }
     let text = fs::read_to_string(&file).unwrap();
-    fs::remove_file(&file).unwrap();
     assert!(!text.contains(PASSWORD), "{text}");
     let (stdout, stderr) = relay.output();
     assert!(!stdout.contains(PASSWORD) && !stderr.contains(PASSWORD), "{relay}");

@@ -1,15 +1,14 @@
 //! Names that resolve to nothing, to several addresses, or never; and each part of a URL against a real broker.
 
+use std::fs;
 use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
-use std::path::PathBuf;
-use std::{env, fs};
 
 use socket2::{Domain, Socket, Type};
 
 use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, once};
 use crate::harness::{Broker, Output, Proc, free_port, rabbit, unique};
-use crate::world::{OUTBOXD, World};
+use crate::world::{OUTBOXD, World, temp_path};
 
 /// Mounts two files over the system's, in a namespace that only the program sees, and becomes the program.
 const NAMESPACE: [&str; 6] = [
@@ -23,31 +22,24 @@ const NAMESPACE: [&str; 6] = [
 
 /// A program's view of names: files that are gone with it.
 struct Names {
-    hosts: PathBuf,
-    servers: PathBuf,
+    hosts: tempfile::TempPath,
+    servers: tempfile::TempPath,
 }
 
 impl Names {
     fn new(hosts: &str, servers: &str) -> Names {
-        let file = |name: &str, text: &str| {
-            let path = env::temp_dir().join(unique(name));
+        let file = |text: &str| {
+            let path = temp_path();
             fs::write(&path, text).unwrap();
             path
         };
-        Names { hosts: file("outboxd-test-hosts", hosts), servers: file("outboxd-test-resolv", servers) }
+        Names { hosts: file(hosts), servers: file(servers) }
     }
 
     /// Runs a program that sees these names.
     fn run(&self, program: &[&str], environment: &[(&str, &str)]) -> Output {
         let paths = [self.hosts.to_str().unwrap(), self.servers.to_str().unwrap()];
         Proc::run("unshare", &[&NAMESPACE[..], &paths, program].concat(), environment, IN_TIME)
-    }
-}
-
-impl Drop for Names {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.hosts);
-        let _ = fs::remove_file(&self.servers);
     }
 }
 

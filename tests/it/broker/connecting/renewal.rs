@@ -1,14 +1,14 @@
 //! A session whose password has a lifetime is replaced before that ends, whatever the relay is doing.
 
+use std::fs;
 use std::time::Duration;
-use std::{env, fs};
 
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use super::{address_of, with_port};
-use crate::harness::{Direction, Proxy, unique, wait_until};
-use crate::world::{DEADLINE, World};
+use crate::harness::{Direction, Proxy, wait_until};
+use crate::world::{DEADLINE, World, temp_path};
 
 /// No beat comes while a test runs.
 const SHORT_LIVED: [&str; 4] = ["--amqp-password-lifetime", "2s", "--interval", "1h"];
@@ -46,7 +46,7 @@ fn under_a_backlog_and_when_idle_without_a_copy_or_a_warning() {
 #[test]
 fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() {
     let (mut world, proxy) = counted();
-    let (queue, file) = (world.queue(), env::temp_dir().join(unique("outboxd-test-token")));
+    let (queue, file) = (world.queue(), temp_path());
     fs::write(&file, url::Url::parse(&world.amqp_url).unwrap().password().unwrap()).unwrap();
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     let url = config.broker.url.with_password_command(format!("cat {}", file.display()));
@@ -58,7 +58,6 @@ fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() 
     };
     assert_eq!(publish(), Answer::Published);
     wait_for_session(&proxy, 2);
-    fs::remove_file(&file).unwrap();
     let last =
         wait_until("the password's end", DEADLINE, || Some(publish()).filter(|it| *it != Answer::Published));
     assert!(matches!(&last, Answer::Left(why) if why.to_lowercase().contains("command")), "{last:?}");
@@ -69,13 +68,13 @@ fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() 
 #[test]
 fn a_slow_password_command_delays_no_event() {
     let (mut world, proxy) = counted();
-    let (queue, gate) = (world.queue(), env::temp_dir().join(unique("outboxd-test-gate")));
+    let (queue, gate, seen) = (world.queue(), temp_path(), temp_path());
     let password = url::Url::parse(&world.amqp_url).unwrap().password().unwrap().to_owned();
     let command = format!(
-        "while [ -e {0} ]; do echo waits >>{0}.seen; sleep 0.05; done; echo {password}",
-        gate.display()
+        "while [ -e {} ]; do echo waits >>{}; sleep 0.05; done; echo {password}",
+        gate.display(),
+        seen.display()
     );
-    let seen = format!("{}.seen", gate.display());
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     config.broker.url =
         config.broker.url.with_password_command(command).with_password_lifetime(Duration::from_secs(9));
@@ -99,5 +98,4 @@ fn a_slow_password_command_delays_no_event() {
         (proxy.live() == 1).then_some(())
     });
     assert_eq!(proxy.accepted(), 2);
-    fs::remove_file(&seen).unwrap();
 }

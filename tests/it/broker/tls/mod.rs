@@ -7,12 +7,10 @@ mod stalls;
 use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-use crate::harness::{
-    Behaviour, Broker, Certificates, Hostile, Identity, Output, Proc, Rabbit, free_port, unique,
-};
-use crate::world::{DEADLINE, OUTBOXD, Row, World};
+use crate::harness::{Behaviour, Broker, Certificates, Hostile, Identity, Output, Proc, Rabbit, free_port};
+use crate::world::{DEADLINE, OUTBOXD, Row, World, temp_path};
 
 /// A password that no output may hold.
 const PASSWORD: &str = "s3cr3t-marker";
@@ -206,7 +204,7 @@ fn a_port_that_does_not_speak_tls_ends_with_69_in_time() {
 #[test]
 fn a_file_that_cannot_be_used_ends_with_78_and_is_named() {
     let certificates = Certificates::make();
-    let garbage = env::temp_dir().join(unique("outboxd-test-garbage"));
+    let garbage = temp_path();
     fs::write(&garbage, "not a certificate\n").unwrap();
     let [ca, garbage_path] = [certificates.ca(), &garbage].map(|path| path.to_str().unwrap());
     let case = |parameters: String| url("amqps", "localhost", listeners().tls, &parameters);
@@ -234,13 +232,12 @@ fn a_file_that_cannot_be_used_ends_with_78_and_is_named() {
         ),
         (case(format!("cacertfile={ca}&certfile={certificate}")), 78, &["go together"]),
     ]);
-    fs::remove_file(garbage).unwrap();
 }
 
 #[test]
 fn a_running_relay_goes_on_once_the_ca_file_is_right() {
     let certificates = Certificates::make();
-    let file = env::temp_dir().join(unique("outboxd-test-ca"));
+    let file = temp_path();
     fs::copy(certificates.other_ca(), &file).unwrap();
     let mut world = world();
     let queue = world.queue();
@@ -255,7 +252,6 @@ fn a_running_relay_goes_on_once_the_ca_file_is_right() {
     relay.wait_for_line("claimed=1 published=1", DEADLINE);
     assert_published(&world.row(id));
     assert_eq!(world.arrivals(&queue), [before.event_id]);
-    fs::remove_file(file).unwrap();
     let (_, log) = relay.output();
     assert_eq!(log.matches("level=error ").count(), 1, "told once\n{log}");
     assert!(!log.contains(PASSWORD), "{log}");
@@ -266,10 +262,9 @@ fn every_certificate_of_a_ca_bundle_counts() {
     let certificates = Certificates::make();
     let [ours, other] =
         [certificates.ca(), certificates.other_ca()].map(|it| fs::read_to_string(it).unwrap());
-    let file = env::temp_dir().join(unique("outboxd-test-bundle"));
+    let file = temp_path();
     for bundle in [format!("{ours}{other}"), format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")] {
         fs::write(&file, bundle).unwrap();
         check_delivery(&url("amqps", "localhost", listeners().tls, &trusting(&file)));
     }
-    fs::remove_file(file).unwrap();
 }

@@ -8,7 +8,6 @@ use std::process::{Command, Output};
 use std::{env, fs};
 
 use crate::deploy::systemd::units::verify;
-use crate::harness::unique;
 use crate::world::{OUTBOXD, World};
 
 const CONFIGURATION: &str = "/etc/outboxd/outboxd.toml";
@@ -33,15 +32,14 @@ const FILES: [(&str, &str); 14] = [
 
 /// A package of the binary under test, and a folder that is gone with it.
 struct Package {
-    folder: PathBuf,
+    folder: tempfile::TempDir,
     path: String,
 }
 
 impl Package {
     fn build() -> Package {
-        let folder = env::temp_dir().join(unique("outboxd-package"));
-        fs::create_dir(&folder).unwrap();
-        let binary = folder.join("outboxd");
+        let folder = tempfile::tempdir().unwrap();
+        let binary = folder.path().join("outboxd");
         // The debugging information would be nearly all of it.
         succeeds(Command::new("strip").args([OUTBOXD, "-o"]).arg(&binary));
         let manual = Path::new(OUTBOXD).with_file_name("examples").join("manual");
@@ -51,7 +49,7 @@ impl Package {
                 .arg("packaging/deb.sh")
                 .env("BINARY", &binary)
                 .env("MANUAL", manual)
-                .env("OUT", &folder)
+                .env("OUT", folder.path())
                 .env("COMPRESSION", "none"),
         );
         Package { folder, path: said.trim_end().into() }
@@ -64,16 +62,10 @@ impl Package {
 
     /// Extracts it; the root.
     fn extract(&self) -> PathBuf {
-        let root = self.folder.join("extracted");
+        let root = self.folder.path().join("extracted");
         self.deb(&["-x", root.to_str().unwrap()]);
         self.deb(&["-e", root.join("DEBIAN").to_str().unwrap()]);
         root
-    }
-}
-
-impl Drop for Package {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }
 
@@ -160,7 +152,7 @@ fn architecture() -> String {
 #[test]
 fn it_installs_keeps_what_an_operator_wrote_and_goes_without_a_trace() {
     let package = Package::build();
-    let root = package.folder.join("root");
+    let root = package.folder.path().join("root");
     for folder in ["var/lib/dpkg/updates", "var/lib/dpkg/info", "var/lib/dpkg/triggers", "var/log"] {
         fs::create_dir_all(root.join(folder)).unwrap();
     }

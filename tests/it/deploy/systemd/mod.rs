@@ -5,10 +5,9 @@ pub mod units;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
 use crate::harness::{Postgres, PostgresOptions, Proc, Servers, free_port, unique};
-use crate::world::{DEADLINE, OUTBOXD, World, init};
+use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 /// Longer than any relay is silent that is not stuck, with the shortest watchdog below.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -17,21 +16,22 @@ const SILENCE: Duration = Duration::from_secs(5);
 struct Manager {
     socket: UnixDatagram,
     name: String,
+    _file: Option<tempfile::TempPath>,
 }
 
 impl Manager {
     /// One that listens in the file system.
     fn new() -> Manager {
-        let path = env::temp_dir().join(unique("outboxd-notify"));
+        let path = temp_path();
         let socket = UnixDatagram::bind(&path).unwrap();
-        Manager { socket, name: path.to_str().unwrap().into() }
+        Manager { socket, name: path.to_str().unwrap().into(), _file: Some(path) }
     }
 
     /// One that listens at a name of its own.
     fn abstract_one() -> Manager {
         let name = unique("outboxd-notify");
         let address = SocketAddr::from_abstract_name(&name).unwrap();
-        Manager { socket: UnixDatagram::bind_addr(&address).unwrap(), name: format!("@{name}") }
+        Manager { socket: UnixDatagram::bind_addr(&address).unwrap(), name: format!("@{name}"), _file: None }
     }
 
     /// Starts a relay that tells this one.
@@ -59,12 +59,6 @@ impl Manager {
             messages.extend(self.next_within(Duration::from_millis(100)));
         }
         messages
-    }
-}
-
-impl Drop for Manager {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.name);
     }
 }
 

@@ -1,11 +1,11 @@
 //! The units in the package.
 
+use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::{env, fs};
 
-use crate::harness::{Proxy, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::harness::{Proxy, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
 /// The services come first.
 const UNITS: [&str; 6] = [
@@ -30,11 +30,10 @@ fn analyze(arguments: &[&str]) -> String {
 
 /// Expects the units in a folder to be sound, and to leave the relay little to do harm with, when they start this binary.
 pub fn verify(units: &Path, binary: &Path) {
-    let folder = env::temp_dir().join(unique("outboxd-units"));
-    fs::create_dir(&folder).unwrap();
+    let folder = tempfile::tempdir().unwrap();
     let paths = UNITS.map(|name| {
         let unit = fs::read_to_string(units.join(name)).unwrap();
-        let path = folder.join(name);
+        let path = folder.path().join(name);
         // Where the package puts it there may be none.
         fs::write(&path, unit.replace("/usr/bin/outboxd", binary.to_str().unwrap())).unwrap();
         path.to_str().unwrap().replace("@.", "@shop.")
@@ -46,7 +45,6 @@ pub fn verify(units: &Path, binary: &Path) {
         let said = analyze(&["security", "--offline=true", "--threshold=13", service]);
         assert!(said.contains("exposure level"), "{said}");
     }
-    fs::remove_dir_all(&folder).unwrap();
 }
 
 #[test]
@@ -96,7 +94,7 @@ fn the_relay_needs_fewer_threads_than_its_unit_allows() {
     world.amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F", proxy.port());
     let unit = fs::read_to_string("packaging/outboxd.service").unwrap();
     let allowed = unit.lines().find_map(|it| it.strip_prefix("TasksMax=")).unwrap().parse::<usize>().unwrap();
-    let file = env::temp_dir().join(unique("outboxd-threads"));
+    let file = temp_path();
     let largest = ["--workers", "32", "--listen", "--retention", "1d", "--metrics-addr", "127.0.0.1:0"];
     let quick = ["--interval", "50ms", "--batch-rows", "50", "--metrics-file", file.to_str().unwrap()];
     let relay = world.start(&[&largest[..], &quick].concat());
@@ -115,7 +113,6 @@ fn the_relay_needs_fewer_threads_than_its_unit_allows() {
             (published == written).then_some(())
         });
     }
-    let _ = fs::remove_file(&file);
     assert!(most > 32, "{most}");
     // A margin for what takes longer to end on a slower machine.
     assert!(most * 3 / 2 <= allowed, "{most} of {allowed}");
