@@ -90,6 +90,7 @@ pub mod cli;
 mod clock;
 mod compat;
 pub mod config;
+mod configure;
 #[doc(hidden)]
 pub mod confirm;
 mod connection_string;

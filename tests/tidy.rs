@@ -55,6 +55,7 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         "routing.rs",
         "config/",
         "settings/",
+        "configure/",
         "message/",
         "policy/",
         "last_error.rs",
@@ -126,6 +127,7 @@ fn nothing_is_decided_by_words_in_a_text() {
         "last_error.rs",
         // What people type.
         "settings/",
+        "configure/",
         "connection_string.rs",
         "cli/installed.rs",
         "cli/settings.rs",

@@ -1,7 +1,7 @@
 //! `outboxd config`: prints the settings in effect and where each comes from. Asks no server and runs no command.
 
 use super::environment::Environment;
-use crate::settings::Input;
+use crate::configure::Input;
 use clap::{ArgMatches, Command};
 use outboxd::config::{InEffect, Problems};
 use serde_json::{Map, Value, json};

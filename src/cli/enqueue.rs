@@ -4,8 +4,9 @@ mod payload;
 
 use std::time::Duration;
 
+use crate::configure::Input;
 use crate::routing::Routing;
-use crate::settings::{Input, part};
+use crate::settings::part;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use outboxd::config::{Database, Problems, parse_duration};
 use outboxd::event::NewEvent;

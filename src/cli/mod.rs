@@ -27,7 +27,7 @@ mod systemd;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::settings::Input;
+use crate::configure::Input;
 use outboxd::config::{Database, LogFormat, Problems, TableName};
 
 use clap::ArgMatches;

@@ -14,9 +14,9 @@ use super::environment::{Environment, variable};
 use super::installed;
 use super::logging;
 use super::secrets::{self, why};
+use crate::configure::Input;
 use crate::connection_string::may_be_secret;
 use crate::finding::Finding;
-use crate::settings::Input;
 
 /// Collects the given values, and has `build` read them.
 ///

@@ -1,10 +1,9 @@
 //! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
 
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
+use crate::configure::{Builder, Input, Reading};
 use crate::routing::{Route, Routing};
-use crate::settings::{
-    Builder, Given, GivenRoute, Input, Origin, Problem, Problems, Reading, Settings, part,
-};
+use crate::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 
 /// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
 macro_rules! released {

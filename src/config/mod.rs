@@ -12,15 +12,18 @@ use std::time::Duration;
 
 use crate::route::{Destination, Route};
 
+#[doc(hidden)]
+pub use crate::configure::InEffect;
+pub use crate::configure::{Builder, parse_toml};
 pub(crate) use crate::secret::Login;
 pub use crate::secret::Secret;
 #[doc(hidden)]
 pub use crate::secret::file::read_text;
 pub use crate::settings::{
-    Builder, Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source, parse_toml,
+    Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source,
 };
 #[doc(hidden)]
-pub use crate::settings::{Group, InEffect, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
+pub use crate::settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use libpq::Fallback;
 #[doc(hidden)]
 pub use libpq::{is_ignored_variable, is_libpq_variable};

@@ -13,9 +13,10 @@ pub(crate) mod sources;
 pub(crate) mod split;
 mod table;
 
+use crate::configure::Input;
 use crate::finding::{Finding, State};
 use crate::outbox::Inspector;
-use crate::settings::{Input, Settings, part};
+use crate::settings::{Settings, part};
 
 pub use condition::Condition;
 pub use routing::{Routed, Seen};

@@ -8,29 +8,34 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use super::pasted::{around, bare, lookalike};
-use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
+use crate::config::{LogFormat, OnDead, Secret, TableName};
+use crate::error::Server;
 use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX, envelope};
 use crate::route::{Pattern, Template, Unroutable};
-use crate::{outbox, publisher};
 
 /// A value, or why the text is none. `Err(None)` only says that it does not have the form.
-pub(super) type Parsed<T> = Result<T, Option<String>>;
+pub(crate) type Parsed<T> = Result<T, Option<String>>;
 
-/// A parser. The `PG*` variables are for those of database URLs.
-pub(super) type Parse<T> = fn(&str, &[Fallback]) -> Parsed<T>;
+pub(crate) type Parse<T> = fn(&str, CheckUrl<'_>) -> Parsed<T>;
+
+/// Asks the code that connects to a server what is wrong with its URL.
+pub(crate) type CheckUrl<'a> = &'a dyn Fn(Server, &str) -> Result<(), String>;
+
+/// For values that are no URLs.
+pub(crate) const NO_URL: CheckUrl<'_> = &|_, _| Ok(());
 
 /// A kind of value.
-pub(super) struct Form<T> {
+pub(crate) struct Form<T> {
     /// Stands for the value in `--help`.
-    pub(super) placeholder: &'static str,
+    pub(crate) placeholder: &'static str,
     /// Completes "expected ...".
-    pub(super) expected: &'static str,
-    pub(super) parse: Parse<T>,
-    pub(super) secret: bool,
+    pub(crate) expected: &'static str,
+    pub(crate) parse: Parse<T>,
+    pub(crate) secret: bool,
 }
 
 impl<T> Form<T> {
-    pub(super) const fn new(placeholder: &'static str, expected: &'static str, parse: Parse<T>) -> Self {
+    pub(crate) const fn new(placeholder: &'static str, expected: &'static str, parse: Parse<T>) -> Self {
         Self { placeholder, expected, parse, secret: false }
     }
 
@@ -72,23 +77,23 @@ macro_rules! count {
     };
 }
 
-pub(super) use {count, duration, size};
+pub(crate) use {count, duration, size};
 
-pub(super) const DATABASE_URL: Form<Secret> =
+pub(crate) const DATABASE_URL: Form<Secret> =
     Form::url("a PostgreSQL URL or key=value text, such as postgres://user@host:5432/database", database_url);
 
-pub(super) const LISTEN_URL: Form<Option<Secret>> =
-    Form::url("none, or a URL as for database_url", |text, fallbacks| {
-        or_none(text, |it| database_url(it, fallbacks))
+pub(crate) const LISTEN_URL: Form<Option<Secret>> =
+    Form::url("none, or a URL as for database_url", |text, check| {
+        or_none(text, |it| database_url(it, check))
     });
 
-pub(super) const AMQP_URL: Form<Secret> =
-    Form::url("an AMQP URL, such as amqp://user@host:5672/vhost, or amqps:// for TLS", |text, _| {
-        url(text.trim_matches(' '), publisher::check_url)
+pub(crate) const AMQP_URL: Form<Secret> =
+    Form::url("an AMQP URL, such as amqp://user@host:5672/vhost, or amqps:// for TLS", |text, check| {
+        url(text.trim_matches(' '), |text| check(Server::Broker, text))
     });
 
 /// Secret, because a command may hold a key. An empty one is none: unit files unset variables that way.
-pub(super) const COMMAND: Form<Option<Secret>> = Form {
+pub(crate) const COMMAND: Form<Option<Secret>> = Form {
     placeholder: "COMMAND",
     expected: "none, or a shell command whose first line of output is the password",
     parse: |text, _| match text.trim() {
@@ -103,7 +108,7 @@ pub(super) const COMMAND: Form<Option<Secret>> = Form {
     secret: true,
 };
 
-pub(super) const TABLE: Form<TableName> = Form::new(
+pub(crate) const TABLE: Form<TableName> = Form::new(
     "TABLE",
     "[schema.]table, each 1 to 63 bytes, in double quotes where it holds a dot or a quote",
     |text, _| match TableName::parse(text) {
@@ -113,68 +118,68 @@ pub(super) const TABLE: Form<TableName> = Form::new(
     },
 );
 
-pub(super) const TIME_ZONE: Form<Option<String>> =
+pub(crate) const TIME_ZONE: Form<Option<String>> =
     Form::new("ZONE", "none, or a time zone as PostgreSQL names it, such as Asia/Tokyo", |text, _| {
         or_none(text, |text| bare(text, time_zone))
     });
 
-pub(super) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
+pub(crate) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
     let (on, off) = (["on", "true", "yes", "1"], ["off", "false", "no", "0"]);
     one_of(text, &[on.map(|it| (it, true)), off.map(|it| (it, false))].concat())
 });
 
-pub(super) const ON_DEAD: Form<OnDead> = Form::new("WHAT", "block or skip", |text, _| {
+pub(crate) const ON_DEAD: Form<OnDead> = Form::new("WHAT", "block or skip", |text, _| {
     one_of(text, &[("block", OnDead::Block), ("skip", OnDead::Skip)])
 });
 
-pub(super) const LOG_FORMAT: Form<LogFormat> = Form::new("FORMAT", "text or json", |text, _| {
+pub(crate) const LOG_FORMAT: Form<LogFormat> = Form::new("FORMAT", "text or json", |text, _| {
     one_of(text, &[("text", LogFormat::Text), ("json", LogFormat::Json)])
 });
 
 /// No host name: it might resolve to an interface that nobody meant to listen on.
-pub(super) const SOCKET: Form<Option<SocketAddr>> =
+pub(crate) const SOCKET: Form<Option<SocketAddr>> =
     Form::new("ADDR", "none, or an IP address with a port, such as 127.0.0.1:9790", |text, _| {
         or_none(text, |text| bare(text, |text| text.parse().ok()))
     });
 
-pub(super) const FILE: Form<Option<PathBuf>> = Form::new(
+pub(crate) const FILE: Form<Option<PathBuf>> = Form::new(
     "FILE",
     "none, or the path of a file, such as /var/lib/prometheus/node-exporter/outboxd.prom",
     |text, _| or_none(text, |text| bare(text, file_path)),
 );
 
-pub(super) const EXCHANGE: Form<String> =
+pub(crate) const EXCHANGE: Form<String> =
     Form::new("NAME", "the name of an exchange, at most 200 bytes", |text, _| {
         bare(text, |text| (text.len() <= EXCHANGE_MAX).then(|| text.into()))
     });
 
-pub(super) const ROUTING_KEY: Form<Template> = Form::new(
+pub(crate) const ROUTING_KEY: Form<Template> = Form::new(
     "KEY",
     "text in which {event_type}, {ordering_key} and {event_id} stand for the event's own",
     |text, _| routing_key(text),
 );
 
-pub(super) const HEADERS: Form<Map<String, Value>> =
+pub(crate) const HEADERS: Form<Map<String, Value>> =
     Form::new("TABLE", r#"a table, such as { type = "{event_type}" }"#, |text, _| {
         Ok(envelope::parse_headers(text)?)
     });
 
-pub(super) const BODY: Form<Option<String>> =
+pub(crate) const BODY: Form<Option<String>> =
     Form::new("JSON", r#"none, or JSON with placeholders, such as '{"data": {payload}}'"#, |text, _| {
         or_none(text, |text| Ok(envelope::parse_body(text)?))
     });
 
-pub(super) const PATTERN: Form<Pattern> =
+pub(crate) const PATTERN: Form<Pattern> =
     Form::new("TYPE", "an event type, where * stands for any run of characters", |text, _| {
         bare(text, |text| Pattern::parse(text).ok())
     });
 
-pub(super) const MEDIA_TYPE: Form<String> =
+pub(crate) const MEDIA_TYPE: Form<String> =
     Form::new("TYPE", "a media type of 1 to 255 bytes, such as application/json", |text, _| {
         bare(text, |text| (1..=SHORT_STRING_MAX).contains(&text.len()).then(|| text.into()))
     });
 
-pub(super) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accept", |text, _| {
+pub(crate) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accept", |text, _| {
     bare(text, |text| Unroutable::parse(&text.to_ascii_lowercase()).ok())
 });
 
@@ -202,7 +207,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 }
 
 /// A value from `min` to `max`, both included.
-pub(super) fn within<T: PartialOrd>(
+pub(crate) fn within<T: PartialOrd>(
     text: &str,
     min: &str,
     max: &str,
@@ -215,7 +220,7 @@ pub(super) fn within<T: PartialOrd>(
 }
 
 /// `none`, or what `parse` reads.
-pub(super) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Parsed<Option<T>> {
+pub(crate) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Parsed<Option<T>> {
     match text.trim() {
         text if text.eq_ignore_ascii_case("none") => Ok(None),
         text => parse(text).map(Some),
@@ -227,7 +232,7 @@ fn one_of<T: Copy>(text: &str, choices: &[(&str, T)]) -> Parsed<T> {
 }
 
 /// A whole number in decimal digits alone: no sign, no separators.
-pub(super) fn parse_count<T: FromStr>(text: &str) -> Option<T> {
+pub(crate) fn parse_count<T: FromStr>(text: &str) -> Option<T> {
     let text = text.trim();
     // `parse` would take a plus sign.
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -237,7 +242,7 @@ pub(super) fn parse_count<T: FromStr>(text: &str) -> Option<T> {
 }
 
 /// Bytes as a whole number with a binary unit: `4096B`, `64KiB`, `8MiB`, `1GiB`.
-pub(super) fn parse_size(text: &str) -> Option<usize> {
+pub(crate) fn parse_size(text: &str) -> Option<usize> {
     let text = text.trim();
     let unit_at = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at_checked(unit_at)?;
@@ -251,8 +256,8 @@ pub(super) fn parse_size(text: &str) -> Option<usize> {
     number.parse::<usize>().ok()?.checked_mul(unit)
 }
 
-fn database_url(text: &str, fallbacks: &[Fallback]) -> Parsed<Secret> {
-    url(text.trim(), |text| outbox::check_url(text, fallbacks))
+fn database_url(text: &str, check: CheckUrl<'_>) -> Parsed<Secret> {
+    url(text.trim(), |text| check(Server::Database, text))
 }
 
 fn url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<Secret> {
@@ -417,11 +422,11 @@ mod tests {
     fn names_fit_into_amqps_short_strings() {
         let (e200, e201) = ("é".repeat(100), "é".repeat(100) + "x");
         for (text, fits) in [("", true), ("events", true), (&e200, true), (&e201, false)] {
-            assert_eq!((EXCHANGE.parse)(text, &[]).is_ok(), fits, "{text}");
+            assert_eq!((EXCHANGE.parse)(text, NO_URL).is_ok(), fits, "{text}");
         }
         let (c255, c256) = ("x".repeat(255), "x".repeat(256));
         for (text, fits) in [("", false), ("text/plain", true), (&c255, true), (&c256, false)] {
-            assert_eq!((MEDIA_TYPE.parse)(text, &[]).is_ok(), fits, "{text}");
+            assert_eq!((MEDIA_TYPE.parse)(text, NO_URL).is_ok(), fits, "{text}");
         }
         let (k255, k256) = (c255.clone() + "{event_type}", c256.clone() + "{ordering_key}");
         for (text, fits) in

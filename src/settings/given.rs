@@ -11,7 +11,7 @@ use crate::finding::Finding;
 use crate::text::cut;
 
 /// Most characters of a name or a value that a problem shows.
-pub(super) const SHOWN_MAX: usize = 80;
+pub(crate) const SHOWN_MAX: usize = 80;
 
 /// Most problems that are listed.
 const PROBLEMS_MAX: usize = 50;
@@ -63,7 +63,7 @@ impl Origin {
     }
 
     /// Names `what` and its place in one line, such as `window in outboxd.toml line 3`.
-    pub(super) fn place(&self, what: &str) -> String {
+    pub(crate) fn place(&self, what: &str) -> String {
         let what = cut(what, SHOWN_MAX);
         let what = what.escape_debug();
         match self {
@@ -103,7 +103,7 @@ impl Problem {
         }
     }
 
-    pub(super) fn missing(subject: impl fmt::Display, why: impl fmt::Display) -> Self {
+    pub(crate) fn missing(subject: impl fmt::Display, why: impl fmt::Display) -> Self {
         Self { missing: true, ..Self::new(subject, why) }
     }
 
@@ -125,7 +125,7 @@ pub struct Problems(pub Vec<Problem>);
 
 impl Problems {
     /// The first of these, and how many more there are.
-    pub(super) fn first_of(mut problems: Vec<Problem>) -> Self {
+    pub(crate) fn first_of(mut problems: Vec<Problem>) -> Self {
         if problems.len() > PROBLEMS_MAX {
             let more = problems.drain(PROBLEMS_MAX..).count();
             problems.push(Problem::new("errors that are not shown", more));
@@ -149,14 +149,14 @@ impl fmt::Display for Problems {
 impl std::error::Error for Problems {}
 
 /// The given value that wins for this setting.
-pub(super) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
+pub(crate) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
     let setting = Setting::named(name)?;
     given.iter().filter(|it| setting.spelled(&it.origin) == it.name).max_by_key(|it| it.origin.rank())
 }
 
 impl Setting {
     /// Its name at this origin.
-    pub(super) fn spelled(&self, origin: &Origin) -> String {
+    pub(crate) fn spelled(&self, origin: &Origin) -> String {
         match origin {
             Origin::Flag => self.flag(),
             Origin::Environment => self.variable(),
@@ -168,23 +168,23 @@ impl Setting {
 
 impl GivenRoute {
     /// `key of route 2 in outboxd.toml line 9`.
-    pub(super) fn place(&self, key: &str, origin: &Origin) -> String {
+    pub(crate) fn place(&self, key: &str, origin: &Origin) -> String {
         origin.place(&format!("{key} of route {}", self.index))
     }
 }
 
 /// The setting that a value was given for; none when the name means nothing.
-pub(super) fn setting_of(given: &Given) -> Option<&'static Setting> {
+pub(crate) fn setting_of(given: &Given) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.spelled(&given.origin) == given.name)
 }
 
 /// Whether it is a `PG*` variable, which stands for a part of the database's URL.
-pub(super) fn is_fallback(given: &Given) -> bool {
+pub(crate) fn is_fallback(given: &Given) -> bool {
     given.origin == Origin::Environment && is_libpq_variable(&given.name)
 }
 
 /// Whether it is one of the variables that Kubernetes sets for a service whose name begins with `outboxd`.
-pub(super) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
+pub(crate) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
     let is_port =
         name.ends_with("_PORT") && matches!(value.split_once("://"), Some(("tcp" | "udp" | "sctp", _)));
     let is_numbered = name.split("_PORT_").skip(1).any(|rest| rest.starts_with(char::is_numeric));
@@ -193,7 +193,7 @@ pub(super) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
 }
 
 /// Whether a text is an address, even an invalid one, with a password in it.
-pub(super) fn holds_password(text: &str) -> bool {
+pub(crate) fn holds_password(text: &str) -> bool {
     let login = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
     login.is_some_and(|(login, _)| login.contains(':')) || names_password(text)
 }

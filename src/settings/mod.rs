@@ -1,30 +1,16 @@
-//! From flags, environment and file to [`Settings`]. **To add or change a setting, open `table.rs`.**
-//!
-//! Pure. The binary collects the texts (`cli/settings.rs`) and passes them in as an [`Input`].
+//! Which settings there are, and what their values look like. **To add or change one, open `table.rs`.** Pure.
 
-mod builder;
-mod file;
-mod form;
-mod given;
-mod listing;
-mod logins;
-mod pasted;
-mod read;
+pub(crate) mod form;
+pub(crate) mod given;
+pub(crate) mod pasted;
 mod setting;
 mod source;
 mod table;
 
-pub use builder::Builder;
-
-pub use file::parse_toml;
 pub use form::parse_duration;
 pub use given::{Given, GivenRoute, Origin, Problem, Problems, exposed_flags, origins};
-pub use listing::InEffect;
-pub(crate) use read::{Input, Reading};
+pub(crate) use setting::Lookup;
 pub use setting::{Group, RouteKey, Setting};
 pub use source::Source;
-pub(crate) use table::part;
 pub use table::{ROUTE_KEYS, SETTINGS, Settings};
-
-#[cfg(test)]
-mod tests;
+pub(crate) use table::{part, read_rows};

@@ -3,7 +3,7 @@
 const QUOTES: &[char] = &['"', '\'', '`', '´', '“', '”', '„', '‘', '’', '‚', '«', '»'];
 
 /// Describes the stray characters at either end, if there are any.
-pub(super) fn around(text: &str) -> Option<String> {
+pub(crate) fn around(text: &str) -> Option<String> {
     let (first, last) = (text.chars().next()?, text.chars().next_back()?);
     let (begins, mut ends) = (name(first), name(last));
     // In `password='a b'` the last quote is not stray.
@@ -21,7 +21,7 @@ pub(super) fn around(text: &str) -> Option<String> {
 }
 
 /// Parses a value, and refuses quotes or white space around it. They would silently make a name a different one.
-pub(super) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
+pub(crate) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
     let is_quoted = text.starts_with(QUOTES) && text.ends_with(QUOTES);
     let is_blank = |c| name(c).is_some_and(|it| it != QUOTE && it != BRACKET);
     match parse(text) {
@@ -31,7 +31,7 @@ pub(super) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Resu
 }
 
 /// Names a stray character that looks like an ASCII one, or like nothing.
-pub(super) fn lookalike(c: char) -> Option<&'static str> {
+pub(crate) fn lookalike(c: char) -> Option<&'static str> {
     name(c).filter(|_| !c.is_ascii()).map(|name| if name == QUOTE { "a typographic quote" } else { name })
 }
 

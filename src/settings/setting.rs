@@ -1,6 +1,6 @@
 //! What a row of the table says about its setting, and the names that follow from it.
 
-use super::form::{DATABASE_URL, SWITCH};
+use super::form::{DATABASE_URL, NO_URL, Parse, SWITCH};
 
 /// One setting, as its user knows it.
 #[derive(Debug, Clone, Copy)]
@@ -105,6 +105,20 @@ pub struct RouteKey {
     pub form: &'static str,
 }
 
+/// Has values for some settings.
+pub(crate) trait Lookup {
+    /// None if it has no valid one.
+    fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T>;
+}
+
+pub(super) struct Defaults;
+
+impl Lookup for Defaults {
+    fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
+        parse(Setting::named(name)?.default?, NO_URL).ok()
+    }
+}
+
 /// Turns the rows of `table.rs` into `Settings`, `SETTINGS` with its documentation, and the code that reads them.
 macro_rules! settings {
     (@default) => { None };
@@ -139,13 +153,16 @@ macro_rules! settings {
         },)+)+];
 
         impl Settings {
-            pub(super) fn blank() -> Self {
-                Self { $($other: $blank,)* $($($($name: <$type>::default(),)?)+)+ }
+            /// Without URLs.
+            pub(crate) fn defaults() -> Self {
+                let mut settings = Self { $($other: $blank,)* $($($($name: <$type>::default(),)?)+)+ };
+                read_rows(&mut Defaults, &mut settings);
+                settings
             }
         }
 
         /// Puts each value that the reader has into its places.
-        pub(super) fn read_rows(reader: &mut Reader<'_>, settings: &mut Settings) {
+        pub(crate) fn read_rows(reader: &mut impl Lookup, settings: &mut Settings) {
             $($(if let Some(value) = reader.setting(stringify!($name), $form.parse) {
                 $(settings.$name = <$type>::clone(&value);)?
                 $(settings.$($place).+ = value;)?
@@ -153,4 +170,4 @@ macro_rules! settings {
         }
     };
 }
-pub(super) use settings;
+pub(crate) use settings;

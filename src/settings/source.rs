@@ -20,12 +20,12 @@ use crate::config::TableName;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Source {
-    pub(super) entries: Vec<Given>,
-    pub(super) origin: Origin,
+    pub(crate) entries: Vec<Given>,
+    pub(crate) origin: Origin,
 }
 
 impl Source {
-    pub(super) const REQUIRED: [&str; 5] = ["table", "pending", "done", "event_type", "payload"];
+    pub(crate) const REQUIRED: [&str; 5] = ["table", "pending", "done", "event_type", "payload"];
     const OPTIONAL: [&str; 9] = [
         "order_by",
         "event_id",

@@ -18,8 +18,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::form::*;
-use super::read::Reader;
-use super::setting::{Group, RouteKey, Setting, settings};
+use super::setting::{Defaults, Group, Lookup, RouteKey, Setting, settings};
 use crate::config::{Database, LogFormat, OnDead, Secret, TableName};
 use crate::route::CONTENT_TYPE;
 use crate::routing::{Route, Routing};
@@ -161,17 +160,17 @@ pub const ROUTE_KEYS: &[RouteKey] = &[
 ];
 
 impl Setting {
-    pub(super) fn named(name: &str) -> Option<&'static Self> {
+    pub(crate) fn named(name: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.name == name)
     }
 }
 
 impl RouteKey {
-    pub(super) fn is_json(&self) -> bool {
+    pub(crate) fn is_json(&self) -> bool {
         matches!(self.name, "headers" | "body")
     }
 
-    pub(super) fn named(name: &str) -> Option<&'static Self> {
+    pub(crate) fn named(name: &str) -> Option<&'static Self> {
         ROUTE_KEYS.iter().find(|key| key.name == name)
     }
 }

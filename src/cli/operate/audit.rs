@@ -19,7 +19,7 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, valued};
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
-use crate::settings::Input;
+use crate::configure::Input;
 
 /// These flags are not the settings of the same names: those belong to the relay, even in a shared file.
 const GRACE: &str = "audit_grace";

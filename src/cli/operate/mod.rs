@@ -12,7 +12,7 @@ mod show;
 mod skip;
 
 use crate::cli::environment::Environment;
-use crate::settings::Input;
+use crate::configure::Input;
 use clap::{ArgMatches, Command};
 use outboxd::config::Problems;
 use outboxd::error::{Error, Kind};

@@ -21,7 +21,8 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
-use crate::settings::{Input, Settings};
+use crate::configure::Input;
+use crate::settings::Settings;
 
 pub(super) fn command() -> Command {
     let sending = ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead"];

@@ -418,3 +418,20 @@ fn addresses_and_files_are_told_from_what_is_none() {
         assert!(file(wrong).is_err(), "{wrong:?}");
     }
 }
+
+#[test]
+fn a_builder_keeps_the_config_and_checks_what_it_adds() {
+    let mut config = Config::new(DB, MQ).unwrap();
+    (config.broker.workers, config.claim.max_age) = (5, Some(Duration::from_secs(60)));
+    let builder =
+        || config.clone().builder().set("batch_rows", 7).toml("batch_rows = 8\ngrace = '3s'").unwrap();
+    let built = builder().build().unwrap();
+    assert_eq!((built.workers, built.batch_rows, built.grace.as_secs()), (5, 7, 3));
+    assert_eq!((built.database.url.expose(), built.amqp_url.expose()), (DB, MQ));
+    for (name, value, expected) in
+        [("intervall", "1s", "did you mean"), ("workers", "0", "expected"), ("min_age", "2m", "more than")]
+    {
+        let problems = builder().set(name, value).build().unwrap_err().to_string();
+        assert!(problems.contains(expected), "{problems}");
+    }
+}

@@ -8,10 +8,10 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use super::given::{Given, GivenRoute, Origin, Problem, Problems};
-use super::pasted::lookalike;
-use super::setting::{RouteKey, Setting};
-use super::source::Source;
+use crate::settings::Source;
+use crate::settings::given::{Given, GivenRoute, Origin, Problem, Problems};
+use crate::settings::pasted::lookalike;
+use crate::settings::{RouteKey, Setting};
 
 const ABOVE: &str = "put settings above the first [[route]]";
 

@@ -1,10 +1,11 @@
 //! The settings in effect as text, each with its origin. Secrets are left out.
 
-use super::given::{Given, GivenRoute, effective, is_fallback};
-use super::table::{ROUTE_KEYS, SETTINGS};
-use super::{Input, Source, part};
+use super::Input;
 use crate::config::Database;
 use crate::connection_string::may_be_secret;
+use crate::settings::given::{Given, GivenRoute, effective, is_fallback};
+use crate::settings::{ROUTE_KEYS, SETTINGS};
+use crate::settings::{Source, part};
 use crate::{outbox, publisher};
 
 const HIDDEN: &str = "(hidden)";

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::Settings;
-use super::given::{Given, Origin, effective};
 use crate::config::Secret;
+use crate::settings::Settings;
+use crate::settings::given::{Given, Origin, effective};
 
 pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
     let database = (settings.database_password_command.take(), settings.database_password_lifetime);

@@ -5,21 +5,24 @@ use std::fmt;
 use std::time::Duration;
 
 use super::file;
-use super::form::{BODY, EXCHANGE, HEADERS, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE};
-use super::given::{
+use super::logins;
+use crate::config::{Fallback, Secret};
+use crate::connection_string::may_be_secret;
+use crate::error::Server;
+use crate::routing::Route;
+use crate::settings::Source;
+use crate::settings::form::{
+    BODY, EXCHANGE, HEADERS, MEDIA_TYPE, NO_URL, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
+};
+use crate::settings::given::{
     Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
     is_service_link, setting_of,
 };
-use super::logins;
-use super::pasted::lookalike;
-use super::setting::{RouteKey, Setting};
-use super::source::Source;
-use super::table::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
-use crate::config::{Fallback, Secret};
-use crate::connection_string::may_be_secret;
-use crate::outbox;
-use crate::routing::Route;
+use crate::settings::pasted::lookalike;
+use crate::settings::{Lookup, RouteKey, Setting};
+use crate::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
 use crate::text::cut;
+use crate::{outbox, publisher};
 
 /// What was given by flags, environment, file or code, as text.
 #[derive(Default)]
@@ -38,18 +41,6 @@ pub(crate) struct Reading {
 
 /// Stands for the name of a setting that does not exist.
 const UNKNOWN: &str = "";
-
-impl Settings {
-    /// Without URLs.
-    pub(crate) fn defaults() -> Self {
-        let default = |it: &Setting| {
-            Some(Given { name: it.name.into(), value: it.default?.into(), origin: Origin::Code })
-        };
-        let mut settings = Self::blank();
-        read_rows(&mut Reader::new(&Vec::from_iter(SETTINGS.iter().filter_map(default))), &mut settings);
-        settings
-    }
-}
 
 impl Input {
     pub(crate) fn new(given: &[Given], routes: &[GivenRoute]) -> Self {
@@ -131,21 +122,27 @@ pub(super) struct Reader<'a> {
     problems: Vec<(&'static str, Problem)>,
 }
 
+impl Lookup for Reader<'_> {
+    /// Parses the value that wins. None if there is none, or it is invalid.
+    fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
+        let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
+        let check = |server, url: &str| match server {
+            Server::Database => outbox::check_url(url, &self.fallbacks),
+            Server::Broker => publisher::check_url(url),
+        };
+        parse(text, &check)
+            .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
+            .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
+            .ok()
+    }
+}
+
 impl<'a> Reader<'a> {
     fn new(given: &'a [Given]) -> Self {
         // An empty variable counts as unset: unit files unset them that way.
         let variables = given.iter().filter(|it| is_fallback(it) && !it.value.is_empty());
         let fallbacks = variables.filter_map(|it| Fallback::new(&it.name, Secret::new(&it.value))).collect();
         Self { given, fallbacks, problems: Vec::new() }
-    }
-
-    /// Parses the value that wins. None if there is none, or it is invalid.
-    pub(super) fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
-        let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
-        parse(text, &self.fallbacks)
-            .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
-            .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
-            .ok()
     }
 
     fn is_given(&self, name: &str) -> bool {
@@ -251,7 +248,7 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
     // In JSON, a URL ends with its string.
     let mut strings = text.split(|c| c == '"' && key.is_json());
     let parsed =
-        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
+        parse(text, NO_URL).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
     parsed.map_err(|why| problems.push(malformed(format!("{place} {}", shown(text)), why, key.form))).ok()
 }
 

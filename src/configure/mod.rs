@@ -1,0 +1,17 @@
+//! From flags, environment, file or code to checked settings.
+//!
+//! Pure. The binary collects the texts (`cli/settings.rs`) and passes them in as an [`Input`].
+
+mod builder;
+mod file;
+mod listing;
+mod logins;
+mod read;
+
+pub use builder::Builder;
+pub use file::parse_toml;
+pub use listing::InEffect;
+pub(crate) use read::{Input, Reading};
+
+#[cfg(test)]
+mod tests;
