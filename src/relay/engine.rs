@@ -16,7 +16,7 @@ use super::cursor::Cursor;
 use super::drain::{Drain, drain};
 use super::leases::Leases;
 use super::owed::given_up;
-use super::phase::{End, Phase};
+use super::phase::{End, FLIGHTS_MAX, Phase};
 use super::report::Report;
 use super::{Stop, Tick, Trouble};
 use link::Link;
@@ -132,7 +132,8 @@ impl<T: Store, B: Broker> Engine<T, B> {
         hear_late(broker, leases, LATE_MAX);
         leases.owed.write(&mut leases.table, report, stop)?;
         cursor.begin();
-        let (flights, phase, began) = (Vec::new(), Phase::FIRST, clock::now());
+        let (flights, phase, began) =
+            (Vec::new(), Phase::Claiming { flights_max: FLIGHTS_MAX }, clock::now());
         Ok(Drain { config, leases, broker, cursor, report, flights, settling: Vec::new(), phase, began })
     }
 

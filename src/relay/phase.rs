@@ -44,10 +44,6 @@ pub(super) enum Phase {
     },
 }
 
-impl Phase {
-    pub(super) const FIRST: Self = Self::Claiming { flights_max: FLIGHTS_MAX };
-}
-
 /// How a drain ended that met no trouble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum End {

@@ -56,14 +56,10 @@ impl Stop {
     }
 
     fn wait(&self, deadline: Instant, heeds_nudges: bool) -> bool {
-        let mut wishes = self.wishes();
-        while !(wishes.stop || heeds_nudges && wishes.nudge) {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return false;
-            }
-            wishes = self.shared.1.wait_timeout(wishes, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
+        let left = deadline.saturating_duration_since(Instant::now());
+        let waits = |it: &mut Wishes| !(it.stop || heeds_nudges && it.nudge);
+        let waited = self.shared.1.wait_timeout_while(self.wishes(), left, waits);
+        let (mut wishes, _) = waited.unwrap_or_else(PoisonError::into_inner);
         heeds_nudges && std::mem::take(&mut wishes.nudge)
     }
 

@@ -50,20 +50,10 @@ pub(super) fn ours(ask: &mut impl Ask, rows: &[Locked]) -> Result<Ours> {
 
 /// The keys of locked rows, and how many rows each has; in the order in which they appear.
 fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
-    let mut keys: Vec<String> = Vec::new();
-    let mut counts: Vec<i64> = Vec::new();
-    let mut places: HashMap<&str, usize> = HashMap::new();
-    for key in rows.iter().filter_map(|row| row.key.as_deref()) {
-        let place = *places.entry(key).or_insert(keys.len());
-        match counts.get_mut(place) {
-            Some(count) => *count += 1,
-            None => {
-                keys.push(key.to_owned());
-                counts.push(1);
-            }
-        }
-    }
-    (keys, counts)
+    let mut counts = HashMap::<&String, i64>::new();
+    rows.iter().flat_map(|row| &row.key).for_each(|key| *counts.entry(key).or_default() += 1);
+    let firsts = rows.iter().filter_map(|row| counts.remove_entry(row.key.as_ref()?));
+    firsts.map(|(key, count)| (key.clone(), count)).unzip()
 }
 
 /// Picks what is ours. `unfinished` are the first unfinished rows of each key, as pairs of the key's place in `keys` and

@@ -4,11 +4,11 @@
 //! come at the same time share a claim. Whatever it leaves is the relay's: nothing is lost when it fails, is slow, or
 //! dies, and nothing that it says is a reason to roll anything back.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{RecvTimeoutError, Sender, TrySendError, bounded};
+use crossbeam_channel::{Sender, TrySendError, bounded};
 
 use crate::clock;
 use crate::config::Config;
@@ -29,9 +29,6 @@ const PATROL: Duration = Duration::from_millis(500);
 
 /// Between two tries to write confirms that came too late for their claims, or which the table refuses.
 const LATE_AGAIN: Duration = Duration::from_secs(1);
-
-/// What callers are told once the thread is gone.
-const ENDED: &str = "stage 1 has ended";
 
 /// How long the drop of the last handle waits for the thread.
 const DROP_MAX: Duration = Duration::from_secs(1);
@@ -136,42 +133,23 @@ impl Stage1 {
             return Vec::new();
         }
         let until = clock::after(limit);
-        let left = |reason: &str| Answer::Left(reason.into());
-        let mut answers = vec![left(&format!("no answer within {limit:?}")); event_ids.len()];
+        let mut answers = HashMap::new();
         // One event asked for twice has two places.
         let (answer, answered) = bounded(event_ids.len());
         let ids = event_ids.iter().map(|it| it.as_ref().to_owned()).collect();
         let request = Request { event_ids: ids, answers: answer, until };
-        let refusal = match self.shared.requests.as_ref().map(|it| it.try_send(request)) {
-            Some(Ok(())) => None,
-            Some(Err(TrySendError::Full(_))) => Some("stage 1 is busy"),
-            Some(Err(TrySendError::Disconnected(_))) | None => Some(ENDED),
+        let sent = self.shared.requests.as_ref().map(|it| it.try_send(request));
+        if let Some(Ok(())) = sent {
+            let received = std::iter::from_fn(|| answered.recv_deadline(until).ok());
+            answers.extend(received.take(event_ids.len()));
+        }
+        let why = match sent {
+            Some(Err(TrySendError::Full(_))) => "stage 1 is busy".into(),
+            Some(Ok(())) if Instant::now() >= until => format!("no answer within {limit:?}"),
+            _ => "stage 1 has ended".into(),
         };
-        if let Some(reason) = refusal {
-            answers.fill(left(reason));
-            return answers;
-        }
-        let mut open: HashSet<usize> = (0..answers.len()).collect();
-        while !open.is_empty() {
-            match answered.recv_deadline(until) {
-                Ok((place, answer)) => {
-                    if let Some(slot) = answers.get_mut(place).filter(|_| open.remove(&place)) {
-                        *slot = answer;
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => break,
-                // Given up as too late.
-                Err(RecvTimeoutError::Disconnected) if Instant::now() >= until => break,
-                Err(RecvTimeoutError::Disconnected) => {
-                    for place in open.drain() {
-                        if let Some(slot) = answers.get_mut(place) {
-                            *slot = left(ENDED);
-                        }
-                    }
-                }
-            }
-        }
-        answers
+        let answer = |place| answers.remove(&place).unwrap_or_else(|| Answer::Left(why.clone()));
+        (0..event_ids.len()).map(answer).collect()
     }
 }
 

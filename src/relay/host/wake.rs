@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use ulid::Ulid;
 
 use crate::config::Config;
-use crate::error::{Error, Kind, Result};
+use crate::error::{Kind, Result};
 use crate::outbox::Listener;
 use crate::settings::Settings;
 use crate::shell;
@@ -83,16 +83,6 @@ impl Drop for WakeUp {
     }
 }
 
-/// Why it does not listen any more.
-enum Lost {
-    /// It was told to end.
-    Ended,
-    /// It hears nothing.
-    Deaf,
-    /// The database cannot be reached, or refuses.
-    Failed(Error),
-}
-
 struct ListenLoop {
     listener: Listener,
     interval: Duration,
@@ -114,86 +104,62 @@ enum Said {
 
 impl ListenLoop {
     fn run(&mut self) {
-        loop {
+        while !self.is_over() {
             let mut heard = false;
             let lost = self.listen(&mut heard);
             self.listener.close();
             let pause = match lost {
-                Lost::Ended => return,
-                Lost::Deaf => {
+                _ if self.is_over() => return,
+                Ok(()) => {
                     self.say(Said::Deaf, &self.deafness(heard));
                     if heard { PAUSE_HEARD } else { TEST_EVERY }
                 }
                 // A connection that was lost is worth no word when the next one works.
-                Lost::Failed(error) if heard => {
+                Err(error) if heard => {
                     log::debug!("commits are not heard: {error}; trying again");
                     PAUSE_HEARD
                 }
-                Lost::Failed(error) => {
+                Err(error) => {
                     self.say(Said::Failed(error.kind()), &format!("commits are not heard: {error}"));
                     PAUSE
                 }
             };
-            if self.rests_until(Instant::now() + pause) {
-                return;
-            }
+            self.ended.wait_until(Instant::now() + pause);
         }
     }
 
-    /// Listens until that is of no use any more; `heard` says then whether it has been.
-    fn listen(&mut self, heard: &mut bool) -> Lost {
-        match self.listener.open() {
-            Ok(has_trigger) => self.check_trigger(has_trigger),
-            Err(error) => return Lost::Failed(error),
+    /// Listens until it is to end, or a test does not arrive. `heard` says then whether any did.
+    fn listen(&mut self, heard: &mut bool) -> Result<()> {
+        let has_trigger = self.listener.open()?;
+        if !std::mem::replace(&mut self.trigger_checked, true) && !has_trigger {
+            let (channel, table) = (self.listener.channel(), self.listener.table());
+            let init = shell::outboxd("init --notify", table);
+            log::warn!("listening on {channel}, but the table has no NOTIFY trigger: run {init}");
         }
         // What was committed while nobody listened.
         self.stop.nudge();
         let mut test: Option<(String, Instant)> = None;
         let mut test_at = Instant::now();
-        while !self.is_over() {
-            let now = Instant::now();
-            if now >= test_at {
+        while !self.is_over() && test.as_ref().is_none_or(|(_, sent)| sent.elapsed() < TEST_MAX) {
+            if Instant::now() >= test_at {
                 let message = format!("{TEST}{}", Ulid::generate());
-                if let Err(error) = self.listener.tell(&message) {
-                    return Lost::Failed(error);
-                }
-                test = Some((message, Instant::now() + TEST_MAX));
-                test_at = now + TEST_EVERY;
+                self.listener.tell(&message)?;
+                (test, test_at) = (Some((message, Instant::now())), Instant::now() + TEST_EVERY);
             }
-            let messages = match self.listener.wait(PATROL) {
-                Ok(messages) => messages,
-                Err(error) => return Lost::Failed(error),
-            };
+            let messages = self.listener.wait(PATROL)?;
             if messages.iter().any(|it| !it.starts_with(TEST)) {
                 self.stop.nudge();
             }
-            match &test {
-                Some((message, _)) if messages.contains(message) => {
-                    test = None;
-                    *heard = true;
-                    self.say_that_it_hears();
-                }
-                Some((_, until)) if Instant::now() >= *until => return Lost::Deaf,
-                _ => {}
+            *heard |= test.take_if(|(message, _)| messages.contains(message)).is_some();
+            if *heard && self.said.replace(Said::Hears) != Some(Said::Hears) {
+                log::info!("commits are heard on {}", self.listener.channel());
             }
         }
-        Lost::Ended
+        Ok(())
     }
 
     fn is_over(&self) -> bool {
         self.ended.requested() || self.stop.requested()
-    }
-
-    /// Whether it is to end.
-    fn rests_until(&self, until: Instant) -> bool {
-        while !self.is_over() {
-            let now = Instant::now();
-            if now >= until {
-                return false;
-            }
-            self.ended.wait_until(until.min(now + PATROL));
-        }
-        true
     }
 
     fn deafness(&self, heard: bool) -> String {
@@ -221,22 +187,5 @@ impl ListenLoop {
         } else {
             log::debug!("still: {what}");
         }
-    }
-
-    fn say_that_it_hears(&mut self) {
-        if self.said.replace(Said::Hears) != Some(Said::Hears) {
-            log::info!("commits are heard on {}", self.listener.channel());
-        }
-    }
-
-    fn check_trigger(&mut self, has_trigger: bool) {
-        if !has_trigger && !self.trigger_checked {
-            log::warn!(
-                "listening on {}, but the table has no NOTIFY trigger: run {}",
-                self.listener.channel(),
-                shell::outboxd("init --notify", self.listener.table())
-            );
-        }
-        self.trigger_checked = true;
     }
 }

@@ -11,7 +11,7 @@ use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 
 use super::fold::{Failure, Folds, Sort};
-use super::line::Line;
+use super::line::{Line, rounded};
 use super::summary::Summary;
 
 #[derive(Debug, Default)]
@@ -23,6 +23,8 @@ pub(crate) struct Digest {
 impl Digest {
     /// Logs an event that was refused or ended, or counts it if its reason repeats.
     pub(crate) fn decided(&mut self, event: &Event, settlement: &Settlement) {
+        let Event { id, event_id, event_type, .. } = event;
+        let named = |it: Line| it.with("id", *id).with("event_id", &**event_id).with("type", &**event_type);
         let (sort, fail_count, backoff, reason) = match settlement {
             Settlement::Failed { fail_count, backoff, reason } => {
                 (Sort::Refused, Some(*fail_count), Some(*backoff), reason)
@@ -30,74 +32,54 @@ impl Digest {
             Settlement::Dead { fail_count, reason } => (Sort::Dead, Some(*fail_count), None, reason),
             Settlement::Expired { reason } => (Sort::Expired, None, None, reason),
             Settlement::Unconfirmed { reason, .. } => {
-                if log::log_enabled!(Level::Debug) {
-                    in_full(Level::Debug, "event not confirmed", event).with("reason", reason.as_str()).log();
-                }
-                return;
+                return named(Line::new(Level::Debug, "event not confirmed")).with("reason", &**reason).log();
             }
             Settlement::Published(_) | Settlement::Released => return,
         };
-        let failure = Failure { sort, event_type: Some(&event.event_type), reason, row: Some(event.id) };
-        self.failed(failure, || {
-            in_full(sort.level(), sort.words_for_one(), event)
-                .with_some("fail_count", fail_count.map(u64::from))
-                .with_some("due_within", backoff)
-                .with("reason", reason.as_str())
+        self.failed(Failure { sort, event_type: Some(event_type), reason, row: Some(*id) }, |line| {
+            named(line).with("fail_count", fail_count).with("due_within", backoff.map(rounded))
         });
     }
 
-    /// Logs rows whose settlement the table refused.
+    /// Logs rows whose settlement the table refused. Those among which the bad one was not found share a line.
     pub(crate) fn unwritable(&mut self, refused: &[Unsettled]) {
-        let (alone, together): (Vec<_>, Vec<_>) = refused.iter().partition(|it| it.alone);
-        for Unsettled { row, settlement, error, .. } in alone {
-            let is_confirmed = matches!(settlement, Settlement::Published(_));
-            let sort = if is_confirmed { Sort::Unwritable } else { Sort::Unsettled };
-            let (row, reason) = (*row, &error.to_string());
-            self.failed(Failure { sort, event_type: None, reason, row: Some(row) }, || {
-                Line::new(sort.level(), sort.words_for_one()).with("id", row).with("reason", reason.as_str())
-            });
+        let mut together = BTreeMap::<String, Vec<i64>>::new();
+        for Unsettled { row, settlement, error, alone } in refused {
+            let sort = if settlement.receipt().is_some() { Sort::Unwritable } else { Sort::Unsettled };
+            let failure = Failure { sort, event_type: None, reason: &error.to_string(), row: Some(*row) };
+            match alone {
+                true => self.failed(failure, |line| line.with("id", *row)),
+                false => together.entry(failure.reason.into()).or_default().push(*row),
+            }
         }
-        self.unwritable_together(&together);
-    }
-
-    /// One line for rows among which there was no time to find the bad one.
-    fn unwritable_together(&mut self, refused: &[&Unsettled]) {
-        let mut parts = BTreeMap::<String, Vec<i64>>::new();
-        for it in refused {
-            parts.entry(it.error.to_string()).or_default().push(it.row);
-        }
-        for (reason, rows) in parts {
-            let (sort, reason) = (Sort::Together, &reason);
-            self.failed(Failure { sort, event_type: None, reason, row: None }, || {
-                Line::new(sort.level(), sort.words_for_one())
-                    .with("rows", u64::try_from(rows.len()).unwrap_or(u64::MAX))
-                    .with_some("first_id", rows.iter().min().copied())
-                    .with_some("last_id", rows.iter().max().copied())
-                    .with("reason", reason.as_str())
+        for (reason, rows) in &together {
+            let (first, last) = (rows.iter().min().copied(), rows.iter().max().copied());
+            self.failed(Failure { sort: Sort::Together, event_type: None, reason, row: None }, |line| {
+                line.with("rows", rows.len()).with("first_id", first).with("last_id", last)
             });
         }
     }
 
     pub(super) fn server_failed(&mut self, sort: Sort, reason: &str) {
-        self.failed(Failure { sort, event_type: None, reason, row: None }, || {
-            Line::new(sort.level(), sort.words_for_one()).with("reason", reason)
-        });
+        self.failed(Failure { sort, event_type: None, reason, row: None }, |line| line);
     }
 
-    fn failed(&mut self, failure: Failure<'_>, line: impl FnOnce() -> Line) {
-        let now = Instant::now();
-        if self.folds.due().is_some_and(|due| due <= now) {
-            self.folds.lines(now, false).iter().for_each(Line::log);
-        }
+    /// Logs the first failure of its kind, with its `details`, and counts the others.
+    fn failed(&mut self, failure: Failure<'_>, details: impl FnOnce(Line) -> Line) {
+        let (now, sort) = (Instant::now(), failure.sort);
+        self.folds.lines(now, false).iter().for_each(Line::log);
         if self.folds.add(failure, now) {
-            line().log();
+            details(Line::new(sort.level(), sort.words_for_one())).with("reason", failure.reason).log();
         }
     }
 
     /// Adds a tick to the minute's summary.
     pub(crate) fn ticked(&mut self, tally: &Tally, began: Instant) {
         if tally.claimed > 0 && log::log_enabled!(Level::Debug) {
-            Line::new(Level::Debug, "ticked").with_all(tally.counts()).with("took", began.elapsed()).log();
+            Line::new(Level::Debug, "ticked")
+                .with_all(tally.counts())
+                .with("took", rounded(began.elapsed()))
+                .log();
         }
         self.summary.add(tally, began);
         self.tell_due();
@@ -114,11 +96,4 @@ impl Digest {
     pub(crate) fn tell_rest(&mut self) {
         self.folds.lines(Instant::now(), true).iter().for_each(Line::log);
     }
-}
-
-fn in_full(level: Level, words: &'static str, event: &Event) -> Line {
-    Line::new(level, words)
-        .with("id", event.id)
-        .with("event_id", event.event_id.as_str())
-        .with("type", event.event_type.as_str())
 }

@@ -8,7 +8,7 @@ use log::Level;
 
 use super::line::Line;
 use crate::config::TableName;
-use crate::shell;
+use crate::{shell, text};
 
 /// How long repetitions are counted before the log says how many they were.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
@@ -16,7 +16,7 @@ pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 /// Most different failures that are told apart at a time. Of those beyond, each sort is counted as a whole.
 const FOLDS_MAX: usize = 32;
 
-/// Most bytes in which two reasons are compared.
+/// Most characters in which two reasons are compared.
 const REASON_MAX: usize = 500;
 
 /// What failed.
@@ -75,32 +75,18 @@ struct Fold {
 impl Folds {
     /// Takes one in; whether it is the first of its kind, which is to be told in full.
     pub(crate) fn add(&mut self, failure: Failure<'_>, now: Instant) -> bool {
-        let reason = beginning(failure.reason);
-        let is_it = |fold: &&mut Fold| {
-            fold.sort == failure.sort
-                && fold.of.as_ref().is_some_and(|(event_type, of)| {
-                    event_type.as_deref() == failure.event_type && of == reason
-                })
-        };
-        if let Some(fold) = self.all.iter_mut().find(is_it) {
-            return fold.add(failure.row, now);
-        }
+        let mut of = Some((failure.event_type.map(Into::into), text::cut(failure.reason, REASON_MAX)));
         self.all.retain(|fold| fold.count > 0 || fold.since + WINDOW > now);
-        let of = if self.all.iter().filter(|fold| fold.of.is_some()).count() < FOLDS_MAX {
-            Some((failure.event_type.map(Into::into), reason.into()))
-        } else {
-            if let Some(fold) = self.all.iter_mut().find(|it| it.of.is_none() && it.sort == failure.sort) {
-                return fold.add(failure.row, now);
-            }
-            None
-        };
+        let is_known = self.all.iter().any(|fold| fold.sort == failure.sort && fold.of == of);
+        if !is_known && self.all.iter().filter(|fold| fold.of.is_some()).count() >= FOLDS_MAX {
+            of = None;
+        }
+        if let Some(fold) = self.all.iter_mut().find(|fold| fold.sort == failure.sort && fold.of == of) {
+            fold.add(failure.row);
+            return false;
+        }
         self.all.push(Fold { sort: failure.sort, of, since: now, told: failure.row, count: 0, rows: None });
         true
-    }
-
-    /// When there is something to tell, if there is.
-    pub(crate) fn due(&self) -> Option<Instant> {
-        self.all.iter().filter(|fold| fold.count > 0).map(|fold| fold.since + WINDOW).min()
     }
 
     /// What has been counted for a whole window, or with `all` whatever was.
@@ -111,21 +97,16 @@ impl Folds {
 }
 
 impl Fold {
-    fn add(&mut self, row: Option<i64>, now: Instant) -> bool {
-        if self.count == 0 && self.since + WINDOW <= now {
-            (self.since, self.told) = (now, row);
-            return true;
-        }
+    fn add(&mut self, row: Option<i64>) {
         // A confirm in hand is tried over and over: that is no second one.
         if self.sort == Sort::Unwritable && row.is_some() && row == self.told {
-            return false;
+            return;
         }
         self.count += 1;
         if let Some(row) = row {
             let (first, last) = self.rows.unwrap_or((row, row));
             self.rows = Some((first.min(row), last.max(row)));
         }
-        false
     }
 
     fn line(&mut self, now: Instant, table: Option<&TableName>) -> Line {
@@ -135,12 +116,12 @@ impl Fold {
         };
         let (first, last) = self.rows.unzip();
         let line = Line::new(self.sort.level(), self.sort.words())
-            .with_some("type", event_type)
+            .with("type", event_type)
             .with("reason", reason)
             .with("count", self.count)
-            .with_some("first_id", first)
-            .with_some("last_id", last)
-            .with_some("see", self.sort.command().map(|it| shell::command(it, table)));
+            .with("first_id", first)
+            .with("last_id", last)
+            .with("see", self.sort.command().map(|it| shell::command(it, table)));
         (self.count, self.rows, self.since) = (0, None, now);
         line
     }
@@ -195,12 +176,6 @@ impl Sort {
     }
 }
 
-/// What of a reason counts, without a broken character at its end.
-fn beginning(reason: &str) -> &str {
-    let end = (0..=REASON_MAX.min(reason.len())).rev().find(|at| reason.is_char_boundary(*at));
-    end.and_then(|end| reason.get(..end)).unwrap_or(reason)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,11 +192,10 @@ mod tests {
     fn the_first_is_told_at_once_and_the_others_are_counted_in_one_line_a_minute() {
         let (mut folds, start) = (Folds::default(), Instant::now());
         assert!(folds.add(refused("t", "312 NO_ROUTE", 7), start));
-        assert_eq!(folds.due(), None, "it is told already");
+        assert_eq!(folds.lines(start, true), [], "it is told already");
         for row in [9, 8, 12] {
             assert!(!folds.add(refused("t", "312 NO_ROUTE", row), start + WINDOW / 2));
         }
-        assert_eq!(folds.due(), Some(start + WINDOW));
         assert_eq!(shown(&folds.lines(start + WINDOW / 2, false)), Vec::<String>::new());
         let expected = "events refused type=t reason=\"312 NO_ROUTE\" count=3 first_id=8 last_id=12 \
                         see=\"outboxd list --status failed,dead\"";
@@ -229,7 +203,6 @@ mod tests {
         assert_eq!(shown(&folds.lines(start + WINDOW, true)), Vec::<String>::new(), "counted once");
         // It goes on: told when the next minute is over.
         assert!(!folds.add(refused("t", "312 NO_ROUTE", 20), start + WINDOW + WINDOW / 2));
-        assert_eq!(folds.due(), Some(start + WINDOW * 2));
         let line = shown(&folds.lines(start + WINDOW * 2, false));
         assert!(line[0].contains(" count=1 first_id=20 last_id=20 "), "{line:?}");
         // A minute without any, and it is news again.
@@ -255,7 +228,7 @@ mod tests {
         assert_eq!(lines.len(), 5);
         assert_eq!(lines[4], "the broker's connection was lost again reason=a count=1");
         // Reasons that differ only far behind are the same.
-        let long = "é".repeat(REASON_MAX);
+        let long = "é".repeat(REASON_MAX + 1);
         assert!(folds.add(refused("t", &long, 5), now));
         assert!(!folds.add(refused("t", &(long + "x"), 6), now));
     }

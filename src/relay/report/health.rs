@@ -45,22 +45,16 @@ impl Health {
     /// Takes in how a try went, and returns the lines for the log.
     pub(super) fn update(&mut self, error: Option<Error>, broker_is_well: bool) -> Vec<Line> {
         let now = clock::now();
-        let Some(error) = error else {
-            (self.failures_in_a_row, self.in_trouble) = (0, None);
-            return [&mut self.broker, &mut self.database]
-                .into_iter()
-                .filter_map(|it| it.ended(now))
-                .collect();
+        self.in_trouble = error.as_ref().map(|it| it.kind().server());
+        self.failures_in_a_row = if error.is_some() { self.failures_in_a_row.saturating_add(1) } else { 0 };
+        let (broker, database) = (&mut self.broker, &mut self.database);
+        let lines = match error {
+            None => [broker.ended(now), database.ended(now)],
+            Some(error) if error.kind().server() == Server::Broker => [Some(broker.met(error, now)), None],
+            Some(error) if broker_is_well => [broker.ended(now), Some(database.met(error, now))],
+            Some(error) => [None, Some(database.met(error, now))],
         };
-        self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
-        let server = error.kind().server();
-        self.in_trouble = Some(server);
-        let (over, record) = match server {
-            Server::Broker => (None, &mut self.broker),
-            Server::Database => (Some(&mut self.broker).filter(|_| broker_is_well), &mut self.database),
-        };
-        let over = over.and_then(|it| it.ended(now));
-        over.into_iter().chain([record.met(error, now)]).collect()
+        lines.into_iter().flatten().collect()
     }
 
     /// The trouble that the last tick met, if it met any.

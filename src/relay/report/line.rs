@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use log::kv::{self, Key, Source, VisitSource};
 use log::{Level, Record};
+use serde_json::Value;
 
 use crate::text;
 
@@ -24,31 +25,21 @@ pub(crate) struct Line {
     pairs: Vec<(&'static str, Value)>,
 }
 
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Value {
-    Text(String),
-    Whole(u64),
-    Row(i64),
-    /// With one digit behind the point.
-    Tenths(f64),
-}
-
 impl Line {
     pub(crate) fn new(level: Level, words: &'static str) -> Self {
         Self { level, words, pairs: Vec::new() }
     }
 
+    /// Adds a text or a number, a fraction to one digit. `None` adds nothing.
     pub(crate) fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
-        self.pairs.push((key, value.into()));
+        let value = match value.into() {
+            Value::Null => return self,
+            Value::String(text) => text::cut(&text, TEXT_MAX).into(),
+            value if value.is_f64() => value.as_f64().map(|it| (it * 10.0).round() / 10.0).into(),
+            value => value,
+        };
+        self.pairs.push((key, value));
         self
-    }
-
-    /// The same where there is a value.
-    pub(crate) fn with_some(self, key: &'static str, value: Option<impl Into<Value>>) -> Self {
-        match value {
-            Some(value) => self.with(key, value),
-            None => self,
-        }
     }
 
     /// The same with each of these.
@@ -78,11 +69,9 @@ impl fmt::Display for Line {
         f.write_str(self.words)?;
         for (key, value) in &self.pairs {
             match value {
-                Value::Text(text) if is_plain(text) => write!(f, " {key}={text}")?,
-                Value::Text(text) => write!(f, " {key}={text:?}")?,
-                Value::Whole(number) => write!(f, " {key}={number}")?,
-                Value::Row(number) => write!(f, " {key}={number}")?,
-                Value::Tenths(number) => write!(f, " {key}={number:.1}")?,
+                Value::String(text) if is_plain(text) => write!(f, " {key}={text}")?,
+                Value::String(text) => write!(f, " {key}={text:?}")?,
+                number => write!(f, " {key}={number}")?,
             }
         }
         Ok(())
@@ -97,53 +86,17 @@ impl Source for Line {
     fn visit<'kvs>(&'kvs self, visitor: &mut dyn VisitSource<'kvs>) -> Result<(), kv::Error> {
         visitor.visit_pair(Key::from_str("msg"), kv::Value::from(self.words))?;
         for (key, value) in &self.pairs {
-            let value = match value {
-                Value::Text(text) => kv::Value::from(text.as_str()),
-                Value::Whole(number) => kv::Value::from(*number),
-                Value::Row(number) => kv::Value::from(*number),
-                Value::Tenths(number) => kv::Value::from((number * 10.0).round() / 10.0),
-            };
+            let number = value.as_i64().map(kv::Value::from).or(value.as_f64().map(kv::Value::from));
+            let value = number.unwrap_or_else(|| value.as_str().unwrap_or_default().into());
             visitor.visit_pair(Key::from_str(key), value)?;
         }
         Ok(())
     }
 }
 
-impl From<&str> for Value {
-    fn from(text: &str) -> Self {
-        Self::Text(text::cut(text, TEXT_MAX))
-    }
-}
-
-impl From<String> for Value {
-    fn from(text: String) -> Self {
-        text.as_str().into()
-    }
-}
-
-impl From<u64> for Value {
-    fn from(number: u64) -> Self {
-        Self::Whole(number)
-    }
-}
-
-impl From<i64> for Value {
-    fn from(number: i64) -> Self {
-        Self::Row(number)
-    }
-}
-
-impl From<f64> for Value {
-    fn from(number: f64) -> Self {
-        Self::Tenths(number)
-    }
-}
-
-impl From<Duration> for Value {
-    /// As people write it, to the second; to the millisecond where it is shorter.
-    fn from(time: Duration) -> Self {
-        Self::Text(if time.as_secs() == 0 { text::duration(time) } else { text::age(time) })
-    }
+/// As people write it, to the second; to the millisecond where it is shorter.
+pub(super) fn rounded(time: Duration) -> String {
+    if time.as_secs() == 0 { text::duration(time) } else { text::age(time) }
 }
 
 #[cfg(test)]
@@ -159,9 +112,9 @@ mod tests {
             .with("count", 3_u64)
             .with("row", -1_i64)
             .with("per_second", 2.0 / 3.0)
-            .with("lasted", Duration::from_millis(72_345))
-            .with("took", Duration::from_micros(45_678))
-            .with_some("more", None::<u64>);
+            .with("lasted", rounded(Duration::from_millis(72_345)))
+            .with("took", rounded(Duration::from_micros(45_678)))
+            .with("more", None::<u64>);
         assert_eq!(
             line.to_string(),
             "events refused type=order.paid reason=\"312 NO_ROUTE: \\\"x\\\"\\nlevel=error\" none=\"\" count=3 row=-1 \

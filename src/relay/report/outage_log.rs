@@ -7,7 +7,7 @@ use log::Level;
 use crate::error::{Error, Kind, Server};
 
 use super::fold::WINDOW;
-use super::line::Line;
+use super::line::{Line, rounded};
 
 /// Most reasons that are told of one trouble: some hold a number that grows.
 const REASONS_MAX: usize = 8;
@@ -45,7 +45,7 @@ impl OutageLog {
 
     /// The line about its end, where the log knows of its beginning.
     pub(crate) fn ended(&mut self, error: &Error, lasted: Duration) -> Option<Line> {
-        let line = || Line::new(Level::Info, ended(error.kind())).with("lasted", lasted);
+        let line = || Line::new(Level::Info, ended(error.kind())).with("lasted", rounded(lasted));
         std::mem::take(&mut self.is_told).then(line)
     }
 }

@@ -48,13 +48,8 @@ impl Summary {
         let tally = std::mem::take(&mut self.tally);
         let line = Line::new(Level::Info, "relayed").with_all(tally.counts()).with("seconds", seconds);
         // Of a moment it would say nothing.
-        Some(line.with_some("per_second", (seconds >= 1.0).then(|| per_second(tally.published, seconds))))
+        Some(line.with("per_second", (seconds >= 1.0).then(|| tally.published as f64 / seconds)))
     }
-}
-
-fn per_second(count: u64, seconds: f64) -> f64 {
-    // Exact up to 2^32, and as good as that beyond.
-    u32::try_from(count).map_or(f64::from(u32::MAX), f64::from) / seconds
 }
 
 #[cfg(test)]
