@@ -57,19 +57,20 @@ fn claims_grow_for_a_far_database_up_to_batch_rows() {
 }
 
 #[test]
-fn rows_over_their_share_of_a_claim_arrive_whole_and_two_sessions_are_enough() {
+fn rows_over_their_share_of_a_claim_arrive_whole_and_one_session_is_enough() {
     let mut world = World::new();
     let (queue, role) = (world.queue(), unique("relay").replace('-', "_"));
     world.insert_many(&queue, 400);
     let sql = format!(
         "update event_outbox set payload = repeat('x', 20000), headers = '{{\"large\": true}}' where id % 40 = 0;
-         create role {role} login password 'w' connection limit 2; grant all on event_outbox to {role}"
+         create role {role} login password 'w' connection limit 1; grant all on event_outbox to {role}"
     );
     world.client.batch_execute(&sql).unwrap();
     let mut url = url::Url::parse(&world.database.url).unwrap();
     url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
     world.database.url = url.into();
-    world.once(&["--batch-rows", "50", "--batch-bytes", "64KiB"], 0);
+    let output = world.once(&["--batch-rows", "50", "--batch-bytes", "64KiB"], 0);
+    assert!(output.stderr.contains("going on with one claim at a time"), "{output:?}");
     let messages = world.broker.drain_ready(&queue);
     let large = messages.iter().filter(|it| it.text().len() == 20000 && it.headers.contains_key("large"));
     assert_eq!((messages.len(), large.count()), (400, 10));
