@@ -191,6 +191,8 @@ select
         )
     end as state,
     left(event.event_id, 256) as event_id,
+    -- Not read. Without it the planner would drop these expressions, and a trial would miss their errors.
+    num_nulls(event.created_at, event.available_at, event.expired_at) as null_times,
     coalesce(octet_length({payload_text}), 0)::int8 + coalesce(pg_column_size(event.headers), 0) as bytes
 from {given_rows}
 left join lateral (

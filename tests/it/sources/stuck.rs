@@ -41,6 +41,16 @@ fn any_expression_may_fail_on_one_row() {
 }
 
 #[test]
+fn check_names_a_row_whose_time_cannot_be_read() {
+    let mut app = App::new(&[("available_at", "extra")]);
+    app.sql(ROWS);
+    says(
+        &app.outboxd(&["check", "--config", app.config_path()]).stdout,
+        &["id = '1'", "`available_at` fails"],
+    );
+}
+
+#[test]
 fn a_trigger_may_skip_undo_or_refuse_the_update() {
     let mut app = App::new(&[]);
     for (trigger, body, why) in [
