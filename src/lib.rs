@@ -83,8 +83,6 @@
 //
 // Hidden modules are public only for programs that use them already.
 
-extern crate self as outboxd;
-
 #[doc(hidden)]
 pub mod cli;
 mod clock;

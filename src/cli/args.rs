@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use outboxd::config::{Group, SETTINGS};
 
 use super::flags::{all, examples, flag, settings, switch};
 use super::settings::CONFIG;
 use super::{check, config, enqueue, once, operate};
 use crate::config::TableName;
+use crate::config::{Group, SETTINGS};
 use crate::connection_string::may_be_secret;
 
 /// The command's name and its arguments, from a line that begins with the program's name.

@@ -1,14 +1,14 @@
 //! `outboxd config`: prints the settings in effect and where each comes from. Asks no server and runs no command.
 
-use super::environment::Environment;
-use crate::configure::Input;
 use clap::{ArgMatches, Command};
-use outboxd::config::{InEffect, Problems};
 use serde_json::{Map, Value, json};
 
+use super::environment::Environment;
 use super::exit::Exit;
 use super::flags::{self, all, examples, switch};
 use super::{print, settings};
+use crate::config::{InEffect, Problems};
+use crate::configure::Input;
 
 /// Its command line.
 pub(super) fn command() -> Command {

@@ -4,19 +4,19 @@ mod payload;
 
 use std::time::Duration;
 
-use crate::configure::Input;
-use crate::routing::Routing;
-use crate::settings::part;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use outboxd::config::{Database, Problems, parse_duration};
-use outboxd::event::NewEvent;
-use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
-use outboxd::outbox;
 use serde_json::{Value, json};
 
 use super::exit::Exit;
 use super::flags::{examples, settings, switch, valued};
 use super::print;
+use crate::config::{Database, Problems, parse_duration};
+use crate::configure::Input;
+use crate::event::NewEvent;
+use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
+use crate::outbox;
+use crate::routing::Routing;
+use crate::settings::part;
 use payload::Payload;
 
 /// The settings that `enqueue` uses.

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use outboxd::error::Kind;
+use crate::error::Kind;
 
 /// How a command ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,10 @@
 //! `outboxd init`.
 
-use outboxd::config::{Database, TableName};
-use outboxd::inbox;
-use outboxd::outbox::{self, Initialised};
-
 use super::exit::Exit;
 use super::print;
+use crate::config::{Database, TableName};
+use crate::inbox;
+use crate::outbox::{self, Initialised};
 
 /// Creates or completes the table. `notify` adds the trigger that wakes relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {

@@ -3,10 +3,9 @@
 
 use std::path::Path;
 
-use outboxd::config::{Problem, read_text};
-use outboxd::shell;
-
+use crate::config::{Problem, read_text};
 use crate::connection_string::may_be_secret;
+use crate::shell;
 
 pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";
 

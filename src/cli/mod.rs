@@ -27,10 +27,10 @@ mod systemd;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use crate::configure::Input;
-use outboxd::config::{Database, LogFormat, Problems, TableName};
-
 use clap::ArgMatches;
+
+use crate::config::{Database, LogFormat, Problems, TableName};
+use crate::configure::Input;
 use environment::Environment;
 use exit::Exit;
 use systemd::Manager;

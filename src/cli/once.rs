@@ -5,14 +5,9 @@ mod run;
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::settings::Settings;
 use chrono::{DateTime, SecondsFormat, Utc};
 use clap::{ArgMatches, Command, value_parser};
 use humantime::format_duration;
-use outboxd::config::parse_duration;
-use outboxd::event::Tally;
-use outboxd::outbox::{Backlog, Outbox};
-use outboxd::relay::Trouble;
 use serde_json::{Value, json};
 
 use super::exit::Exit;
@@ -23,6 +18,11 @@ use super::print;
 use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
+use crate::config::parse_duration;
+use crate::event::Tally;
+use crate::outbox::{Backlog, Outbox};
+use crate::relay::Trouble;
+use crate::settings::Settings;
 use crate::shell;
 use run::Run;
 

@@ -1,12 +1,11 @@
 //! `outboxd once --dry-run`: what a run would do.
 
-use crate::settings::Settings;
-use outboxd::relay::{Plan, Previewed, preview_with};
-
 use super::exit::Exit;
 use super::print;
 use crate::finding::Finding;
 use crate::outbox::Outbox;
+use crate::relay::{Plan, Previewed, preview_with};
+use crate::settings::Settings;
 
 /// Most events that are shown.
 const SHOWN_MAX: usize = 100;

@@ -2,15 +2,15 @@
 
 use std::thread;
 
-use crate::settings::Settings;
 use crossbeam_channel::Sender;
-use outboxd::outbox::{self, Outbox};
-use outboxd::publisher;
-use outboxd::relay::{Happening, Relay, Stop};
 
 use super::exit::Exit;
 use super::systemd::Manager;
 use super::{logging, monitoring, once, print, signals};
+use crate::outbox::{self, Outbox};
+use crate::publisher;
+use crate::relay::{Happening, Relay, Stop};
+use crate::settings::Settings;
 
 /// Relays until it is told to end.
 pub(crate) fn run(config: Settings, manager: Manager) -> Exit {

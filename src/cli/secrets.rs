@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use clap::ArgMatches;
-use outboxd::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
 use super::environment::{Environment, variable};
+use crate::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 use crate::connection_string::may_be_secret;
 
 /// Where systemd puts a service's credentials.

@@ -5,15 +5,15 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use outboxd::config::{
-    Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
-    is_libpq_variable, read_text,
-};
 
 use super::environment::{Environment, variable};
 use super::installed;
 use super::logging;
 use super::secrets::{self, why};
+use crate::config::{
+    Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
+    is_libpq_variable, read_text,
+};
 use crate::configure::Input;
 use crate::connection_string::may_be_secret;
 use crate::finding::Finding;
@@ -221,8 +221,8 @@ mod tests {
 
     use super::*;
     use crate::cli::args;
+    use crate::config::{Database, TableName};
     use crate::settings::Settings;
-    use outboxd::config::{Database, TableName};
 
     fn database(
         matches: &ArgMatches,

@@ -6,7 +6,6 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
-use outboxd::relay::Stop;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level;
@@ -14,6 +13,7 @@ use signal_hook::low_level;
 use super::exit::Exit;
 use super::logging;
 use super::systemd::Manager;
+use crate::relay::Stop;
 
 /// The time after `grace` for printing a summary. Printing can block on a reader.
 const SUMMARY_MAX: Duration = Duration::from_secs(3);

@@ -3,19 +3,19 @@
 mod keys;
 mod sources;
 
-use outboxd::config::TableName;
-use outboxd::error::{Error, Result};
-use outboxd::outbox::{self, Backlog, BlockedKeys, OldSnapshot, Outbox, ServerInfo, StatusCount};
-use outboxd::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
-use outboxd::shell;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
 use super::print;
+use crate::config::TableName;
 use crate::diagnosis::{self, events};
+use crate::error::{Error, Result};
 use crate::finding::Finding;
 use crate::outbox::source::Survey;
+use crate::outbox::{self, Backlog, BlockedKeys, OldSnapshot, Outbox, ServerInfo, StatusCount};
+use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::settings::Settings;
+use crate::shell;
 use crate::text;
 
 /// The statuses in the order of an event's life; others that the table holds follow.

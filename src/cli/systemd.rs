@@ -6,11 +6,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
-use outboxd::error::Error;
-use outboxd::event::Tally;
-use outboxd::relay::Happening;
-
 use super::print;
+use crate::error::Error;
+use crate::event::Tally;
+use crate::relay::Happening;
 
 /// The least time between two updates of the counts in the status.
 const STATUS_EVERY: Duration = Duration::from_secs(1);

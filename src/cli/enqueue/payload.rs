@@ -4,10 +4,11 @@ use std::fs;
 use std::io::{IsTerminal, Read, stdin, stdout};
 use std::path::Path;
 
-use outboxd::NewEvent;
-use outboxd::message::properties::{CONTENT_ENCODING, CONTENT_TYPE};
 use serde::de::IgnoredAny;
 use serde_json::Value;
+
+use crate::NewEvent;
+use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE};
 
 pub(super) enum Payload {
     Argument(String),

@@ -15,9 +15,10 @@ use std::time::Duration;
 use chrono::Utc;
 use env_logger::{Builder, Env, Target};
 use log::{Level, LevelFilter, Record};
-use outboxd::config::LogFormat;
 
+use crate::config::LogFormat;
 use format::{Style, dropped};
+
 pub(crate) use format::{is_hidden, one_line};
 use queue::Queue;
 pub(crate) use queue::write_until_taken;

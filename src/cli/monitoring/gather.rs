@@ -4,14 +4,13 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::settings::Settings;
-use outboxd::error::Result;
-use outboxd::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
-
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
 use crate::diagnosis::sources;
+use crate::error::Result;
 use crate::outbox::source::Survey;
+use crate::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
+use crate::settings::Settings;
 
 /// The least time between two looks at the table.
 const GATHER_EVERY: Duration = Duration::from_secs(30);

@@ -21,11 +21,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crate::settings::Settings;
-use outboxd::relay::Relay;
-
 use super::exit::Exit;
 use super::print;
+use crate::relay::Relay;
+use crate::settings::Settings;
 use numbers::Numbers;
 use page::Deployment;
 use request::Reply;

@@ -6,16 +6,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::diagnosis::Condition;
-use outboxd::error::{Error, Server};
-use outboxd::event::{Event, Tally};
-use outboxd::policy::Settlement;
-use outboxd::relay::{Contact, Happening, Reason};
-
 use super::gather::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
+use crate::diagnosis::Condition;
+use crate::error::{Error, Server};
+use crate::event::{Event, Tally};
 use crate::finding::Finding;
+use crate::policy::Settlement;
+use crate::relay::{Contact, Happening, Reason};
 use crate::text::cut;
 
 /// How many of the last failures are kept, and how many characters of each reason.

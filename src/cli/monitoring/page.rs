@@ -8,18 +8,18 @@ mod words;
 
 use std::time::{Duration, Instant, SystemTime};
 
-use crate::diagnosis::Condition;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use outboxd::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
-use outboxd::publisher;
-use outboxd::shell;
 
 use super::health;
 use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
 use crate::config::TableName;
+use crate::diagnosis::Condition;
 use crate::finding::{Finding, State};
+use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
+use crate::publisher;
 use crate::settings::Settings;
+use crate::shell;
 use crate::text;
 use plot::Plot;
 use words::{ago, clock, count, rate};

@@ -6,12 +6,11 @@
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
-use crate::diagnosis::Condition;
-use outboxd::event::Tally;
-
 use super::gather::Figures;
 use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
+use crate::diagnosis::Condition;
+use crate::event::Tally;
 use crate::finding::Finding;
 use crate::reason::Reason;
 

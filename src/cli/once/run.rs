@@ -5,16 +5,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, at, bounded, never, select};
-use outboxd::error::{Error, Kind, Result, Server};
-use outboxd::event::Tally;
-use outboxd::outbox::{Backlog, Outbox};
-use outboxd::relay::{Happening, Relay, Stop, Trouble};
 
 use super::Once;
 use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
+use crate::error::{Error, Kind, Result, Server};
+use crate::event::Tally;
 use crate::finding::Finding;
 use crate::outbox::source::Mover;
+use crate::outbox::{Backlog, Outbox};
+use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::settings::Settings;
 
 /// What is known of a run so far.

@@ -7,9 +7,6 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use clap::{ArgAction, ArgMatches, Command, value_parser};
-use outboxd::config::Problems;
-use outboxd::error::Result;
-use outboxd::outbox::{Audit, Audited, Missing, Outbox};
 use serde_json::{Value, json};
 
 use super::filter;
@@ -19,7 +16,10 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, valued};
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
+use crate::config::Problems;
 use crate::configure::Input;
+use crate::error::Result;
+use crate::outbox::{Audit, Audited, Missing, Outbox};
 
 /// These flags are not the settings of the same names: those belong to the relay, even in a shared file.
 const GRACE: &str = "audit_grace";

@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{ArgMatches, Command};
-use outboxd::error::Result;
-use outboxd::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
 use serde_json::{Value, json};
 
 use super::filter;
@@ -14,6 +12,8 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::switch;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, Total};
+use crate::error::Result;
+use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
 
 /// How long a command may count its events for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);

@@ -3,13 +3,13 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use outboxd::config::parse_duration;
-use outboxd::outbox::{Filter, List, Outbox, Reference, Status, When};
-use outboxd::route::Pattern;
 
 use super::report::refuse_if;
 use crate::cli::flags::{settings, switch, valued};
 use crate::cli::print;
+use crate::config::parse_duration;
+use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
+use crate::route::Pattern;
 
 /// A command with the database's settings, and these further ones.
 pub(super) fn command(name: &'static str, further: &[&str]) -> Command {
@@ -59,7 +59,7 @@ pub(super) fn all() -> Arg {
 }
 
 /// Replaces the names that were typed by their rows. Returns an error text for each name that no event has.
-pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> outboxd::error::Result<Vec<String>> {
+pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error::Result<Vec<String>> {
     let names: Vec<String> = filter.events.iter().map(ToString::to_string).collect();
     let rows = outbox.named(&names)?;
     // The names stay: they tell rows with one id apart, and a filter without events would match every event.
@@ -94,7 +94,7 @@ pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
 }
 
 /// A mistyped pattern would look like an all-clear. The other flags are left out, since a quiet hour is no mistake.
-pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> outboxd::error::Result<()> {
+pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
     for pattern in &filter.event_types {
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
         if outbox.list(&List { filter, limit: 1, newest: true, after: None })?.events.is_empty() {

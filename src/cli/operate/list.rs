@@ -1,14 +1,14 @@
 //! `outboxd list`.
 
 use clap::{ArgMatches, Command};
-use outboxd::error::Error;
-use outboxd::outbox::{self, Outbox};
 use serde_json::json;
 
 use super::{filter, report};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::print;
+use crate::error::Error;
+use crate::outbox::{self, Outbox};
 
 /// How many events are listed when nothing else is said.
 const LIMIT: u64 = 100;

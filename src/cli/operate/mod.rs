@@ -11,15 +11,15 @@ mod retry;
 mod show;
 mod skip;
 
-use crate::cli::environment::Environment;
-use crate::configure::Input;
 use clap::{ArgMatches, Command};
-use outboxd::config::Problems;
-use outboxd::error::{Error, Kind};
-use outboxd::outbox::Outbox;
 
 use super::exit::Exit;
 use super::{print, settings};
+use crate::cli::environment::Environment;
+use crate::config::Problems;
+use crate::configure::Input;
+use crate::error::{Error, Kind};
+use crate::outbox::Outbox;
 
 pub(super) use report::merged;
 

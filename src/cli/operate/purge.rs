@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use outboxd::error::{Error, Kind};
-use outboxd::outbox::{self, Listed, Outbox, PURGEABLE};
 use serde_json::Value;
 
 use super::change;
 use super::filter;
 use crate::cli::exit::Exit;
 use crate::cli::flags::examples;
+use crate::error::{Error, Kind};
+use crate::outbox::{self, Listed, Outbox, PURGEABLE};
 
 pub(super) fn command() -> Command {
     let command = filter::command("purge", &["retention"]).about(

@@ -8,10 +8,6 @@ mod lines;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Command, value_parser};
-use outboxd::config::{Problems, TableName};
-use outboxd::error::{Error, Kind};
-use outboxd::outbox::Outbox;
-use outboxd::replay::{self, Replay, Replayed, Stopped};
 use serde_json::{Value, json};
 
 use super::filter;
@@ -21,7 +17,11 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
+use crate::config::{Problems, TableName};
 use crate::configure::Input;
+use crate::error::{Error, Kind};
+use crate::outbox::Outbox;
+use crate::replay::{self, Replay, Replayed, Stopped};
 use crate::settings::Settings;
 
 pub(super) fn command() -> Command {

@@ -1,10 +1,10 @@
 //! Events as text and as JSON.
 
-use outboxd::outbox::{Listed, Outbox};
 use serde_json::{Value, json};
 
 use crate::cli::print;
 use crate::error::{Error, Kind, Result};
+use crate::outbox::{Listed, Outbox};
 use crate::text::{self, cut};
 
 /// A JSON object with these fields of a struct, under their own names.

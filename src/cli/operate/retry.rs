@@ -3,10 +3,6 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use outboxd::config::TableName;
-use outboxd::error::Error;
-use outboxd::outbox::{self, Deadline, Filter, Listed, Outbox, RETRYABLE, Status, When};
-use outboxd::shell;
 use serde_json::json;
 
 use super::change;
@@ -14,6 +10,10 @@ use super::filter;
 use super::report::{self, refuse_if};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
+use crate::config::TableName;
+use crate::error::Error;
+use crate::outbox::{self, Deadline, Filter, Listed, Outbox, RETRYABLE, Status, When};
+use crate::shell;
 use crate::text;
 
 pub(super) fn command() -> Command {

@@ -3,10 +3,6 @@
 use std::io::{IsTerminal, stdout};
 
 use clap::{Arg, ArgMatches, Command};
-use outboxd::error::Error;
-use outboxd::event::Headers;
-use outboxd::outbox::{self, Outbox, Reference, Shown};
-use outboxd::shell;
 use serde_json::{Value, json};
 
 use super::filter;
@@ -15,8 +11,12 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::logging::is_hidden;
 use crate::cli::print;
+use crate::error::Error;
+use crate::event::Headers;
 use crate::message::Message;
+use crate::outbox::{self, Outbox, Reference, Shown};
 use crate::routing::Routing;
+use crate::shell;
 use crate::text;
 
 /// The order of the lines for people.

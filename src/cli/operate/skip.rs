@@ -1,8 +1,6 @@
 //! `outboxd skip`.
 
 use clap::{ArgMatches, Command};
-use outboxd::error::Error;
-use outboxd::outbox::{self, Changes, Listed, Outbox, SKIPPABLE};
 use serde_json::Value;
 
 use super::change;
@@ -10,6 +8,8 @@ use super::{filter, report};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::print;
+use crate::error::Error;
+use crate::outbox::{self, Changes, Listed, Outbox, SKIPPABLE};
 
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])

@@ -1,14 +1,13 @@
 //! The page as a whole: what it says, and that nothing of a row is more than text in it.
 
-use crate::settings::Settings;
-use outboxd::config::TableName;
-use outboxd::event::Event;
-use outboxd::outbox::{Backlog, BlockedKeys, Unfinished};
-use outboxd::policy::Settlement;
-use outboxd::relay::Happening;
-
 use super::super::gather::Figures;
 use super::*;
+use crate::config::TableName;
+use crate::event::Event;
+use crate::outbox::{Backlog, BlockedKeys, Unfinished};
+use crate::policy::Settlement;
+use crate::relay::Happening;
+use crate::settings::Settings;
 
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 
@@ -54,7 +53,7 @@ fn figures() -> Figures {
 
 fn numbers() -> Numbers {
     let mut numbers = Numbers::new();
-    let tally = outboxd::event::Tally::default();
+    let tally = crate::event::Tally::default();
     let took = Duration::ZERO;
     numbers.record(Happening::Ticked { tally: &tally, took, trouble: None });
     numbers

@@ -2,11 +2,10 @@
 
 use std::time::Instant;
 
-use outboxd::error::Server;
-use outboxd::outbox::{Backlog, BlockedKeys, Unfinished};
-use outboxd::relay::{Contact, Happening};
-
 use super::*;
+use crate::error::Server;
+use crate::outbox::{Backlog, BlockedKeys, Unfinished};
+use crate::relay::{Contact, Happening};
 
 fn at(seconds: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)

@@ -1,13 +1,13 @@
 //! Where the inbox is: a flag, a variable or a file. It is no setting, because each consumer has its own.
 
 use clap::{Arg, ArgMatches};
-use outboxd::config::{Database, Given, Origin, Problem, Problems, Secret, exposed_flags};
-use outboxd::outbox::check_url;
 
 use crate::cli::environment::{Environment, variable};
 use crate::cli::flags::valued;
 use crate::cli::operate::filter;
 use crate::cli::secrets::why;
+use crate::config::{Database, Given, Origin, Problem, Problems, Secret, exposed_flags};
+use crate::outbox::check_url;
 
 const VARIABLE: &str = "INBOX_URL";
 const FILE_VARIABLE: &str = "INBOX_URL_FILE";

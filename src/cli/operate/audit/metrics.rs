@@ -3,9 +3,8 @@
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use outboxd::outbox::Audited;
-
 use crate::cli::monitoring::file;
+use crate::outbox::Audited;
 
 /// An audit that failed has no counts.
 pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) -> Result<(), String> {

@@ -5,14 +5,13 @@ use std::fs::File;
 use std::io::stdin;
 use std::path::Path;
 
-use outboxd::error::Error;
-use outboxd::outbox::{Outbox, Reference, Status, listed};
-use outboxd::replay::Rows;
-
 use super::input::{self, Entry, refusal};
 use super::lines::SEPARATORS;
 use crate::cli::print;
 use crate::cli::secrets::why;
+use crate::error::Error;
+use crate::outbox::{Outbox, Reference, Status, listed};
+use crate::replay::Rows;
 
 /// How many entries are looked up at once.
 const BATCH: usize = 900;

@@ -4,13 +4,13 @@ use std::cell::Cell;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read};
 
-use outboxd::error::{Error, Kind};
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
 use super::lines::{Header, is_frame};
 use crate::cli::print;
 use crate::cli::secrets::why;
+use crate::error::{Error, Kind};
 
 /// Most bytes of JSON without an event in them. An audit's list of types has to fit.
 const GAP_MAX: usize = 4 << 20;
