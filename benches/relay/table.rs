@@ -1,7 +1,6 @@
 //! What the table costs alone: against the same statements in the server, in round trips, in write-ahead log, with
 //! millions of rows, and behind an old snapshot.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use outboxd::config::Database;

@@ -66,7 +66,7 @@ impl Figures {
 /// The operating system gives no thread.
 pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Result<()> {
     let shared = shared.clone();
-    let mut outbox = Outbox::with(&config);
+    let mut outbox = Outbox::with(config);
     let path = config.metrics_file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
         let (mut next_look, mut is_failing) = (0, false);

@@ -82,7 +82,7 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
 
 /// Pending rows of sources follow, with the id 0. Also returns what is wrong with the sources.
 pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
-    let mut outbox = Outbox::with(&config);
+    let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let (mut after, mut barred) = (START, Vec::new());
     let previewed = |mut row: Row| {
