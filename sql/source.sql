@@ -401,13 +401,16 @@ select concat_ws(
 
 -- name: preview
 -- The given rows as a claim would fetch them after a move, if they would be due.
-select {fetched}
-from (
+-- A column of the outbox that a source does not fill is found in `unfilled`, and is null.
+with outboxd_moved as (
     select
         0 as id, event.*, 'WAITING' as status, 0 as fail_count, null::text as last_error,
         null::timestamptz as last_retried_at, true as fits, outboxd_number
     from {given_rows}
     cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
-) as outbox
-where {due}
+)
+select fetched.*
+from (select) as one
+left join {table} as unfilled on false
+cross join lateral (select {fetched}, outboxd_number from outboxd_moved as outbox where {due}) as fetched
 order by outboxd_number

@@ -56,6 +56,10 @@ fn a_daemon_that_works_is_silent_but_for_start_stop_and_one_summary() {
     for count in 1..=10 {
         world.insert(&queue, "{}");
         all_published(&mut world, &relay, count);
+        if count == 1 {
+            // Or the first drain might still find the second event.
+            relay.wait_for_line("msg=relayed", DEADLINE);
+        }
     }
     relay.signal("TERM");
     let ended = relay.wait(DEADLINE);
