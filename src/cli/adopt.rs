@@ -66,6 +66,16 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
     }
     if guess.get("ordering_key").is_none() || guess.get("order_by").is_none() {
         note("events may arrive in any order, unless you set both ordering_key and order_by");
+    } else if guess.may_tie {
+        note(
+            "rows with the same time may arrive in any order: add a sequence number to order_by, if there is one",
+        );
+    }
+    if guess.get("available_at").is_some() {
+        note(
+            "a row that is not due yet is marked at once, and holds back the later events of its key; \
+             to leave it in your table, test its time in pending instead of setting available_at",
+        );
     }
     if *is_outbox {
         note(format_args!("the table can also be the outbox itself: {}", shell::outboxd("init", table)));

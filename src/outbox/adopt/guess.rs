@@ -22,7 +22,8 @@ const DONE: &str = "published processed sent dispatched delivered relayed forwar
     completed completion done";
 /// A row with such a mark is not done, and may not be meant to be sent either.
 const GIVEN_UP: &str = "failed dead deadletter deadlettered poison poisoned parked quarantined discarded abandoned \
-    skipped cancelled canceled deleted archived";
+    skipped cancelled canceled deleted archived permanentlyfailed failedpermanently dlq movedtodlq gaveup givenup \
+    rejected ignored suppressed draft";
 /// These count anywhere in a name.
 const STATUS: [&str; 4] = ["status", "state", "stage", "phase"];
 
@@ -52,6 +53,8 @@ pub(crate) struct Guess {
     /// The columns that may tell pending rows from others, as a select list that has few values.
     pub(crate) states: String,
     pub(crate) unused: Vec<String>,
+    /// Whether `order_by` is only a time, which the rows of a transaction may share.
+    pub(crate) may_tie: bool,
 }
 
 impl Guess {
@@ -105,7 +108,7 @@ pub(super) fn guess(columns: &[Column], has_tenants: bool) -> Guess {
     }
     let states = joined(&states, |it| if it.is(TIMES) { it.pending() } else { it.name.clone() }, ", ");
     let unused = columns.iter().filter(|it| !used.contains(it)).map(|it| it.name.clone()).collect();
-    Guess { lines, states: states.unwrap_or_default(), unused }
+    Guess { lines, states: states.unwrap_or_default(), unused, may_tie: order.iter().all(|it| it.is(TIMES)) }
 }
 
 /// Tenants share one outbox. Their keys must not hold each other back, and consumers must tell them apart.

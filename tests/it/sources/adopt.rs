@@ -117,3 +117,12 @@ fn a_wrong_name_gets_a_suggestion_and_hidden_rows_no_count() {
         "{output:?}"
     );
 }
+
+#[test]
+fn given_up_scheduled_and_tied_rows_are_pointed_out() {
+    let (world, _) = application(
+        "create table outbox (type text, payload text, aggregate_id text, created_at timestamptz,
+            scheduled_at timestamptz, sent_at timestamptz, permanently_failed bool)",
+    );
+    super::says(&adopt(&world, "outbox").stderr, &["fill in pending", "not due yet", "the same time"]);
+}
