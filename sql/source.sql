@@ -122,7 +122,7 @@ select
         ),
         'format(''ctid = %L'', ctid)'
     ) as row_name,
-    -- Tells a row's age where created_at is not set.
+    -- Tells a row's age where created_at is not set. A time in the future would report every backlog as new.
     coalesce(
         (
             select quote_ident(attname)
@@ -130,7 +130,7 @@ select
             cross join lateral (select lower(attname) = any (regexp_split_to_array(lower($order_by), '[",[:space:]]'))) as it (orders)
             where attrelid = source.oid
                 and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
-                and (orders or attnotnull or attname ~* 'creat|occur|insert')
+                and (orders or attnotnull and attname !~* 'expir|until|deadline' or attname ~* 'creat|occur|insert')
             order by orders desc, attname ~* 'creat|occur|insert' desc, attnum
             limit 1
         ),
@@ -246,6 +246,10 @@ delete from {source}
 using {given_rows}
 where {is_given}
 returning outboxd_row as version, false as is_pending, null::text as marked
+
+-- name: deferred_triggers
+-- Runs them now instead of at the commit, so that `is_undone` sees what they do.
+set constraints all immediate
 
 -- name: is_undone
 -- Whether an AFTER trigger has made a marked row pending again. Scans only if one has changed a marked row at all.

@@ -131,7 +131,11 @@ pub(super) fn mark(client: &mut Client, table: &Table, rows: &[&str]) -> Tried<(
     if !faults.is_empty() {
         return Err(Fault::Rows(faults.into_iter().map(|(row, why)| (row.into(), refused(why))).collect()));
     }
-    if !marked.is_empty() && client.value(&table.sql(source::IS_UNDONE), values![rows = marked])? {
+    if marked.is_empty() {
+        return Ok(());
+    }
+    client.batch_execute(source::DEFERRED_TRIGGERS)?;
+    if client.value(&table.sql(source::IS_UNDONE), values![rows = marked])? {
         return Err(Fault::SomeRow(refused("a trigger makes the row pending again")));
     }
     Ok(())

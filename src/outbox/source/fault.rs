@@ -51,6 +51,8 @@ impl From<postgres::Error> for Fault {
         match (db.code(), db.code().code().get(..2).unwrap_or_default()) {
             // A RAISE may give any code, and a policy refuses a row with that of a missing privilege.
             _ if matches!(db.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions")) => of_row,
+            // A row refers to a large object that is gone.
+            (&SqlState::UNDEFINED_OBJECT, _) if db.routine() == Some("inv_open") => of_row,
             (&SqlState::LOCK_NOT_AVAILABLE, _) if is_inside(db) => Self::SomeRow(general),
             (&SqlState::LOCK_NOT_AVAILABLE, _) => Self::Locked(general),
             (&SqlState::INSUFFICIENT_PRIVILEGE, _) | (_, "08" | "25" | "53" | "55" | "57" | "58") => {

@@ -21,7 +21,9 @@ fn holds_back_its_key(app: &mut App, why: &str) {
 fn any_expression_may_fail_on_one_row() {
     let mut app = App::new(&[]);
     let event_type = format!("case extra when '1' then '{}' end", app.queue);
+    app.sql("select lo_from_bytea(1, '')");
     for (key, sql, why) in [
+        ("payload", "body::bytea || lo_get(length(extra))", "`payload` fails"),
         ("payload", "repeat(body, extra::int)", "`payload` fails"),
         ("payload", "case extra when '1' then body end", "payload is null"),
         ("event_type", &event_type, "event_type is null"),
@@ -56,6 +58,11 @@ fn a_trigger_may_skip_undo_or_refuse_the_update() {
     for (trigger, body, why) in [
         ("trigger t before update on app", "", "skips `done`"),
         ("trigger t after update on app", "update app set sent = false where id = new.id;", "pending again"),
+        (
+            "constraint trigger t after update on app initially deferred",
+            "update app set sent = false where id = new.id;",
+            "pending again",
+        ),
         (
             "constraint trigger t after update on app initially deferred",
             "raise 'not this one';",

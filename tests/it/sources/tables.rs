@@ -69,3 +69,14 @@ fn row_security_that_hides_rows_is_an_outage() {
     app.once(&[], 0);
     assert_eq!(app.bodies(), ["a"]);
 }
+
+#[test]
+fn an_expiry_time_is_not_taken_for_a_rows_age() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "alter table app add expires timestamptz not null default now() + '1 day',
+            add stored timestamptz not null default now() - interval '3 hours';
+        insert into app (body) values ('x')",
+    );
+    says(&app.outboxd(&["status", "--config", app.config_path()]).stdout, &["1 pending, the oldest for 3h"]);
+}
