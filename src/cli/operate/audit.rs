@@ -75,7 +75,7 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     let written = filter::one::<PathBuf>(asked, METRICS_FILE)
         .map_or(Ok(()), |path| metrics::write(&path, &audit.consumer, audited));
     let done = written.map_err(print::error).map_or(Exit::Lost, |()| Exit::Done);
-    Ok(super::ended(result?.map(|it| if it.missing == 0 { done } else { Exit::Incomplete })))
+    Ok(super::ended(result?.map(|it| if it.missing + it.new_keys == 0 { done } else { Exit::Incomplete })))
 }
 
 /// After a failure the JSON document stays open, so that no reader takes it for the whole result.
@@ -136,6 +136,10 @@ fn warn(audit: &Audit, audited: &Audited) {
         ));
     }
     for (count, doubt) in [
+        (
+            audited.new_keys,
+            "with new routing keys as other, but they may be missing: the consumer handles many keys; name its binding, such as --routing-key '#'",
+        ),
         (
             unproven,
             "as missing that follow no handled event of their type and destination; was the queue bound then?",

@@ -69,6 +69,8 @@ pub struct Audited {
     pub not_known: u64,
     /// Not checked, because the consumer has handled no event of their type and destination.
     pub other: u64,
+    /// Those of the others that are probably missing, because the consumer seems to be bound with a wildcard.
+    pub(crate) new_keys: u64,
     pub(crate) other_examples: BTreeSet<String>,
     /// Those of the missing that follow no handled event of their type and destination.
     pub(crate) unproven: u64,
@@ -134,6 +136,7 @@ impl Audited {
     fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) -> bool {
         if !evidence.is_routed_here(event) {
             self.other += 1;
+            self.new_keys += u64::from(event.published <= grace_began && evidence.may_be_routed_here(event));
             if self.other_examples.len() < EXAMPLES {
                 self.other_examples.insert(format!("{:?} to {:?}", event.event_type, event.destination.1));
             }

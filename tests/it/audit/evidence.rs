@@ -43,6 +43,22 @@ fn events_of_other_destinations_are_left_out_until_they_are_named() {
 }
 
 #[test]
+fn lost_orders_with_routing_keys_of_their_own_are_no_all_clear() {
+    let mut shop = Shop::with(22);
+    shop.set("ordering_key = 'order-' || id");
+    shop.handled("id <= 20");
+    shop.world.configure("routing_key = '{event_type}.{ordering_key}'");
+    let folder = tempfile::tempdir().unwrap();
+    let metrics = folder.path().join("audit.prom");
+    let audit = format!("{AUDIT} --metrics-file {}", metrics.display());
+    shop.says(75, &audit, &["0 missing", "2 events with new routing keys", "--routing-key '#'"]);
+    assert!(std::fs::read_to_string(metrics).unwrap().contains("success{consumer=\"billing\"} 0"));
+    finds(&shop, "--routing-key '#'", &[21, 22]);
+    shop.handled("id > 20");
+    finds(&shop, "", &[]);
+}
+
+#[test]
 fn a_type_that_was_bound_later_gets_no_history_even_after_one_old_event_was_replayed() {
     let mut shop = hourly(5, "id in (1, 4)");
     shop.set("event_type = 'order.refunded' where id > 1");

@@ -10,7 +10,11 @@ use crate::outbox::Audited;
 pub(super) fn write(path: &Path, consumer: &str, audited: Option<&Audited>) -> Result<(), String> {
     let count = |field: fn(&Audited) -> u64| audited.map(field);
     let gauges = [
-        ("success", "Whether the last audit ran without an error.", Some(u64::from(audited.is_some()))),
+        (
+            "success",
+            "Whether the last audit came to a result.",
+            Some(u64::from(audited.is_some_and(|it| it.new_keys == 0))),
+        ),
         ("timestamp_seconds", "When the last audit ended.", UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs())),
         ("missing_events", "Published events that the consumer never handled.", count(|it| it.missing)),
         ("expired_events", "Missing events that are past their deadline.", count(|it| it.expired)),

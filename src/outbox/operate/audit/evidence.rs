@@ -16,6 +16,9 @@ pub(super) const KEPT_SECONDS: f64 = 24.0 * 3600.0;
 /// The most combinations of type and destination that are remembered.
 pub(super) const DESTINATIONS_MAX: usize = 100_000;
 
+/// A consumer that has handled one type under so many routing keys is probably bound with a wildcard.
+const MANY_KEYS: usize = 20;
+
 /// An exchange and a routing key.
 type Destination = (String, String);
 
@@ -54,6 +57,7 @@ pub(super) struct Evidence {
     first: Option<First>,
     first_of: HashMap<(String, Destination), First>,
     destinations: HashSet<Destination>,
+    keys_of_type: HashMap<String, usize>,
 }
 
 impl First {
@@ -92,6 +96,9 @@ impl Evidence {
             self.destinations.insert(key.1.clone());
         }
         if self.is_asked_for(event) {
+            if !self.first_of.contains_key(&key) {
+                *self.keys_of_type.entry(key.0.clone()).or_default() += 1;
+            }
             self.first_of.entry(key).and_modify(|it| *it = it.earlier(new)).or_insert(new);
         }
         self.first_of.len() <= DESTINATIONS_MAX
@@ -125,6 +132,16 @@ impl Evidence {
             (false, true) => event.is_routed_by_type || self.destinations.contains(&key.1),
             (false, false) => true,
         }
+    }
+
+    /// Whether its key may only be a new one. Where each order has its own, no handled event speaks for a lost order.
+    pub(super) fn may_be_routed_here(&self, event: &Publication) -> bool {
+        self.routing_keys.is_empty()
+            && self.keys_of_type.get(&event.event_type).is_some_and(|keys| *keys >= MANY_KEYS)
+            && self.purged.is_none_or(|purged| event.created >= purged)
+            && (self.kept_since.is_none()
+                || event.published >= self.oldest
+                || self.first.is_some_and(|it| it.precedes(event)))
     }
 
     /// Whether a handled event of the same type and destination was published before this one, or together with it.
