@@ -135,6 +135,7 @@ fn the_metrics_file_has_the_counts_or_the_failure() {
         &audit,
         &["_success{consumer=\"billing\"} 1\n", "_missing_events{consumer=\"billing\"} 2\n"],
     );
+    std::fs::remove_file(&file).unwrap();
     shop.run(75, &format!("OUTBOXD_METRICS_FILE={file:?} {AUDIT}"));
     assert!(!file.exists(), "that is the relay's file");
 }

@@ -58,6 +58,7 @@ fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() 
     };
     assert_eq!(publish(), Answer::Published);
     wait_for_session(&proxy, 2);
+    fs::remove_file(&file).unwrap();
     let last =
         wait_until("the password's end", DEADLINE, || Some(publish()).filter(|it| *it != Answer::Published));
     assert!(matches!(&last, Answer::Left(why) if why.to_lowercase().contains("command")), "{last:?}");
