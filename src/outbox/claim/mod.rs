@@ -8,12 +8,14 @@ pub(super) mod order;
 pub(super) mod search;
 mod unreadable;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::error::Result;
+use crate::row::Identity;
 
 use super::Outbox;
-use super::settle::late::identities;
+use super::sql::{self, Run, values};
 use ask::Asker;
 use batch::{Batch, Trial, Wanted};
 use lease::Claim;
@@ -69,4 +71,18 @@ pub(super) fn take(ask: &mut impl Ask, mut search: Search) -> Result<Batch> {
             return Ok(search.batch);
         }
     }
+}
+
+/// Which events these rows hold now. Rows that are finished or gone are left out.
+fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identity>> {
+    if rows.is_empty() {
+        return Ok(HashMap::new());
+    }
+    outbox.with_session(|ready| {
+        let (rows, sql) = (rows.clone(), ready.statements.of(sql::settle::LATE_IDENTITIES));
+        ready.session.within_limits("looking at unmarked events", move |client| {
+            let rows = client.rows(&sql, values![ids = rows])?;
+            rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()
+        })
+    })
 }

@@ -1,6 +1,5 @@
 //! Writing confirms without a claim: those that outlived their claim, and those that the table refused before.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,7 +7,7 @@ use crate::confirm::Receipt;
 use crate::error::Result;
 use crate::last_error::{RESENT, RETRIED};
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, values};
 use crate::policy::Settlement;
 use crate::row::{Identity, Version};
 
@@ -44,20 +43,6 @@ pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> R
         let (confirms, statements) = (confirms.to_vec(), Arc::clone(&ready.statements));
         ready.session.call("writing late confirms", move |client| {
             Settle { client, statements: &statements, began: Instant::now() }.late(&confirms)
-        })
-    })
-}
-
-/// Which events these rows hold now. Rows that are finished or gone are left out.
-pub(crate) fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identity>> {
-    if rows.is_empty() {
-        return Ok(HashMap::new());
-    }
-    outbox.with_session(|ready| {
-        let (rows, sql) = (rows.clone(), ready.statements.of(sql::settle::LATE_IDENTITIES));
-        ready.session.within_limits("looking at unmarked events", move |client| {
-            let rows = client.rows(&sql, values![ids = rows])?;
-            rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()
         })
     })
 }

@@ -235,7 +235,7 @@ mod tests {
     fn parts_are_filled_in_but_not_in_the_name_of_the_table() {
         let of = |name: &str| {
             let database = Database { table: table(name), ..database(None) };
-            let all: String = PARTS.iter().map(|(name, _)| format!("{{{name}}} ")).collect();
+            let all = claim::FETCH.to_owned() + status::HAS_DUE;
             Statements::new(&database, OnDead::Block, Fit::default()).with(&all, &[("over_max_age", "false")])
         };
         assert!(!of("zz").contains('{') && !of("zz").contains("--"), "{}", of("zz"));

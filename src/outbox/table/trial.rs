@@ -206,7 +206,7 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
         refused.entry(obstacle(client, column, write)?).or_default().push(write);
     }
     let (Column { name, declared, base, .. }, table) = (column, quoted_table(&home.table));
-    let alter = |change: &str| format!("alter table {table} alter {} {change}", quoted(name));
+    let alter = |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
     let flaws = refused.into_iter().filter_map(|(obstacle, writes)| {
         let (cause, fix) = match obstacle? {
             Obstacle::Generated => ("it is generated".into(), alter("drop expression")),
@@ -219,7 +219,10 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
             Obstacle::Length => (format!("{declared} is too short"), alter("type text")),
             Obstacle::Enum => (
                 format!("enum {declared} has no such label"),
-                statuses(&writes, |it| format!("alter type {declared} add value '{it}'")).join("; "),
+                format!(
+                    "fix it with: alter type {declared} add value '{}'",
+                    statuses(&writes, String::from).join(&format!("'; alter type {declared} add value '"))
+                ),
             ),
             // Other columns may rely on the domain, so it stays as it is.
             Obstacle::Domain => {
@@ -230,7 +233,7 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
             let null_id = "appended events get a null id and are never sent";
             let effect = if column.is_not_null { APPEND_FAILS } else { null_id };
             let what = format!("column {name}: {cause}, so {effect}, unless a trigger fills it");
-            return Some(Finding::warning("append", what, format!("fix it with: {fix}")));
+            return Some(Finding::warning("append", what, fix));
         }
         refusal(name, &writes, &cause, &fix, obstacle? == Obstacle::NotNull && home.rewrites_updates)
     });
@@ -286,12 +289,12 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
             }
         }
         let (name, child): (&str, Option<&str>) = (row.try_get("name")?, row.try_get("child")?);
-        let drop = format!("alter table {} drop constraint {name}", child.unwrap_or(&table));
+        let drop = format!("fix it with: alter table {} drop constraint {name}", child.unwrap_or(&table));
         let more = |between| statuses(&refused, |it| format!("'{it}'")).join(between);
         // A constraint on the status alone can be made to take more statuses.
         let fix = match row.try_get::<_, Option<&str>>("referenced")? {
             _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => drop,
-            Some(referenced) => format!("insert into {referenced} values ({})", more("), (")),
+            Some(referenced) => format!("fix it with: insert into {referenced} values ({})", more("), (")),
             None => format!(
                 "{drop}, add constraint {name} check ({condition} or status in ({})) not valid",
                 more(", ")
@@ -312,9 +315,9 @@ fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<
 }
 
 /// `None` if no write is refused. One `may_pass` if a trigger, or the application in its own columns, can make the row fit.
-fn refusal(columns: &str, writes: &[&Write], cause: &str, fix: &str, may_pass: bool) -> Option<Finding> {
+fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass: bool) -> Option<Finding> {
     let need = writes.iter().map(|it| it.need).min()?;
-    let (list, remedy) = (statuses(writes, String::from).join(", "), format!("fix it with: {fix}"));
+    let list = statuses(writes, String::from).join(", ");
     if columns == "status" {
         let only_skip = if need == Need::Skip { "; outboxd skip needs it" } else { "" };
         let what = format!("its column status does not take {list} ({cause}){only_skip}");
