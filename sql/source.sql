@@ -142,6 +142,13 @@ join pg_attribute as event_type on (event_type.attrelid, event_type.attname) = (
 join pg_attribute as event_id on (event_id.attrelid, event_id.attname) = ($outbox::regclass, 'event_id')
 where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
 
+-- name: cascade
+-- A foreign key by which deleting one row of the table deletes others of it.
+-- $source text: quoted
+select min(quote_ident(conname))
+from pg_constraint
+where conrelid = $source::regclass and confrelid = conrelid and confdeltype = 'c'
+
 -- name: list
 -- The first pending rows that are not held back. Ties go by the writing transaction, then by the place in the table.
 -- Index: one on `order_by` where `pending`, if there is one. Locks: no rows.

@@ -167,6 +167,17 @@ impl Table {
                 client.rows(source::DESCRIBE, table.names().with("order_by", table.sql("{order_by}")))?.pop();
             let row =
                 row.ok_or_else(|| refused("it is a view, a foreign table or the relay's own outbox"))?;
+            if table.source.deletes() {
+                if let Some(key) =
+                    client.value::<Option<String>>(source::CASCADE, values![].or(&table.names()))?
+                {
+                    let what = format!("foreign key {key} would delete pending rows before they are sent");
+                    return Err(Fault::Table(refusal(
+                        what,
+                        "mark rows instead of deleting them, or make the key on delete set null",
+                    )));
+                }
+            }
             let mut table = table.clone();
             for column in row.columns() {
                 table.values.push((column.name().into(), row.try_get(column.name())?));

@@ -80,3 +80,12 @@ fn an_expiry_time_is_not_taken_for_a_rows_age() {
     );
     says(&app.outboxd(&["status", "--config", app.config_path()]).stdout, &["1 pending, the oldest for 3h"]);
 }
+
+#[test]
+fn deleting_is_refused_where_it_would_cascade_to_pending_rows() {
+    let mut app = App::new(&[("done", "delete")]);
+    app.sql("alter table app add parent int references app on delete cascade");
+    app.sql("insert into app (body, parent) values ('first', null), ('second', 1)");
+    says(&app.once(&["--batch-rows", "1"], 78).stderr, &["app_parent_fkey", "on delete set null"]);
+    assert_eq!(app.pending(), 2);
+}
