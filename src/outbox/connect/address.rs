@@ -231,7 +231,14 @@ impl Address {
                 Err(why) => hint = Some(why),
             }
         }
+        // The server repeats the user's name, which holds the password if the colon between them was percent-encoded.
+        let user = self.options.get_user().and_then(|it| it.get(..=it.find(':')?));
         self.connect_with(&mut options, place, what).map_err(|error| match (hint, error.kind()) {
+            (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => Error::new(
+                kind,
+                format!("{what} failed: the server refuses the user, whose name holds a colon"),
+            )
+            .with_remedy("write the colon between user and password as it is, not as %3A"),
             (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
             _ => error,
         })

@@ -52,7 +52,7 @@ pub(super) fn check_shown(parameters: &Parameters) -> Result<(), String> {
 /// SQLAlchemy names its driver after a `+`.
 fn is_postgres(scheme: &str) -> bool {
     let (server, driver) = scheme.split_once('+').unwrap_or((scheme, ""));
-    is_among(server, "postgres postgresql pgsql pdo_pgsql postgis") && !is_among(driver, "ssl tls")
+    is_among(server, "postgres postgresql pgsql pdo_pgsql postgis ecto") && !is_among(driver, "ssl tls")
 }
 
 fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {

@@ -187,3 +187,11 @@ fn a_host_may_set_either_copy_of_payload_max() {
     tick(&world, |it| it.claim.payload_max = 1024);
     assert!(world.row(id).last_error.unwrap().contains("payload_max is 1024"));
 }
+
+#[test]
+fn a_password_behind_an_encoded_colon_is_not_printed_as_the_user() {
+    let world = World::new();
+    let url = format!("postgres://app%3Ahunter2@{}", world.database.url.split_once('@').unwrap().1);
+    let said = Proc::run(OUTBOXD, &["list"], &[("DATABASE_URL", &url)], DEADLINE).stderr;
+    assert!(said.contains("not as %3A") && !said.contains("hunter2"), "{said}");
+}
