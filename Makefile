@@ -24,7 +24,7 @@ build: ## build the release binary
 UNIT_TESTS = PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" $(CARGO) test --locked --lib --bins --test tidy --test checker
 CLIPPY = $(CARGO) clippy --all-targets --locked -- -D warnings
 # Most tests wait for a server or a timeout. Many more would use up the shared server's connections.
-THREADS = RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) < 5 ? $$(nproc) * 5 : 24))}"
+THREADS = RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) < 8 ? $$(nproc) * 3 : 24))}"
 
 check: ## check format and lints, and run the unit tests; needs no servers
 	@sh tests/prerequisites.sh build

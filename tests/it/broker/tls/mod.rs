@@ -92,7 +92,7 @@ fn world() -> World {
 fn once(database_url: &str, amqp_url: &str, code: i32) -> Output {
     let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
     // Short only where it may have to pass.
-    let timeout = if code == 69 { "2s" } else { "20s" };
+    let timeout = if code == 69 { "6s" } else { "20s" };
     let output = Proc::run(OUTBOXD, &["once", "-vv", "--open-timeout", timeout], &environment, IN_TIME);
     let told = format!("{}{}", output.stdout, output.stderr);
     assert!(!told.contains(PASSWORD) && !told.contains("panic"), "{told}");
@@ -195,7 +195,7 @@ fn a_port_that_does_not_speak_tls_ends_with_69_in_time() {
         ),
         (url("amqps", "localhost", garbage.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
         (url("amqps", "localhost", gone.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
-        (url("amqps", "localhost", silent.port(), &ca), 69, &[opening, "open_timeout 2s", "broker's answer"]),
+        (url("amqps", "localhost", silent.port(), &ca), 69, &[opening, "open_timeout 6s", "broker's answer"]),
         // And the other way round.
         (url("amqp", "localhost", listeners().tls, "heartbeat=5"), 69, &[opening]),
     ]);

@@ -78,6 +78,8 @@ fn while_a_server_that_says_nothing_is_opened() {
             let _connection = listener.accept().unwrap();
             if dropped {
                 drops(handle);
+            } else if *database_url == database {
+                assert!(ends(handle, DEADLINE / 2), "no wait for the database delays a stop");
             } else {
                 assert!(!ends(handle, Duration::from_millis(300)), "nobody can have heard it");
             }
