@@ -64,7 +64,7 @@ impl<T> Ledger<T> {
         }
     }
 
-    /// The verdicts that an ack of `tag` brings. Tags without an outstanding message are passed over.
+    /// The verdicts that an ack of `tag` brings. Tags without an outstanding message are skipped.
     pub fn ack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple)
             .into_iter()
@@ -78,7 +78,7 @@ impl<T> Ledger<T> {
             .collect()
     }
 
-    /// The verdicts that a nack of `tag` brings. Tags without an outstanding message are passed over.
+    /// The verdicts that a nack of `tag` brings. Tags without an outstanding message are skipped.
     pub fn nack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple).into_iter().map(|entry| (entry.item, Verdict::Nacked)).collect()
     }

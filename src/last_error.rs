@@ -83,7 +83,7 @@ pub(crate) fn fitted(text: &str, max: usize) -> String {
     text
 }
 
-/// Whether the event's next message may be a second copy.
+/// Whether the event's next message may be a duplicate.
 pub fn may_be_duplicate(last_error: Option<&str>) -> bool {
     // Not only at the start: `retry` puts its own mark before the old text.
     let is_in_doubt = |text: &str| text.contains(NACKED) || text.contains(IN_DOUBT);

@@ -2,8 +2,8 @@
 //!
 //! An application writes its change and an event in one transaction. Every committed event is published *at least
 //! once*, and none that was rolled back. An event becomes PUBLISHED only after the broker has confirmed it and routed it
-//! to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most further copies, with
-//! the same message id. Events with one ordering key leave in the order of their ids.
+//! to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
+//! the same message id. Events with one ordering key are published in the order of their ids.
 //!
 //! # Use
 //! Create the table once, with `outboxd init` or [`outbox::init`]. Then:
@@ -42,15 +42,16 @@
 //! | append many events, or to another table | [`append_all`], [`Writer`] |
 //! | relay on your own thread | [`Relay::run`](relay::Relay::run), [`tick`](relay::Relay::tick) in your loop, or [`drain`](relay::Relay::drain) once |
 //! | have commits wake the relay | [`Config::listening`](config::Config::listening), [`WakeUp`](relay::WakeUp) |
+//! | relay from your own table, or give a route headers and a body | [`Config::builder`](config::Config::builder), [`Relay::with`](relay::Relay::with) |
 //! | collect metrics | [`Relay::observed_by`](relay::Relay::observed_by) |
 //! | list, retry, skip and purge events | [`outbox::Outbox`]; [`outbox::Status`] has their states |
-//! | ignore second copies in a consumer | [`inbox`] |
+//! | ignore duplicates in a consumer | [`inbox`] |
 //! | find what a consumer never handled, and send it again | [`Outbox::audit`](outbox::Outbox::audit), [`replay`] |
 //!
-//! The examples `embed`, `background` and `consumer` show all of it; `make servers` starts servers for them.
+//! The examples `embed`, `background` and `consumer` are complete programs; `make servers` starts servers for them.
 //!
 //! # What the host must do
-//! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except the two `start` functions. [`append`] and
+//! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting a relay or stage 1. [`append`] and
 //!   the [`inbox`] use your `postgres` client, which panics in an async function.
 //! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the transaction,
 //!   and the client's `commit` still returns `Ok`.
@@ -65,7 +66,7 @@
 //! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
 //! state is the generator that keeps event ids rising.
 
-// The main path, from claim to PUBLISHED, in reading order. All else stands beside it.
+// The main path, from claim to PUBLISHED, in reading order. `docs/design.md` has the layers around it.
 //
 //   relay/drain.rs         broker first; claim, send, hear, settle, until nothing is due
 //   relay/leases.rs        the open claims, and what happens when one is lost
@@ -79,7 +80,7 @@
 //   outbox/settle/mod.rs   update and commit: sql/settle.sql
 //
 // The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
-// `settings/table.rs` says how to add a setting, and `docs/development.md` how to claim another column.
+// `docs/development.md` says how to add a setting, a statement or a column.
 //
 // Hidden modules are public only for programs that use them already.
 

@@ -1,7 +1,7 @@
 //! The configuration, as plain values. Start with [`Config::new`], then set fields. These structs never gain
 //! a field: newer options are set through [`Config::builder`].
 //!
-//! [`SETTINGS`] lists each field's default and limits. Nothing is read or checked here: that is `src/settings`.
+//! [`SETTINGS`] lists each field's default and limits. Nothing is read or checked here: that is `src/configure`.
 
 mod libpq;
 mod table_name;

@@ -1,4 +1,4 @@
-//! Findings about the table: rights, columns, constraints, indexes, the claim's plan, and unreadable rows.
+//! Findings about the table: privileges, columns, constraints, indexes, the claim's plan, and unreadable rows.
 
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
@@ -42,7 +42,7 @@ pub(super) fn look(
     match inspector.payload_type() {
         Ok(payload) => findings.push(columns(table, payload)),
         Err(error) => {
-            // Missing rights are reported already.
+            // Missing privileges are reported already.
             if may_look || error.kind() != Kind::Denied(Server::Database) {
                 findings.push(Finding::of("table", &error));
             }

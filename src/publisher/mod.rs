@@ -12,7 +12,7 @@
 //! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
 //! | `nacks.rs` | a channel that nacks for ever is replaced |
 //! | `state.rs` | open, blocked by an alarm, or lost |
-//! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a session |
+//! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a connection |
 //! | `nodes.rs` | which node of a cluster gets it |
 //! | `term.rs` | when its token ends |
 //! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |

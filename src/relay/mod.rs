@@ -1,7 +1,7 @@
-//! The relay: drains the outbox at every beat, on a thread of its own or on yours.
+//! The relay: drains the outbox at every poll, on a thread of its own or on yours.
 //!
 //! # With a loop of one's own
-//! [`Relay::run`] and [`Relay::start`] keep the beat. A host that has a beat already calls [`Relay::tick`] in it:
+//! [`Relay::run`] and [`Relay::start`] poll by themselves. A host that has a loop already calls [`Relay::tick`] in it:
 //! ```no_run
 //! use std::time::{Duration, Instant};
 //! use outboxd::config::Config;
@@ -178,9 +178,9 @@ impl Relay {
         self
     }
 
-    /// Ticks at the fixed rate until `stop` is requested: the first time at once, then at every beat, and when it is
-    /// nudged, which [`Config::listen`] has a commit do. Beats that a long tick missed are skipped. While a server is in
-    /// trouble it tries again sooner than at the next beat. Returns the tally of all ticks.
+    /// Polls until `stop` is requested: the first time at once, then at every poll interval, and when it is
+    /// nudged, as a commit does with [`Config::listen`]. Polls that a long tick missed are skipped. During an
+    /// outage it tries again before the next poll. Returns the tally of all ticks.
     ///
     /// It also logs what a tick did, and purges where `retention` is set. After the request it finishes or hands back
     /// what is in flight, which takes `grace` at most, as long as the database answers.
@@ -220,7 +220,7 @@ impl Relay {
         self.inspected = Some(Instant::now());
     }
 
-    /// When to tick again: at the next beat, or sooner where more is due or a server is in trouble.
+    /// When to tick again: at the next poll, or sooner where more is due or a server has an outage.
     fn next_tick(&self, tick: &Tick, beat: &mut Instant) -> Instant {
         let (now, interval) = (Instant::now(), self.engine.config.interval);
         while *beat <= now {

@@ -22,7 +22,7 @@ pub(super) const START: i64 = i64::MIN;
 /// Most keys that wait to be continued. The next pass finds the others.
 const RESUMED_MAX: usize = 5000;
 
-/// A search from the table's start that takes less than this is made at every beat.
+/// A search from the table's start that takes less than this is made at every poll.
 const CHEAP: Duration = Duration::from_millis(20);
 
 /// A slower one is repeated only after so many times its duration.
@@ -125,7 +125,7 @@ impl Walk {
         }
     }
 
-    /// Starts over for what has become due meanwhile. A running search goes on instead, or a relay with short beats would
+    /// Starts over for what has become due meanwhile. A running search goes on instead, or a relay with a short interval would
     /// never get past a long stretch of held events.
     fn start_over(&mut self) {
         if let Scan::Done { began, took } = self.shortcut.search {

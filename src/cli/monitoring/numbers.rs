@@ -59,7 +59,7 @@ pub(super) struct FailureGroup {
 #[derive(Debug, Clone)]
 pub(super) struct Numbers {
     pub(super) started: SystemTime,
-    /// Between two beats.
+    /// Between two polls.
     pub(super) interval: Duration,
     pub(super) ticks: [u64; 2],
     pub(super) tick: Histogram,

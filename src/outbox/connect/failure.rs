@@ -34,7 +34,7 @@ pub(crate) fn failure(what: &str, error: &postgres::Error) -> Error {
     }
 }
 
-/// Like [`failure`], for an operation that needs more rights than the relay. `remedy` says how to get them.
+/// Like [`failure`], for an operation that needs more privileges than the relay. `remedy` says how to get them.
 pub(crate) fn failure_needing(what: &str, error: &postgres::Error, remedy: &str) -> Error {
     match error.code() {
         Some(&SqlState::INSUFFICIENT_PRIVILEGE) => failure(what, error).with_remedy(remedy),
@@ -166,7 +166,7 @@ pub(crate) fn lacks_replica_identity(db: &DbError) -> bool {
     db.routine() == Some(REPLICA_IDENTITY_CHECK)
 }
 
-/// How to mend that. The server names the table only in its message.
+/// How to fix that. The server names the table only in its message.
 fn replica_identity(db: &DbError) -> String {
     let table = db.message().split('"').nth(1).map_or_else(|| "TABLE".into(), quoted);
     if *db.code() == SqlState::INVALID_COLUMN_REFERENCE {

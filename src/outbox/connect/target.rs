@@ -62,7 +62,7 @@ impl Target {
         }
     }
 
-    /// Why such a server is passed over; `None` if it is taken at once.
+    /// Why such a server is skipped; `None` if it is taken at once.
     pub(super) fn objection(self, access: Access) -> Option<&'static str> {
         match (self, access) {
             (Self::ReadOnly, Access::Writable) => {
@@ -77,7 +77,7 @@ impl Target {
         }
     }
 
-    /// Whether a server that was passed over will do, now that no better one was found.
+    /// Whether a server that was skipped will do, now that no better one was found.
     pub(super) fn falls_back_to(self, access: Access, all_answered: bool) -> bool {
         match access {
             Access::ReadOnlyByDefault => true,

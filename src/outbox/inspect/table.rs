@@ -1,4 +1,4 @@
-//! Questions about the table: rights, columns, triggers, and the claim's plan.
+//! Questions about the table: privileges, columns, triggers, and the claim's plan.
 
 use postgres::Row;
 
@@ -20,7 +20,7 @@ use crate::outbox::table::{shape, trial};
 const WRITTEN: &[&str] =
     &["status", "fail_count", "available_at", "last_retried_at", "published_at", "last_error"];
 
-/// A role's rights on one table.
+/// A role's privileges on one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grants {
     /// Where the table is.
@@ -84,7 +84,7 @@ pub struct Kind {
 }
 
 impl Inspector {
-    /// All tables with the configured name, and the rights of the session's `role` on each. The table that the name
+    /// All tables with the configured name, and the privileges of the session's `role` on each. The table that the name
     /// resolves to comes first.
     ///
     /// # Errors

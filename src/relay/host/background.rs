@@ -96,7 +96,7 @@ fn work(mut relay: Relay, stop: &Stop, status: &Mutex<Status>) {
 }
 
 impl RelayHandle {
-    /// Makes it look at the table now, instead of at the next beat; if it is at work, once more after that. Any number of
+    /// Makes it look at the table now, instead of at the next poll; if it is at work, once more after that. Any number of
     /// nudges is one. While a server is in trouble, it is heard 5 s after the last try at the earliest.
     ///
     /// It looks for what is due: with `min_age` at its default of 30 s, that is not what was committed just now.

@@ -1,4 +1,4 @@
-//! Purging in the idle time of `run`: a bounded amount at each beat, and only once nothing is due.
+//! Purging in the idle time of `run`: a bounded amount at each poll, and only once nothing is due.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::outbox::{self, Changes, Filter, Outbox, Purge};
 use crate::relay::Stop;
 use crate::relay::report::line::Line;
 
-/// The least time that a beat gives to a purge that has work left; one batch may take longer.
+/// The least time that a poll gives to a purge that has work left; one batch may take longer.
 const BUDGET_MIN: Duration = Duration::from_millis(50);
 
 /// Between the end of one walk through the table and the start of the next.
@@ -34,8 +34,8 @@ pub(crate) struct Retention {
 }
 
 impl Retention {
-    /// Purges what was finished `retention` ago, for at most half of the time until `next`, the next beat. A walk that
-    /// is not finished then goes on at the next beat. Calls `alive` while it waits.
+    /// Purges what was finished `retention` ago, for at most half of the time until `next`, the next poll. A walk that
+    /// is not finished then goes on at the next poll. Calls `alive` while it waits.
     pub(crate) fn purge(
         &mut self,
         outbox: &mut Outbox,
@@ -93,7 +93,7 @@ impl Retention {
                 }
             }
             Err(error) => {
-                // Once, not at every beat.
+                // Once, not at every poll.
                 if !self.failed {
                     Line::new(Level::Warn, "retention failed").with("error", error.to_string()).log();
                 }

@@ -1,6 +1,6 @@
 //! Waking the relay when a commit is told (LISTEN/NOTIFY), on a thread and a session of its own.
 //!
-//! It only ever nudges: what it does not hear, the next beat finds. A listener can go deaf without an error, behind a
+//! It only ever nudges: what it does not hear, the next poll finds. A listener can go deaf without an error, behind a
 //! transaction pooler from the start. So it is tested, with a NOTIFY from another session; one that does not hear it is
 //! said once, given up, and tried again by and by.
 

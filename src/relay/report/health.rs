@@ -65,7 +65,7 @@ impl Health {
         }
     }
 
-    /// How long to wait before the next try; none without trouble. What does not pass by itself waits for the beat.
+    /// How long to wait before the next try; none without trouble. What does not pass by itself waits for the next poll.
     pub(crate) fn retry_after(&self, interval: Duration) -> Option<Duration> {
         let trouble = self.trouble()?;
         // The broker's client cannot tell a refused login from one that a restart cut short.

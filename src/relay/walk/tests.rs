@@ -198,7 +198,7 @@ fn keys_are_continued_when_the_walk_is_at_its_end() {
         assert_eq!(walk.look_beside(&[]), keys(&["a"]));
     }
     walk.landed(vec![("a".into(), Remaining::Nothing)], false);
-    // New events of the key may have come in while it was passed over.
+    // New events of the key may have come in while it was skipped.
     assert!(!walk.is_over());
     assert_eq!(walk.look(), began(START, &[]));
     walk.found_nothing();
@@ -253,7 +253,7 @@ fn it_starts_over_at_every_beat_however_long_it_is() {
     walk.took_but(5, &[], &["x"], &[], Some(7));
     std::thread::sleep(Duration::from_millis(2));
     assert_eq!(walk.look_at(Duration::from_millis(1), 100, true, &[]), began(START, &[]));
-    // The beat counts from there.
+    // The poll interval counts from there.
     walk.took(3, &[], Some(5));
     assert_eq!(walk.look(), walked(5, &[]));
 }
@@ -329,7 +329,7 @@ fn a_walk_from_the_start_that_took_long_is_rare() {
     assert_eq!(walk.look(), began(START, &[]), "it was cheap");
 }
 
-/// Else a relay with short beats would never get past a long way of events that are held back.
+/// Else a relay with a short interval would never get past a long way of events that are held back.
 #[test]
 fn a_walk_that_has_found_nothing_yet_goes_on_in_the_next_tick() {
     let mut walk = Walk::new();

@@ -123,7 +123,7 @@ pub(super) fn meddle(chance: &mut Chance, rows: &mut Rows) -> u64 {
         rows.skip(id);
         return 0;
     }
-    // A second copy of one that was sent; and one of what may be on its way yet.
+    // A duplicate of one that was sent; and one of what may be on its way yet.
     u64::from(rows.retry(id))
 }
 

@@ -46,7 +46,7 @@ pub(super) struct World {
     pub(super) relays: Vec<Relay>,
     pub(super) faults: Faults,
     pub(super) on_dead: OnDead,
-    /// How many second copies faults may have made so far.
+    /// How many duplicates faults may have made so far.
     pub(super) copies_max: u64,
     connections_act_at: u64,
     ghosts_at: u64,
