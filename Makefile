@@ -59,7 +59,7 @@ semver: ## compare the public API with that of the last release; needs cargo-sem
 	$(CARGO) semver-checks --baseline-rev ccd660d --release-type patch --default-features
 
 # Without optimisation, as all tests are: arithmetic is checked. PROFILE=release for the binary as it is used.
-chaos: prepare ## prove it under faults by chance: SECONDS_MAX=180 SEED=7, both as you like
+chaos: prepare ## prove it under random faults: SECONDS_MAX=180 SEED=7, both as you like
 	SECONDS_MAX="$(SECONDS_MAX)" SEED="$(SEED)" KINDS="$(KINDS)" $(CARGO) test --locked \
 		--profile "$${PROFILE:-dev}" --test chaos
 
@@ -88,7 +88,7 @@ demo: prepare ## show the relay at work on servers of its own
 servers: prepare ## start private servers to try the examples on, until Ctrl-C
 	@$(CARGO) run --release --example demo --locked -- servers
 
-page: ## take pictures of the status page of a relay with trouble in it
+page: ## take pictures of the status page of a relay with failures
 	@sh tests/prerequisites.sh page
 	$(CARGO) build --release --locked
 	$(CARGO) run --release --example page --locked

@@ -51,7 +51,7 @@ select exists (
 -- Locks the next due rows in id order, and says how large they are and which key they have. They stay locked, and so
 -- are this relay's alone, until the claim's transaction ends.
 -- Index: the partial one on (id) of unfinished rows. Locks: the rows, against other relays' claims and against
--- changes; rows that are locked already are passed over.
+-- changes; rows that are locked already are skipped.
 -- $rows_max int4
 -- $first_id int8
 -- $barred text[]: keys to leave out
@@ -162,7 +162,7 @@ where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
 -- name: newest
 -- Locks the newest due rows that have no key or are the head of their key, so that new events pass an old backlog.
 -- Index: the one of unfinished rows, backwards, and the one on key and id. Locks: as `walk`.
--- Its work is bounded: it passes over at most 200,000 rows that are not due, and considers 5,000 that are.
+-- Its work is bounded: it skips at most 200,000 rows that are not due, and considers 5,000 that are.
 -- $rows_max int4
 -- $barred text[]: as in `walk`
 -- $skipped int8[]: as in `walk`

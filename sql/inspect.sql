@@ -10,7 +10,7 @@ select
     pg_is_in_recovery() as is_standby
 
 -- name: privileges
--- All tables with a name, and the role's rights on each. The one that the name resolves to comes first.
+-- All tables with a name, and the role's privileges on each. The one that the name resolves to comes first.
 -- Reads the catalogue only, and needs no right on the table or its schema. Locks: none.
 -- $schema text: or null
 -- $name text

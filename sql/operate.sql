@@ -90,7 +90,7 @@ order by id
 
 -- name: retry
 -- Makes events due again. They become FAILED, because min_age and max_age concern only WAITING ones.
--- Index: primary key. Locks: the rows. A row that a relay is sending is passed over.
+-- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
 -- Due times grow with the id, so no event of a key is due before its predecessor.
 -- $ids int8[]
 -- $statuses text[]: those that the rows must still have
@@ -167,7 +167,7 @@ end
 
 -- name: skip
 -- Gives events up. The time goes into available_at: SKIPPED has no column of its own, and retention counts from there.
--- Index: primary key. Locks: the rows. A row that a relay is sending is passed over.
+-- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
 -- $ids int8[]
 -- $statuses text[]: those that the rows must still have
 -- $reads_last_error bool: whether last_error can be read
@@ -204,7 +204,7 @@ set constraints all immediate
 
 -- name: purge
 -- Deletes finished rows.
--- Index: primary key. Locks: the rows. A locked row is passed over.
+-- Index: primary key. Locks: the rows. A locked row is skipped.
 -- $ids int8[]
 -- $statuses text[]: those that the rows must still have
 --

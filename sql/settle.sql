@@ -226,7 +226,7 @@ where confirmed.identity in (0, {identity})
 
 -- name: late_lock
 -- Locks the rows of confirms that outlived their claim or were refused by the table, to mark them as published.
--- Index: primary key. Locks: the rows; one that another relay holds is passed over, it is sending the event again.
+-- Index: primary key. Locks: the rows; one that another relay holds is skipped, it is sending the event again.
 -- Only confirms are written without a claim: they are facts. A refusal would count twice.
 select outbox.id::bigint
 {confirmed}

@@ -152,7 +152,7 @@ order by head.status = 'WAITING', head.since, head.id
 -- name: old_snapshots
 -- What keeps vacuum from removing the dead rows of this database: sessions, prepared transactions and replication
 -- slots with an old snapshot or transaction id. No query texts, they may hold data.
--- Reads the server's own views. Without the rights of pg_read_all_stats other users' sessions show no times.
+-- Reads the server's own views. Without the privileges of pg_read_all_stats other users' sessions show no times.
 -- $seconds float8: the least age
 -- $transactions int8: the least age of those whose time is not visible
 -- A snapshot is as old as the oldest transaction that was open when it was taken. So while that one is open, it is named,
