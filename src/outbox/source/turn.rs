@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use postgres::fallible_iterator::FallibleIterator;
+
 use super::batch::{Batch, Outcome};
 use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::{HELD_MAX, Held, Row};
@@ -130,11 +132,14 @@ impl Turn<'_> {
             rows_max = bigint(rows_max),
         ];
         self.table.transact(self.ready, SCAN, move |client, table| {
-            let rows = client.rows(&table.sql(source::LIST), values)?;
-            let Some(at) = rows.first().map(Listed::of) else { return Ok(Vec::new()) };
-            rows.into_iter()
-                .map(|row| Ok(Row { version: row.try_get(at.version)?, key: row.try_get(at.key)? }))
-                .collect()
+            // Row by row: each session's thread keeps the memory of its largest listing.
+            let (text, parameters) = values.bind(&table.sql(source::LIST));
+            let mut columns = None;
+            let rows = client.query_typed_raw(&text, parameters)?.map(|row| {
+                let at = columns.get_or_insert_with(|| Listed::of(&row));
+                Ok(Row { version: row.try_get(at.version)?, key: row.try_get(at.key)? })
+            });
+            Ok(rows.collect()?)
         })
     }
 
