@@ -43,7 +43,8 @@ impl Source {
         Self { entries: Vec::new(), origin: Origin::Code }.set("table", table)
     }
 
-    /// Sets a key as the file does. Unknown and missing keys are reported by [`Builder::build`](super::Builder::build).
+    /// Sets a key as the file does. Unknown and missing keys are reported by
+    /// [`Builder::build`](crate::config::Builder::build).
     #[must_use]
     pub fn set(mut self, key: &str, sql: impl Into<String>) -> Self {
         self.entries.push(Given { name: key.into(), value: sql.into(), origin: Origin::Code });
