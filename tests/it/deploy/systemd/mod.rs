@@ -6,8 +6,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Postgres, PostgresOptions, Proc, Servers, free_port, unique};
-use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
+use crate::harness::{Proc, free_port, unique};
+use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
 /// Longer than any relay is silent that is not stuck, with the shortest watchdog below.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -118,19 +118,18 @@ fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
 
 #[test]
 fn a_loop_that_is_stuck_gives_no_sign_of_life() {
-    let postgres = Postgres::start(&PostgresOptions::default());
-    let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
-    let manager = Manager::new();
-    let mut relay = manager.start(&world, &["--interval", "200ms"], &[]);
-    manager.until("WATCHDOG=1");
-    postgres.freeze();
-    // It waits for the answer to a call, as it would for whatever else it was stuck in.
+    let (mut world, manager) = (World::new(), Manager::new());
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    world.amqp_url = format!("amqp://{}", silent.local_addr().unwrap());
+    let mut relay = manager.start(&world, &["--interval", "200ms", "--open-timeout", "5m"], &[]);
+    manager.until("READY=1");
+    // The loop itself waits for the broker's greeting, as it would for whatever else it was stuck in.
     let start = Instant::now();
     while let Some(message) = manager.next_within(SILENCE) {
         assert!(start.elapsed() < DEADLINE, "{message} while nothing goes on:\n{relay}");
     }
     assert!(relay.is_running());
-    postgres.thaw();
+    drop(silent);
     manager.until("WATCHDOG=1");
 }
 
