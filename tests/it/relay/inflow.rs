@@ -102,9 +102,9 @@ fn a_late_confirm_is_of_the_sending_that_it_came_for() {
     set(sent_again, "status = 'PUBLISHED', published_at = now()");
     set(retried, "status = 'DEAD', fail_count = 3, last_error = 'NO_ROUTE'");
     let tried = "fail_count = 1, last_error = 'NO_ROUTE', available_at = now(), last_retried_at = now()";
-    set(tried_since, &format!("status = 'FAILED', {tried} + interval '5 seconds'"));
+    set(tried_since, &format!("status = 'FAILED', {tried} + interval '50 seconds'"));
     set(tried_before, &format!("status = 'FAILED', {tried} - interval '5 seconds'"));
-    set(waiting, &format!("{tried} + interval '5 seconds'"));
+    set(waiting, &format!("{tried} + interval '50 seconds'"));
     for (id, further) in [(sent_again, &["--status", "published", "--since", "1h"][..]), (retried, &[])] {
         let output = world.outboxd(&[&["retry", "--id", &id.to_string()], further].concat());
         assert_eq!(output.code, Some(0), "{output:?}");

@@ -35,7 +35,8 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
     let queue = world.queue();
     let (mut reader, stderr) = full();
     let urls = Urls { amqp: amqp_url, ..Urls::of(&world) };
-    let hasty = ["--publish-timeout", "1s", "--batch-rows", "2000", "--window", "2000", "-v"];
+    // All events must be sent before the timeout ends the connection, because no other can be opened.
+    let hasty = ["--publish-timeout", "8s", "--batch-rows", "4000", "--window", "4000", "-v"];
     let arguments = [&["run"], &QUICK[..], &hasty].concat();
     let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &arguments, &urls.and(&[]));
     // Enough for claims of full size.
