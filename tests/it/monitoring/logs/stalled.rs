@@ -51,7 +51,12 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
         (world.client.query_one(sent, &[]).unwrap().get::<_, i64>(0) == EVENTS).then_some(())
     });
     proxy.heal();
-    all_published(&mut world, &relay, EVENTS + 300);
+    // Events whose connection was lost are sent one at a time, so each part gets a deadline of its own.
+    for count in (300..=EVENTS + 300).step_by(500) {
+        wait_until(&format!("{count} are published"), DEADLINE, || {
+            (world.count("PUBLISHED") >= count).then_some(())
+        });
+    }
 
     let reading = thread::spawn(move || {
         let mut told = String::new();
