@@ -11,6 +11,7 @@ use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::settings::Settings;
 
+use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, Opening};
 use super::inspect::Peer;
 use super::sql::Statements;
@@ -22,6 +23,9 @@ const SESSION_LIFE: Duration = Duration::from_secs(30);
 
 /// Spares are opened up to this number of sessions: one for each open claim.
 const SESSIONS_MAX: usize = 4;
+
+/// How often work is repeated because a row changed partition. Each time another transaction has made progress.
+const REPEATS_MAX: usize = 64;
 
 /// How often [`Outbox::interruptible`] asks whether to go on waiting.
 const PATROL: Duration = Duration::from_millis(100);
@@ -116,7 +120,7 @@ impl Outbox {
     pub(super) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
         self.pool.await_spare()?;
         if let Some(mut ready) = self.pool.resting.pop() {
-            match self.meet_peers(&mut ready).and_then(|()| work(&mut ready)) {
+            match self.meet_peers(&mut ready).and_then(|()| ready.run(&work)) {
                 Ok(done) => return Ok((ready, done)),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The others are as old, and not worth a try.
@@ -126,7 +130,7 @@ impl Outbox {
         let mut ready = Ready::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
         ready._member = Arc::downgrade(&self.pool.members);
         self.meet_peers(&mut ready)?;
-        work(&mut ready).map(|done| (ready, done))
+        ready.run(&work).map(|done| (ready, done))
     }
 
     /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
@@ -183,6 +187,20 @@ impl Pool {
 }
 
 impl Ready {
+    /// Does `work`, and again if it met a row that changed partition.
+    fn run<T>(&mut self, work: impl Fn(&mut Self) -> Result<T>) -> Result<T> {
+        let what = "rolling back";
+        let rollback =
+            move |it: &mut postgres::Client| it.batch_execute("rollback").map_err(|it| failure(what, &it));
+        for _ in 0..REPEATS_MAX {
+            match work(self) {
+                Err(error) if met_moved_row(&error) => self.session.call(what, rollback).or(Err(error))?,
+                done => return done,
+            }
+        }
+        work(self)
+    }
+
     /// Without a claim's configuration it is not for claiming.
     pub(super) fn open(database: &Database, claim: Option<&Settings>, opening: &mut Opening) -> Result<Self> {
         let mut session = opening.open(database)?;

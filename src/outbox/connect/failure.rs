@@ -156,6 +156,12 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     }
 }
 
+/// Whether a statement met a row that another transaction had just moved to another partition. `skip locked` does not skip
+/// such a row, but the next snapshot sees it in its new place.
+pub(crate) fn met_moved_row(error: &Error) -> bool {
+    error.what().ends_with("(SQLSTATE 40001)")
+}
+
 /// Whether a constraint, or an exception that a trigger raised, stopped the statement.
 pub(crate) fn is_vetoed(error: &postgres::Error) -> bool {
     error.code().is_some_and(|it| it.code().starts_with("23") || *it == SqlState::RAISE_EXCEPTION)
