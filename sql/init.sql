@@ -22,9 +22,9 @@ select pg_try_advisory_lock(hashtextextended('outboxd init ' || $table, 0))
 select set_config('lock_timeout', '1h', false), pg_backend_pid() as pid
 
 -- name: blockers
--- The transactions that a session waits for, or those that hold a lock on a table. Every role may read this much.
+-- The transactions that a session waits for, or those that hold a lock on a table or its partitions.
+-- Every role may read this much.
 -- $pid int4: the session, or null
--- $table text: its quoted name, or null
 select distinct
     virtualtransaction,
     concat(
@@ -34,7 +34,8 @@ from pg_locks
 left join pg_stat_activity using (pid)
 where granted and (
     coalesce(pid, 0) in (select unnest(pg_blocking_pids($pid)))
-    or relation = to_regclass($table) and database = (select oid from pg_database where datname = current_database())
+    or relation in (select relid from {tree})
+        and database = (select oid from pg_database where datname = current_database())
 )
 
 -- name: schema_create
@@ -54,6 +55,25 @@ execute format({inner}
 ));
 end
 {outer};
+
+-- name: untuned
+-- Runs a statement on the table, or on each partition that stores rows, unless it has autovacuum parameters already.
+do $do$
+declare
+    leaf regclass;
+begin
+for leaf in
+    select oid
+    from pg_class
+    where (oid = to_regclass({table_name}) or oid in (select relid from pg_partition_tree(to_regclass({table_name}))))
+        and relkind = 'r'
+        and coalesce(reloptions::text, '') not like '%autovacuum%'
+loop
+execute format($sql$
+{statement}$sql$, leaf);
+end loop;
+end
+$do$;
 
 -- name: index_drop
 -- Makes room for a new index where a concurrent build was interrupted and left an unusable one.

@@ -11,7 +11,7 @@ select
 
 -- name: privileges
 -- All tables with a name, and the role's privileges on each. The one that the name resolves to comes first.
--- Reads the catalogue only, and needs no right on the table or its schema. Locks: none.
+-- Reads the catalogue only, and needs no right on the table or its schema. Locks: the weakest one, for the size.
 -- $schema text: or null
 -- $name text
 -- $read text[]: the columns that a relay reads
@@ -25,7 +25,9 @@ select
     has_table_privilege(relation.oid, 'delete') as may_delete,
     row_security_active(relation.oid) as has_row_security,
     coalesce(policies.may_read and policies.may_write, false) as has_policy,
-    pg_relation_size(relation.oid) as bytes
+    coalesce(
+        (select sum(pg_relation_size(relid))::bigint from pg_partition_tree(relation.oid)), pg_relation_size(relation.oid)
+    ) as bytes
 from pg_class as relation
 join pg_namespace as namespace on namespace.oid = relation.relnamespace
 cross join lateral (
@@ -55,13 +57,16 @@ limit 20
 -- Null if none may. Row security without a policy for a role shuts it out.
 -- $table text: the table's quoted name
 -- Reads the catalogue only. Locks: none.
-select string_agg(visitor.name, ', ' order by visitor.name)
+select
+    string_agg(distinct visitor.name::text, ', ' order by visitor.name::text) as roles,
+    -- A partition can be read directly, by privileges of its own.
+    concat_ws(', ', $table, string_agg(distinct nullif(relation.oid, to_regclass($table)::oid)::regclass::text, ', ')) as tables
 from pg_class as relation, (
     select 0::oid as oid, 'public'::name as name, false as bypasses
     union all
     select oid, rolname, rolbypassrls from pg_roles where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
 ) as visitor
-where relation.oid = to_regclass($table)
+where relation.oid in (select relid from {tree})
     and (visitor.oid = 0 or has_schema_privilege(visitor.name, relnamespace, 'usage'))
     and (
         has_any_column_privilege(visitor.name, relation.oid, 'select, insert, update')
@@ -98,8 +103,13 @@ from relation
 join pg_trigger on tgrelid = relation.oid
 where not tgisinternal
     and tgenabled in ('O', 'A')
-    -- The bit of the events that means UPDATE.
-    and tgtype & 16 <> 0
+    -- The bits mean: for each row (1), insert (4), delete (8), update (16). A row changes partition by a delete and an insert.
+    and (
+        tgtype & 16 <> 0
+        or tgtype & 1 <> 0 and tgtype & 12 <> 0 and exists (
+            select from relation as any_level where regexp_split_to_array(pg_get_partkeydef(any_level.oid), '[ (),]') && $written
+        )
+    )
     -- On a child only row triggers fire. Leave out a partition's copies of its parent's.
     and (not is_child or (tgtype & 1 <> 0 and tgparentid = 0))
     and (

@@ -67,12 +67,18 @@ select
     -- `create schema if not exists` needs the right to create one even if it exists.
     $schema is null or to_regnamespace(quote_ident($schema)) is not null as has_schema,
     case
-        when relkind = 'p' then 'partitioned'
         when relkind in ('v', 'm') then 'a view'
         when relkind = 'f' then 'a foreign table'
-        when relkind <> 'r' then 'not a table'
+        when relkind not in ('r', 'p') then 'not a table'
+        else (select 'partitioned into the foreign table ' || min(relid::text) from {tree} where kind = 'f')
     end as unsupported,
-    coalesce(reloptions::text like '%autovacuum%', false) as has_autovacuum,
+    coalesce(relkind = 'p', false) as is_partitioned,
+    not exists (
+        select
+        from {tree}
+        join pg_class as leaf on leaf.oid = relid
+        where kind = 'r' and coalesce(leaf.reloptions::text, '') not like '%autovacuum%'
+    ) as has_autovacuum,
     -- The bits mean: for each row (1), before (2), update (16).
     exists (
         select from pg_trigger where tgrelid = relation and tgtype & 19 = 19 and tgenabled in ('O', 'A')
@@ -108,28 +114,33 @@ left join pg_index as index on index.indexrelid = relation.oid
 where relation.oid = to_regclass($index)
 
 -- name: index_event_id
--- Whether some usable index begins with event_id, and whether one begins with event_id as text.
+-- Whether some usable index begins with event_id, and whether one begins with event_id as text. A partitioned table
+-- needs none of its own if each partition has one, but an interrupted build of its own has to be finished.
 -- Reads the catalogue only.
--- $table text: its quoted name
 select
-    coalesce(bool_or(indkey[0] = attnum), false) as by_column,
-    coalesce(bool_or(indkey[0] = 0 and pg_get_expr(indexprs, indrelid) = '(event_id)::text'), false) as by_text
-from pg_index
-join pg_attribute on attrelid = indrelid and attname = 'event_id'
-join pg_class on pg_class.oid = indexrelid
-join pg_am on pg_am.oid = relam
-where indrelid = to_regclass($table)
-    and indisvalid
-    and indpred is null
-    and indcollation[0] = attcollation
-    and amname in ('btree', 'hash')
+    coalesce(bool_and(coalesce(by_column, has_partitions)), false) as by_column,
+    coalesce(bool_and(coalesce(by_text, has_partitions)), false) as by_text
+from {tree}
+cross join lateral (
+    select
+        bool_or(indisvalid) filter (where indkey[0] = attnum) as by_column,
+        bool_or(indisvalid) filter (where indkey[0] = 0 and pg_get_expr(indexprs, indrelid) = '(event_id)::text') as by_text,
+        kind = 'p' and exists (select from pg_inherits where inhparent = relid) as has_partitions
+    from pg_index
+    join pg_attribute on attrelid = indrelid and attname = 'event_id'
+    join pg_class on pg_class.oid = indexrelid
+    join pg_am on pg_am.oid = relam
+    where indrelid = relid and indpred is null and indcollation[0] = attcollation and amname in ('btree', 'hash')
+) as indexes
 
 -- name: index_long_key
 -- The first row whose key is too long for our indexes. A B-tree entry takes a third of a page, after compression.
 -- Reads the whole table, as the index build would. Locks: none.
 select min(id)::bigint
-from only {table}
+from {table}
 where status in ('WAITING', 'FAILED', 'DEAD')
+    -- Partitions get our indexes, and other child tables do not.
+    and (tableoid = (select to_regclass({table_name})) or pg_partition_root(tableoid) is not null)
     -- Less the headers and the id: 2684 bytes with the usual pages.
     and pg_column_size(ordering_key) > (select current_setting('block_size')::integer / 3 - 46)
 

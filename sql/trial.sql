@@ -12,7 +12,7 @@ release savepoint trial
 
 -- name: constraints
 -- The table's CHECKs and foreign keys, each as a condition on a row. A foreign key yields one for each of its columns.
--- The CHECKs that child tables add are included.
+-- The CHECKs that child tables add are included. That of a partition holds only for rows within its bounds.
 -- Reads the catalogue only.
 -- $table text: its quoted name
 with recursive children as (
@@ -23,11 +23,16 @@ with recursive children as (
 select
     quote_ident(conname) as name,
     nullif(conrelid, to_regclass($table)::oid)::regclass::text as child,
-    array(select attname::text from pg_attribute where attrelid = conrelid and attnum = any(conkey)) as columns,
-    pg_get_expr(conbin, conrelid) as condition,
+    array(
+        select attname::text
+        from pg_attribute
+        where attrelid = conrelid and (attnum = any(conkey) or strpos(bounds, '(' || quote_ident(attname) || ' ') > 0)
+    ) as columns,
+    concat(pg_get_expr(conbin, conrelid), ' or not ' || bounds) as condition,
     null as referenced,
     cardinality(conkey) = 1 as has_one_column
 from pg_constraint
+cross join pg_get_partition_constraintdef(nullif(conrelid, to_regclass($table)::oid)) as bounds
 where contype = 'c' and (conrelid = to_regclass($table) or (conrelid in (table children) and coninhcount = 0))
 union all
 select

@@ -33,7 +33,7 @@ pub struct Grants {
     pub missing: Vec<String>,
     /// The statement that lets the role purge, where it may not.
     pub missing_to_purge: Option<String>,
-    /// The table's own size in bytes, without indexes and long values.
+    /// The table's size in bytes with its partitions, without indexes and long values.
     pub bytes: u64,
 }
 
@@ -165,11 +165,13 @@ impl Inspector {
     pub fn plan(&mut self) -> Result<Plan> {
         let (statements, claim) = (self.statements(), self.config.clone());
         let index = suffixed(&self.database.table, "unfinished");
+        let values = values![table = quoted_table(&self.database.table), index = index.clone()];
         let what = "asking how a claim would be done";
         self.on_session(what, move |client, _| {
             // The claim's own planner settings decide the plan.
             let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
+                let parts: Vec<String> = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
                 let (barred, skipped) = (Vec::<String>::new(), Vec::<i64>::new());
                 let values =
                     values![rows_max = integer(claim.batch_rows), first_id = i64::MIN, barred, skipped];
@@ -177,7 +179,8 @@ impl Inspector {
                     statements.of(&filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::WALK)]));
                 let rows = client.rows(&explain, values.or(&claim_values(&claim)))?;
                 let lines = rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<Queried<Vec<_>>>()?;
-                Ok(Plan { uses_index: goes_along(&lines, &index), index })
+                let uses_index = parts.iter().chain([&index]).any(|it| goes_along(&lines, it));
+                Ok(Plan { uses_index, index })
             })
         })
     }

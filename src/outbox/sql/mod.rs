@@ -92,7 +92,7 @@ impl Statements {
 }
 
 /// The statement with its parts in their places.
-fn with_parts(statement: &str) -> String {
+pub(super) fn with_parts(statement: &str) -> String {
     replaced(statement, |placeholder| {
         let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
         let (_, text) = PARTS.iter().find(|(known, _)| *known == name)?;

@@ -3,7 +3,7 @@
 use postgres::Client;
 
 use super::shape::{Home, Shape, column_names};
-use super::{Queried, function, ids, index, row_security, trial};
+use super::{Queried, function, ids, index, partition, row_security, trial};
 use crate::config::{Database, TableName};
 use crate::error::Result;
 use crate::finding::{Finding, State};
@@ -84,7 +84,11 @@ pub(crate) fn flaws(
             flaws.extend(function::overload(client, &home)?);
             flaws.extend(trial::status_default(client, &shape)?);
             flaws.extend(exposed(client, table)?);
-            flaws.extend(ids::flaw(&shape));
+            if home.is_partitioned {
+                flaws.extend(partition::flaws(client, table)?);
+            } else {
+                flaws.extend(ids::flaw(&shape));
+            }
             indexes.extend(index::for_event_id(client, &shape)?);
         }
         flaws.extend(ids::rows(client, &shape)?);
@@ -112,12 +116,12 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
 }
 
 fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
-    let quoted = quoted_table(table);
-    let roles: Option<String> = client.value(sql::inspect::EXPOSED, values![table = &quoted])?;
+    let row = client.row(&sql::with_parts(sql::inspect::EXPOSED), values![table = quoted_table(table)])?;
+    let (roles, tables): (Option<&str>, &str) = (row.try_get("roles")?, row.try_get("tables")?);
     Ok(roles.map(|roles| {
         let text = format!(
             "table {table} is open to {roles}: any role, or a web API's visitors, may read or write events"
         );
-        Finding::warning("grants", text, format!("revoke all on {quoted} from {roles}"))
+        Finding::warning("grants", text, format!("revoke all on {tables} from {roles}"))
     }))
 }

@@ -7,7 +7,7 @@ use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, w
 /// Creates the table, or adds the columns that it lacks.
 pub(super) const COLUMNS: &str = schema!("0014_event_outbox");
 pub(super) const VALIDATION: &str = schema!("0007_validation");
-pub(super) const AUTOVACUUM: &str = schema!("0003_autovacuum");
+const AUTOVACUUM: &str = schema!("0003_autovacuum");
 const INDEXES: &str = schema!("0002_indexes");
 
 /// How the names of our indexes end, in the order of the schema's files.
@@ -16,14 +16,32 @@ pub(super) const INDEX_SUFFIXES: [&str; 6] =
 
 /// Creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
-    named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", ""), AUTOVACUUM].join("\n"), table)
+    named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table)
+        + &autovacuum(table)
+}
+
+/// Sets the autovacuum parameters of the table, or of each of its partitions.
+pub(super) fn autovacuum(table: &TableName) -> String {
+    named(
+        &format!("\n{}\n", sql::init::UNTUNED.replace("{statement}", &AUTOVACUUM.replace("{table}", "%s"))),
+        table,
+    )
 }
 
 /// Builds one index without blocking writers. Cannot run in a transaction.
 pub(super) fn index_create(table: &TableName, suffix: &str) -> String {
+    named(&index_statement(suffix), table)
+}
+
+/// An index's columns and predicate.
+pub(super) fn index_definition(suffix: &str) -> String {
+    index_statement(suffix).split_once("{table}").unwrap_or_default().1.into()
+}
+
+fn index_statement(suffix: &str) -> String {
     let all = without_comments(&[INDEXES, schema!("0008_event_id")].concat());
     let statement = all.split(';').zip(INDEX_SUFFIXES).find(|(_, it)| *it == suffix);
-    named(statement.unwrap_or_default().0, table)
+    statement.unwrap_or_default().0.into()
 }
 
 pub(super) fn index_drop(table: &TableName, suffix: &str) -> String {

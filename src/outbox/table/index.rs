@@ -38,7 +38,8 @@ pub(super) fn partial() -> Vec<&'static str> {
 /// The suffixes of the indexes that lookups by event id need, and that the table has under no name.
 pub(super) fn for_event_id(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
-    let row = client.row(sql::table::INDEX_EVENT_ID, values![table = quoted_table(&shape.table)])?;
+    let row = client
+        .row(&sql::with_parts(sql::table::INDEX_EVENT_ID), values![table = quoted_table(&shape.table)])?;
     let served = [
         ("event_id", row.try_get("by_column")?),
         ("event_text", column.kind != "character" || row.try_get("by_text")?),

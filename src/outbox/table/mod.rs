@@ -5,6 +5,7 @@ mod ddl;
 pub(super) mod function;
 pub(super) mod ids;
 mod index;
+mod partition;
 pub(super) mod row_security;
 pub(super) mod schema;
 pub(super) mod sequence;

@@ -13,12 +13,12 @@ use super::function::{Function, FunctionState};
 use super::index::{self, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
-use super::{Queried, ddl, sequence, trial};
+use super::{Queried, ddl, partition, sequence, trial};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::Opening;
-use crate::outbox::sql::{self, Run, filled, quoted_table, values};
+use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::shell;
 
 /// The longest that an init may take in all: building indexes on a large table in use takes its time.
@@ -79,15 +79,21 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     })
 }
 
-/// Returns false if an optional index cannot hold the table's values.
-fn build_index(client: &mut Client, table: &TableName, suffix: &str) -> Queried<bool> {
+/// Drops the remains of an earlier build, and builds the index unless it `gives_up`.
+fn plain_index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
     if index::state(client, table, suffix)? == IndexState::Invalid {
         client.batch_execute(&ddl::index_drop(table, suffix))?;
     }
+    if gives_up { Ok(()) } else { client.batch_execute(&ddl::index_create(table, suffix)) }
+}
+
+/// Returns false if an optional index cannot hold the table's values.
+fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> {
+    let (table, build) = (&home.table, if home.is_partitioned { partition::index } else { plain_index });
     let is_optional = !index::partial().contains(&suffix);
-    match client.batch_execute(&ddl::index_create(table, suffix)) {
+    match build(client, table, suffix, false) {
         Err(error) if is_optional && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
-            client.batch_execute(&ddl::index_drop(table, suffix))?;
+            build(client, table, suffix, true)?;
             log::warn!(
                 "table {table} holds an event_id that is too long for an index: shorten it, or create a hash index on event_id"
             );
@@ -140,14 +146,18 @@ impl Init<'_> {
         let _logging = wait::log_blockers(database.clone(), pid);
         self.patiently(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
         let mut is_changed = is_upgraded || !changes.is_empty();
+        if !home.has_autovacuum {
+            // Each new partition lacks them, which must not fail an application's start.
+            is_changed |= self.patiently(|client| upgrade(client, &[ddl::autovacuum(&home.table)]))?;
+        }
         for suffix in indexes {
-            is_changed |= self.patiently(|client| build_index(client, &home.table, suffix))?;
+            is_changed |= self.patiently(|client| build_index(client, &home, suffix))?;
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
 
     fn refuse_long_keys(&mut self) -> Result<()> {
-        let question = filled(sql::table::INDEX_LONG_KEY, &[("table", &quoted_table(self.table))]);
+        let question = ddl::named(sql::table::INDEX_LONG_KEY, self.table);
         let row: Option<i64> = self.patiently(|client| client.value(&question, values![]))?;
         let Some(row) = row else { return Ok(()) };
         let what = format!("table {}: the ordering_key of row {row} is too long for an index", self.table);
@@ -203,7 +213,6 @@ impl Init<'_> {
             return Ok(changes);
         }
         changes.extend((!shape.is_complete()).then(|| ddl::named(ddl::COLUMNS, table)));
-        changes.extend((!home.has_autovacuum).then(|| ddl::named(ddl::AUTOVACUUM, table)));
         let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {
             return Ok(changes);
         };

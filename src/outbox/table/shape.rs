@@ -181,6 +181,7 @@ pub(super) struct Home {
     /// With its schema, so that the search path does not matter.
     pub(super) table: TableName,
     pub(super) has_schema: bool,
+    pub(super) is_partitioned: bool,
     pub(super) has_autovacuum: bool,
     /// Whether a trigger may change a row before the constraints see it.
     pub(super) rewrites_updates: bool,
@@ -189,20 +190,21 @@ pub(super) struct Home {
 
 impl Home {
     pub(super) fn read(client: &mut Client, table: &TableName) -> Queried<Self> {
-        let row =
-            client.row(sql::table::HOME, values![table = quoted_table(table), schema = &table.schema])?;
+        let row = client.row(
+            &sql::with_parts(sql::table::HOME),
+            values![table = quoted_table(table), schema = &table.schema],
+        )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
-        Ok(from_row!(row => Self { has_schema, has_autovacuum, rewrites_updates, unsupported; table }))
+        Ok(
+            from_row!(row => Self { has_schema, is_partitioned, has_autovacuum, rewrites_updates, unsupported; table }),
+        )
     }
 
-    /// `init` can complete plain tables only.
+    /// `init` can complete plain and partitioned tables only.
     pub(super) fn flaw(&self) -> Option<Finding> {
         let kind = self.unsupported.as_ref()?;
-        let adopt = if kind == "partitioned" { or_adopt(&self.table) } else { String::new() };
         let what = format!("it is {kind}, which outboxd does not support");
-        Some(
-            Finding::warning("table", what, format!("name a plain table with --table{adopt}")).fatal_if(true),
-        )
+        Some(Finding::warning("table", what, "name a plain table with --table").fatal_if(true))
     }
 }
 

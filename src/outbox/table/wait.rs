@@ -60,6 +60,7 @@ fn blockers(
     pid: Option<i32>,
     table: Option<&TableName>,
 ) -> Queried<Vec<(String, String)>> {
-    let rows = client.rows(sql::init::BLOCKERS, values![pid, table = table.map(quoted_table)])?;
+    let rows =
+        client.rows(&sql::with_parts(sql::init::BLOCKERS), values![pid, table = table.map(quoted_table)])?;
     rows.iter().map(|row| Ok((row.try_get("virtualtransaction")?, row.try_get("who")?))).collect()
 }

@@ -96,7 +96,12 @@ fn what_init_cannot_complete_is_left_untouched() {
     for (change, words) in [
         ("alter status type smallint using 0", "status is smallint"),
         ("alter status type of_enum using null", "status is of_enum"),
-        ("rename to t; create table event_outbox (like t) partition by list (status)", "partitioned"),
+        (
+            "rename to t; create table event_outbox (like t) partition by list (status);
+            create foreign data wrapper w; create server s foreign data wrapper w;
+            create foreign table far partition of event_outbox default server s",
+            "the foreign table far",
+        ),
         ("rename to t; create view event_outbox as table t", "a view"),
         ("drop constraint event_outbox_pkey; create publication p for all tables", "replica identity"),
         ("add x int; create table event_outbox_held ()", "is not an index"),

@@ -1,0 +1,58 @@
+//! A partitioned outbox: building an index on it, and the flaws of its layout. Creates and drops no partition.
+
+use postgres::Client;
+
+use super::trial::attempt;
+use super::{Queried, ddl};
+use crate::config::TableName;
+use crate::finding::Finding;
+use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
+
+/// Builds one index beside writers, from wherever an earlier build stopped. If it `gives_up`, it removes it instead.
+pub(super) fn index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
+    let (index, definition) = (ddl::quoted_index(table, suffix), ddl::index_definition(suffix));
+    let values = values![table = quoted_table(table), index, definition, gives_up];
+    let mut done = Vec::new();
+    loop {
+        let steps: Vec<String> = client.value(&with_parts(sql::partition::INDEX_STEPS), values.clone())?;
+        // Steps that did not help must not go on for ever. The index then stays invalid, and a warning says so.
+        if steps.is_empty() || done.contains(&steps) {
+            return Ok(());
+        }
+        steps.iter().try_for_each(|step| client.batch_execute(step))?;
+        done.push(steps);
+    }
+}
+
+pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Finding>> {
+    let (quoted, mut plans, mut flaws) = (quoted_table(table), String::new(), Vec::new());
+    let mut warn = |what: String, remedy: &str| {
+        flaws.push(Finding::warning("partitions", format!("table {table}: {what}"), remedy));
+    };
+    for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
+        let explain =
+            filled(sql::partition::HOLDING, &[("table", &quoted), ("value", &format!("'{status}'"))]);
+        // A missing privilege or enum label is reported elsewhere.
+        let Some(row) = attempt(client, &explain, values![])?.unwrap_or_default().pop() else { continue };
+        let plan: &str = row.try_get(0)?;
+        if !plan.contains("Relation Name") {
+            warn(
+                format!("no partition takes an event that becomes {status} now"),
+                "add one, or a default one",
+            );
+        } else if matches!(status, "WAITING" | "FAILED" | "DEAD") {
+            plans += plan;
+        }
+    }
+    let row = client.row(&with_parts(sql::partition::FLAWS), values![table = &quoted, plans])?;
+    if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
+        let what =
+            format!("dropping a partition of a range, such as {name}, takes its unfinished events along");
+        warn(what, "drop none with WAITING, FAILED or DEAD events, or partition by status (docs/scaling.md)");
+    }
+    if let Some(name) = row.try_get::<_, Option<&str>>("unindexed")? {
+        let what = format!("no index of partition {name} begins with id, so a lookup reads all of it");
+        warn(what, &format!("fix it with: create index on {quoted} (id)"));
+    }
+    Ok(flaws)
+}

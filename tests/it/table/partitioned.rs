@@ -1,0 +1,282 @@
+//! Partitioned outboxes that users bring (`docs/scaling.md`).
+
+use std::thread;
+
+use outboxd::config::Config;
+use outboxd::relay::Stage1;
+
+use super::shapes::{complaints, init};
+use crate::harness::{Proc, Servers, unique, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+const COMPLETED: &str = "table event_outbox has what it lacked\n";
+const UNCHANGED: &str = "table event_outbox is complete already\n";
+
+const HASH: &str = "hash (id); alter table event_outbox add primary key (id);
+    create table a partition of event_outbox for values with (modulus 2, remainder 0);
+    create table b partition of event_outbox for values with (modulus 2, remainder 1)";
+
+/// The manual's layout.
+fn layout() -> &'static str {
+    let page = include_str!("../../../docs/scaling.md");
+    page.split_once("```sql").unwrap().1.split_once("```").unwrap().0
+}
+
+/// The layout's columns with other partitions.
+fn partitioned_by(rest: &str) -> String {
+    format!("{} partition by {rest}", layout().split_once("partition by").unwrap().0)
+}
+
+fn world_of(sql: &str) -> World {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    world.client.batch_execute(sql).unwrap();
+    world
+}
+
+fn number(world: &mut World, sql: &str) -> i64 {
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+/// Each partition has the partial indexes and the parameters of a plain outbox, and no index is left over.
+fn assert_complete(world: &mut World) {
+    let sql = "select distinct (select count(*) from pg_index where indrelid = oid and indpred is not null), reloptions
+        from pg_class join pg_attribute on attrelid = oid and attname = 'fail_count' where relkind = 'r'";
+    let leaves = |world: &mut World| -> Vec<(i64, Option<Vec<String>>)> {
+        world.client.query(sql, &[]).unwrap().iter().map(|it| (it.get(0), it.get(1))).collect()
+    };
+    assert_eq!(leaves(world), leaves(&mut World::new()));
+    assert_eq!(number(world, "select count(*) from pg_index where not indisvalid"), 0);
+    assert!(init(world, 0).starts_with(UNCHANGED));
+}
+
+#[test]
+fn init_and_its_printed_sql_complete_every_layout() {
+    let long = "x".repeat(52);
+    let range = format!(
+        r#"range (created_at); alter table event_outbox add primary key (id, created_at), alter status type varchar(9);
+        create schema "Far %s";
+        create table "Far %s"."{long} USING 1" partition of event_outbox for values from (minvalue) to ('2020-01-01');
+        create table "Far %s"."{long} USING 2" partition of event_outbox default partition by hash (id);
+        create table "Far %s".event_outbox partition of "Far %s"."{long} USING 2" for values with (modulus 1, remainder 0)"#
+    );
+    for (sql, warnings) in [(layout().into(), 0), (partitioned_by(HASH), 0), (partitioned_by(&range), 1)] {
+        for prints in [false, true] {
+            let mut world = world_of(&sql);
+            let queue = world.queue();
+            world.insert_many(&queue, 10);
+            if prints {
+                let printed = world.outboxd(&["init", "--print", "--notify"]).stdout;
+                world.client.batch_execute(&(printed + "create index on event_outbox (event_id)")).unwrap();
+            } else {
+                let output = world.outboxd(&["init", "--notify"]);
+                assert_eq!(output.stdout, COMPLETED, "{output:?}");
+            }
+            assert_complete(&mut world);
+            assert!(!world.once(&[], 0).stderr.contains("warn"));
+            assert_eq!((world.count("PUBLISHED"), world.arrivals(&queue).len()), (10, 10));
+            let said = complaints(&world);
+            let of_ranges = said.matches("takes its unfinished events along").count();
+            assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");
+        }
+    }
+}
+
+#[test]
+fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner() {
+    let mut world = world_of(layout());
+    assert_eq!(init(&world, 0), COMPLETED);
+    let role = unique("app").replace(['-', '.'], "_").to_lowercase();
+    let sql = format!(
+        "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
+        alter table later alter published_at set not null;
+        alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue);
+        create role {role} login; grant select, update on event_outbox to {role}"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    assert_eq!(complaints(&world), "");
+    let mut url = url::Url::parse(&world.database.url).unwrap();
+    url.set_username(&role).unwrap();
+    let output = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", url.as_str())], DEADLINE);
+    assert_eq!(output.stdout, UNCHANGED, "{output:?}");
+    assert_eq!(init(&world, 0), COMPLETED);
+    assert_complete(&mut world);
+}
+
+#[test]
+fn init_lets_writers_pass_goes_on_after_an_interruption_and_attaches_an_equal_index() {
+    let mut world = world_of(&partitioned_by(HASH));
+    let own = "create index own on b (id) with (fillfactor = 80) where status in ('WAITING', 'FAILED')";
+    world.client.batch_execute(own).unwrap();
+    let mut report = world.database.connect();
+    report.batch_execute("begin isolation level repeatable read; select").unwrap();
+    let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+    running.wait_for_line("readers and writers go on", DEADLINE);
+    world.client.batch_execute("set lock_timeout = '5s'").unwrap();
+    world.insert_many("t", 10);
+    let end = "select count(pg_terminate_backend(pid)) from pg_stat_progress_create_index where datname = current_database()";
+    assert_eq!(number(&mut world, end), 1);
+    assert_eq!(running.wait(DEADLINE).code, Some(69));
+    assert!(complaints(&world).contains("its build was interrupted"));
+
+    // An open writer is in the way of the steps that are not concurrent.
+    report.batch_execute("commit; begin; lock only event_outbox in row exclusive mode").unwrap();
+    let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+    running.wait_for_line("whose transaction uses table", DEADLINE);
+    world.insert_many("t", 10);
+    report.batch_execute("commit").unwrap();
+    assert_eq!(running.wait(DEADLINE).stdout, COMPLETED);
+    assert_complete(&mut world);
+    assert_eq!(number(&mut world, "select count(*) from pg_inherits where inhrelid = 'own'::regclass"), 1);
+}
+
+#[test]
+fn init_finishes_half_built_indexes() {
+    let mut world = world_of(&partitioned_by(HASH));
+    let sql =
+        "create index event_outbox_refused on only event_outbox (id) where status in ('FAILED', 'DEAD');
+        create index half on a (id) where status in ('FAILED', 'DEAD');
+        alter index event_outbox_refused attach partition half;
+        create index event_outbox_event_id on only event_outbox (event_id);
+        create index on a (event_id);
+        drop table b";
+    world.client.batch_execute(sql).unwrap();
+    assert_eq!(init(&world, 0), COMPLETED);
+    assert_complete(&mut world);
+}
+
+#[test]
+fn init_finds_values_in_partitions_that_are_too_long_for_an_index() {
+    let mut world = world_of(&partitioned_by(HASH));
+    let sql = "alter table event_outbox add ordering_key text;
+        insert into event_outbox (event_id, event_type, payload, ordering_key)
+        select long, 't', '', long from (select string_agg(md5(n::text), '') as long from generate_series(1, 100) as n) as it";
+    world.client.batch_execute(sql).unwrap();
+    assert!(init(&world, 78).contains("ordering_key of row 1"));
+    world.client.batch_execute("update event_outbox set ordering_key = null").unwrap();
+    assert!(init(&world, 0).contains("event_id that is too long"));
+    assert_complete(&mut world);
+}
+
+#[test]
+fn check_looks_at_the_partitions() {
+    let mut world = world_of(layout());
+    init(&world, 0);
+    let large = "insert into event_outbox (event_id, event_type, payload, status)
+        select n, 't', repeat('x', 1500), 'SKIPPED' from generate_series(1, 6000) as n";
+    world.client.batch_execute(large).unwrap();
+    assert_eq!(complaints(&world), "");
+    for (change, words) in [
+        ("drop index event_outbox_unfinished", "may read all 9 MiB"),
+        ("drop table event_outbox_published_default", "no partition takes an event that becomes PUBLISHED"),
+        ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
+        ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not take DEAD"),
+        (
+            "alter table event_outbox_unpublished drop constraint event_outbox_unpublished_pkey",
+            "begins with id",
+        ),
+        (
+            "create function pass() returns trigger language plpgsql as 'begin return new; end';
+            create trigger stamp before insert on event_outbox for each row execute function pass()",
+            "trigger stamp runs at each settle",
+        ),
+    ] {
+        world.client.batch_execute(change).unwrap();
+        let said = complaints(&world);
+        assert!(said.contains(words), "{change}: {said}");
+    }
+}
+
+#[test]
+fn the_commands_and_a_source_work_on_the_layout() {
+    let mut world = world_of(layout());
+    init(&world, 0);
+    let (queue, other) = (world.queue(), world.queue());
+    let sql = format!(
+        "select outbox_append_ordered('{queue}', '1', 'k', event_id => 'first');
+        select outbox_append('{queue}', '2', event_id => 'skipped');
+        create table app as select 'moved' as name, false as sent"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    world.configure(&format!(
+        "min_age = '0s'\n[[source]]\ntable = 'app'\nevent_id = 'name'\nevent_type = \"'{queue}'\"\npayload = 'name'\n\
+        order_by = 'name'\npending = 'not sent'\ndone = 'sent = true'"
+    ));
+    let run = |world: &World, line: &str, code| {
+        let output = world.outboxd(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.code, Some(code), "{line}: {output:?}");
+        output.stdout
+    };
+    run(&world, "skip --id skipped", 0);
+    world.once(&[], 0);
+    run(&world, "retry --id first --status published", 0);
+    world.client.batch_execute("update app set sent = false").unwrap();
+    world.once(&[], 0);
+    let mut arrived = world.arrivals(&queue);
+    arrived.sort();
+    assert_eq!(arrived, ["first", "first", "moved", "moved"]);
+    assert!(run(&world, "show first", 0).contains("PUBLISHED"));
+    run(&world, "status", 0);
+    run(&world, &format!("replay --to {other} --type {queue}"), 0);
+    assert_eq!(world.arrivals(&other), ["first", "moved"]);
+    run(&world, "purge --older-than 0s", 0);
+    assert_eq!(number(&mut world, "select count(*) from event_outbox"), 0);
+}
+
+/// A policy stops a locking statement between its snapshot and its lock on each of the first three rows. That row is
+/// published meanwhile, so the statement fails with 40001 three times.
+fn beside_moving_rows(command: impl FnOnce(&str, &str, &[String]) + Send) -> World {
+    let mut world = world_of(layout());
+    init(&world, 0);
+    let (queue, role) = (world.queue(), unique("relay").replace(['-', '.'], "_").to_lowercase());
+    world.insert_many(&queue, 5);
+    let sql = format!(
+        "create role {role} login; grant select, update on event_outbox to {role};
+        alter table event_outbox enable row level security;
+        create policy reads on event_outbox for select using (true);
+        create policy locks on event_outbox for update
+            using (status = 'PUBLISHED' or pg_advisory_xact_lock_shared(coalesce(id, 0))::text = '');
+        select pg_advisory_lock(n) from generate_series(1, 3) as n"
+    );
+    world.client.batch_execute(&sql).unwrap();
+    let mut url = url::Url::parse(&world.database.url).unwrap();
+    url.set_username(&role).unwrap();
+    let (amqp_url, event_ids) =
+        (world.amqp_url.clone(), Vec::from_iter((1..=5).map(|id| world.row(id).event_id)));
+    thread::scope(|scope| {
+        scope.spawn(|| command(url.as_str(), &amqp_url, &event_ids));
+        for id in 1..=3 {
+            let waits = format!(
+                "select count(*) from pg_locks where objid = {id} and pg_backend_pid() = any(pg_blocking_pids(pid))"
+            );
+            wait_until("a statement at the row", DEADLINE, || (number(&mut world, &waits) > 0).then_some(()));
+            let publish = format!(
+                "begin; update event_outbox set status = 'PUBLISHED', published_at = now() where id = {id}; commit;
+                select pg_advisory_unlock({id})"
+            );
+            world.client.batch_execute(&publish).unwrap();
+        }
+    });
+    world
+}
+
+#[test]
+fn a_claim_and_a_command_try_again_when_a_row_changes_partition() {
+    for (arguments, status, count) in
+        [(&["once"][..], "PUBLISHED", 5), (&["skip", "--type", "*"], "SKIPPED", 2)]
+    {
+        let mut world = beside_moving_rows(|database, broker, _| {
+            let output =
+                Proc::run(OUTBOXD, arguments, &[("DATABASE_URL", database), ("AMQP_URL", broker)], DEADLINE);
+            assert!(output.code == Some(0) && !output.stderr.contains("40001"), "{output:?}");
+        });
+        assert_eq!(world.count(status), count);
+    }
+}
+
+#[test]
+fn stage_1_tries_again_when_a_row_changes_partition() {
+    let mut world = beside_moving_rows(|database, broker, event_ids| {
+        Stage1::start(Config::new(database, broker).unwrap()).unwrap().publish_now(event_ids, DEADLINE);
+    });
+    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 5).then_some(()));
+}
