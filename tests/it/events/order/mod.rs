@@ -5,6 +5,7 @@ pub mod oracle;
 mod chains;
 mod channel_errors;
 mod claims;
+mod consistent_hash;
 mod faults;
 mod heads;
 mod relays;
