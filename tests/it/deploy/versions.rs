@@ -13,16 +13,33 @@ fn each_server_comes_from_the_root_that_is_asked_for() {
     println!("servers: PostgreSQL {postgres}, RabbitMQ {rabbit}");
     if servers.postgres().is_some() {
         let major = postgres.split(|c: char| !c.is_ascii_digit()).next().unwrap();
-        let binaries = root("OUTBOXD_TEST_POSTGRES_ROOT").join("usr/lib/postgresql").join(major);
-        assert!(binaries.is_dir(), "PostgreSQL {postgres} is not from {}", binaries.display());
+        let expected = path("OUTBOXD_TEST_POSTGRES_ROOT", &format!("usr/lib/postgresql/{major}/bin"), "bin");
+        let row = servers
+            .database()
+            .connect()
+            .query_one("select setting from pg_config where name = 'BINDIR'", &[]);
+        let binaries: String = row.unwrap().get(0);
+        // In a Debian root, the server sees only the end of the path.
+        assert!(
+            expected.is_dir() && expected.ends_with(&binaries[1..]),
+            "{binaries} is not {}",
+            expected.display()
+        );
     }
     if servers.rabbit().is_some() {
-        let library = root("OUTBOXD_TEST_RABBITMQ_ROOT").join("usr/lib/rabbitmq/lib");
-        let folder = library.join(format!("rabbitmq_server-{rabbit}"));
+        let folder = path(
+            "OUTBOXD_TEST_RABBITMQ_ROOT",
+            &format!("usr/lib/rabbitmq/lib/rabbitmq_server-{rabbit}"),
+            &format!("lib/rabbitmq/plugins/rabbit-{rabbit}"),
+        );
         assert!(folder.is_dir(), "RabbitMQ {rabbit} is not from {}", folder.display());
     }
 }
 
-fn root(variable: &str) -> PathBuf {
-    env::var_os(variable).filter(|root| !root.is_empty()).map_or_else(|| "/".into(), PathBuf::from)
+fn path(root_variable: &str, in_debian: &str, in_prefix: &str) -> PathBuf {
+    let folder = |variable| PathBuf::from(env::var_os(variable)?).canonicalize().ok();
+    match (folder(root_variable), folder("OUTBOXD_TEST_PREFIX")) {
+        (None, Some(prefix)) => prefix.join(in_prefix),
+        (root, _) => root.unwrap_or_else(|| "/".into()).join(in_debian),
+    }
 }

@@ -40,7 +40,7 @@ impl Pooler {
                 let mut owner = Command::new("chown");
                 run(owner.args(["-R", "postgres:postgres"]).arg(server.folder())).map_err(Failure::Other)?;
             }
-            let mut command = as_server_user(&Root::machine(), &program);
+            let mut command = as_server_user(&Root::Machine, &program);
             command.arg(&file);
             server.start(command, READY)?;
             Ok(Pooler { server, port })

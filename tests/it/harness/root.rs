@@ -1,7 +1,8 @@
-//! Where a server's programs are: on this machine, or in a folder with the `/usr` of another Debian release.
+//! Where a server's programs are: on this machine, in a folder with the `/usr` of another Debian release, or in a
+//! conda-forge prefix.
 
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::{env, fs};
 
@@ -9,50 +10,71 @@ use std::{env, fs};
 /// id, and the mount is gone with the last of them. All else stays the machine's: users, `/proc`, `/tmp`, the network.
 const WITH_OTHER_USR: &str = r#"mount --bind "$0/usr" /usr && exec "$@""#;
 
-/// A tree with `usr` in it, or the machine itself.
+/// Names a conda-forge prefix with the packages `postgresql` and `rabbitmq-server`.
+const PREFIX_VARIABLE: &str = "OUTBOXD_TEST_PREFIX";
+
+/// A prefix's folders of programs. `bin` comes last, because it has only wrappers of RabbitMQ's scripts.
+const PREFIX_FOLDERS: [&str; 3] = ["lib/rabbitmq/sbin", "lib/erlang/bin", "bin"];
+
 #[derive(Clone)]
-pub struct Root(Option<PathBuf>);
+pub enum Root {
+    Machine,
+    /// A tree with `usr` in it. Only the superuser can run its programs.
+    Debian(PathBuf),
+    Prefix(PathBuf),
+}
 
 impl Root {
-    /// The root that this environment variable names; without it, the machine. Only the superuser can run what is in
-    /// another root.
+    /// The Debian root that this environment variable names; without it the prefix, or else the machine.
     pub fn given_by(variable: &str) -> Root {
-        Root(env::var_os(variable).filter(|path| !path.is_empty()).map(PathBuf::from))
-    }
-
-    pub fn machine() -> Root {
-        Root(None)
+        let folder = |variable: &str| {
+            let path = env::var_os(variable).filter(|path| !path.is_empty())?;
+            Some(fs::canonicalize(&path).unwrap_or_else(|error| panic!("{variable}={path:?}: {error}")))
+        };
+        let debian = folder(variable).map(Root::Debian);
+        debian.or_else(|| folder(PREFIX_VARIABLE).map(Root::Prefix)).unwrap_or(Root::Machine)
     }
 
     /// A command that sees the variable PATH and no other.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let mut command = match &self.0 {
-            Some(root) => {
+        let mut command = match self {
+            Root::Debian(root) => {
                 let mut command = Command::new("unshare");
                 command.args(["--mount", "sh", "-c", WITH_OTHER_USR]).arg(root).arg(program);
                 command
             }
-            None => Command::new(program),
+            Root::Machine | Root::Prefix(_) => Command::new(program),
         };
-        command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
+        let mut path: Vec<_> = env::var_os("PATH").iter().flat_map(env::split_paths).collect();
+        if let Root::Prefix(prefix) = self {
+            // RabbitMQ's scripts take the first `erl` that they find.
+            path.insert(0, prefix.join("lib/erlang/bin"));
+        }
+        command.env_clear().env("PATH", env::join_paths(path).unwrap());
         command
     }
 
     /// The folder of a server's programs: `parent/<prefix><version><suffix>` with the highest version that holds
-    /// `program`, as the root's own programs see it. On the machine it may also be one of PATH.
+    /// `program`, as the root's own programs see it. Otherwise one of the machine's PATH, or of the conda-forge prefix.
     pub fn find(&self, parent: &str, prefix: &str, suffix: &str, program: &str) -> Option<PathBuf> {
-        self.newest(parent, prefix, suffix, program).or_else(|| match self.0 {
-            Some(_) => None,
-            None => Some(find_in_path(program)?.canonicalize().ok()?.parent()?.to_owned()),
+        self.newest(parent, prefix, suffix, program).or_else(|| match self {
+            Root::Machine => Some(find_in_path(program)?.canonicalize().ok()?.parent()?.to_owned()),
+            Root::Debian(_) => None,
+            Root::Prefix(root) => {
+                PREFIX_FOLDERS.iter().map(|it| root.join(it)).find(|it| it.join(program).is_file())
+            }
         })
     }
 
-    /// The same, without PATH.
+    /// The same, only below `parent`.
     pub fn newest(&self, parent: &str, prefix: &str, suffix: &str, program: &str) -> Option<PathBuf> {
-        let inside = Path::new(parent);
-        let outside = match &self.0 {
-            Some(root) => root.join(inside.strip_prefix("/").unwrap_or(inside)),
-            None => inside.to_owned(),
+        let inside = match self {
+            Root::Prefix(root) => root.join(parent.trim_start_matches("/usr/")),
+            Root::Machine | Root::Debian(_) => PathBuf::from(parent),
+        };
+        let outside = match self {
+            Root::Debian(root) => root.join(parent.trim_start_matches('/')),
+            Root::Machine | Root::Prefix(_) => inside.clone(),
         };
         let versions = fs::read_dir(outside).ok()?.flatten().filter_map(|entry| {
             let name = entry.file_name().into_string().ok()?;
