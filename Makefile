@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build check test lint compat semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench plots size newest install deb clean
+.PHONY: help prepare build check test lint compat semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench newest install deb clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -97,23 +97,9 @@ matrix: ## run the tests on newer servers, which it fetches (as root); PAIRS, RO
 	@sh tests/prerequisites.sh matrix
 	@sh tests/matrix.sh
 
-bench: prepare size ## measure the relay, write benches/FIGURES.md and draw benches/plots; NEWER has newer servers
-	$(CARGO) bench --bench relay --locked
-	@newer="$${NEWER:-$${ROOTS:-$${CARGO_TARGET_DIR:-target}/roots}/sid}"; \
-	if [ -d "$$newer/usr" ]; then \
-		export OUTBOXD_TEST_RABBITMQ_ROOT="$$(cd "$$newer" && pwd)"; \
-		OUTBOXD_TEST_POSTGRES_ROOT="$$OUTBOXD_TEST_RABBITMQ_ROOT" $(CARGO) bench --bench relay --locked -- versus drain && \
-		$(CARGO) bench --bench relay --locked -- curves; \
-	else \
-		echo "no newer servers in $$newer: \`make matrix\` fetches them"; \
-	fi
-
-plots: ## draw benches/plots again, of what was measured last
-	$(CARGO) bench --bench relay --locked -- plots
-
-size: prepare ## measure binary, memory, start and crates, without TLS and with it
-	$(CARGO) bench --bench size --locked --no-default-features
-	$(CARGO) bench --bench size --locked
+bench: ## measure the relay and write benches/FIGURES.md; ONLY="versus order" for some groups
+	@sh tests/prerequisites.sh bench
+	$(CARGO) bench --bench relay --locked -- $(ONLY)
 
 newest: ## build with every toolchain at hand, to learn early when one refuses a dependency
 	@for toolchain in $$(rustup toolchain list 2>/dev/null | cut -d' ' -f1); do \

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Checks what building and testing need, on Debian 12 or newer. As root it installs what is missing;
 # otherwise it prints the line to run. It says nothing when nothing is missing. With the word `build`, it checks only
-# what building needs; with `page`, `matrix`, `compat` or `interop`, also what that target of the Makefile needs.
+# what building needs; with `page`, `matrix`, `compat`, `bench` or `interop`, also what that target of the Makefile needs.
 set -eu
 
 packages=
@@ -54,6 +54,7 @@ fi
 [ "${1:-}" != page ] || has chromium || need "the Chromium browser" "chromium fonts-dejavu-core"
 [ "${1:-}" != matrix ] || has mmdebstrap || need "mmdebstrap" mmdebstrap
 [ "${1:-}" != compat ] || has git || need "git" git
+[ "${1:-}" != bench ] || { has npm && has git; } || need "Node.js and git" "npm git"
 if [ "${1:-}" = interop ]; then
     python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3-venv
     has npm || need "Node.js" npm

@@ -1,43 +1,51 @@
-//! New events beside a million in one commit: how soon they leave, and how fast the million drains meanwhile.
+//! How long does a new event wait while the relay drains a large backlog?
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::ground::{Ground, QUEUE};
-use crate::page::{Figure, Page};
+use crate::process::memory_mib;
+use crate::rounds::scaled;
+use crate::table::{Table, at_most, count, number};
+use crate::world::{Events, QUEUE, World};
 
-const BACKLOG: usize = 1_000_000;
+/// They take less time than the backlog does.
+const NEW_EVENTS: usize = 160;
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// Shorter than the backlog lasts.
-const TRICKLE: Duration = Duration::from_secs(15);
-
-pub fn measure(ground: &Ground, page: &mut Page) {
-    for (how, key) in [("without keys", "null"), ("on 5,000 keys", "'key ' || n % 5000")] {
-        ground.empty();
-        ground.insert(BACKLOG, key);
-        let mut client = ground.database.connect();
-        client.batch_execute("checkpoint").unwrap();
-        let relay = ground.start(ground.servers.amqp_url(), &["run", "--min-age", "0s"]);
-        let began = Instant::now();
-        while began.elapsed() < TRICKLE {
+pub fn measure(world: &World) -> Vec<Table> {
+    let backlog = Events::new(400_000);
+    let mut table = Table::new(
+        &format!(
+            "`run --min-age 0s` begins on {} events, and {NEW_EVENTS} new ones are written {PAUSE:?} apart. One round.",
+            count(backlog.count)
+        ),
+        &[
+            "backlog",
+            "a new event's median time to PUBLISHED, s",
+            "goal",
+            "the drain, events/s",
+            "peak RSS, MiB",
+        ],
+    );
+    for (name, key) in [("no keys", "null"), ("5,000 keys", "'key-' || n % 5000")] {
+        world.fill(&backlog.clone().keys(key));
+        let mut client = world.database.connect();
+        let (relay, began) = (world.outboxd(&["run", "--min-age", "0s"]), Instant::now());
+        for _ in 0..scaled(NEW_EVENTS) {
             client.execute("select outbox_append($1, '{}', gen_random_uuid()::text)", &[&QUEUE]).unwrap();
-            thread::sleep(Duration::from_millis(50));
+            thread::sleep(PAUSE);
         }
+        let (seconds, rss) = (began.elapsed().as_secs_f64(), memory_mib(&relay, "VmHWM:").unwrap());
         relay.kill();
-        // An event that has not left counts as if it took a day.
-        let sql = format!(
+        let wait = world.number(&format!(
             "select percentile_disc(0.5) within group
-                 (order by coalesce(extract(epoch from published_at - created_at)::float8, 86400))
-             from event_outbox where id > {BACKLOG}"
-        );
-        let median: f64 = client.query_one(&sql, &[]).unwrap().get(0);
-        let published = ground.count("status = 'PUBLISHED'");
-        assert!(published < BACKLOG, "the backlog ended before the trickle");
-        let name = format!("20 new events a second beside a million {how}");
-        page.add(Figure::new(format!("{name}: from due to PUBLISHED, median"), median, "s").at_most(10.0));
-        let rate = published as f64 / TRICKLE.as_secs_f64();
-        page.add(Figure::new(format!("{name}: the drain's rate"), rate, "events/s"));
-        ground.renew_queue();
+                 (order by coalesce(extract(epoch from published_at - created_at)::float8, 'infinity'))
+             from event_outbox where id > {}",
+            backlog.count
+        ));
+        let published = world.number("select count(*) from event_outbox where status = 'PUBLISHED'");
+        assert!(published < backlog.count as f64, "the backlog is too small for this machine");
+        table.row(name, &[number(wait), at_most(wait, 10.0), number(published / seconds), number(rss)]);
     }
-    ground.empty();
+    vec![table]
 }

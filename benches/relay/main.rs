@@ -1,11 +1,6 @@
-//! `make bench`: the relay against what it is made of and what it promises, on real servers that it starts itself.
+//! `make bench`: measures the relay on real servers that it starts itself, and writes `benches/FIGURES.md`.
 //!
-//! Rates depend on the machine, so each figure stands beside one that was measured in the same run. The run ends with one
-//! table of them all, which is in `benches/FIGURES.md` then. Words after `cargo bench --bench relay --` choose groups of
-//! figures: `versus`, `drain`, `backlog`, `table`, `order`, `deletion`, `restart`, `network`, `embedded`, `writers`, `sources`,
-//! `curves`; `plots` measures nothing and
-//! draws the curves that were measured last. With `OUTBOXD_BENCH_FULL=1` the slow link carries all of its 1,000 events, which takes 100 s instead of
-//! 20 s, and the table holds 7 million rows instead of 700,000, which takes some minutes and 5 GB.
+//! Each group answers one question. Arguments choose groups by name. docs/performance.md has the method.
 
 #![allow(
     missing_docs,
@@ -20,68 +15,79 @@
 #[path = "../../tests/it/harness/mod.rs"]
 mod harness;
 
-#[path = "../page/mod.rs"]
 mod page;
-
-mod account;
-mod backlog;
-mod bare;
-mod cpu;
-mod curves;
-mod deletion;
-mod drain;
-mod embedded;
-mod ground;
-mod network;
-mod order;
-mod restart;
-mod sources;
+mod process;
+mod rounds;
 mod table;
+mod world;
+
+mod audit;
+mod backlog;
+mod database;
+mod idle;
+mod latency;
+mod order;
+mod scheduled;
+mod settings;
+mod size;
+mod sources;
 mod versus;
 mod writers;
 
-use ground::Ground;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Instant;
+
+use harness::{PostgresOptions, RabbitOptions, Servers};
 use page::Page;
+use table::Table;
+use world::World;
 
-/// Measures one group of figures, and puts them onto the page.
-type Measure = fn(&Ground, &mut Page);
+type Measure = fn(&World) -> Vec<Table>;
 
-const GROUPS: [(&str, Measure); 12] = [
-    ("versus", versus::measure),
-    ("drain", drain::measure),
-    ("backlog", backlog::measure),
-    ("table", table::measure),
-    ("order", order::measure),
-    ("deletion", deletion::measure),
-    ("restart", restart::measure),
-    ("network", network::measure),
-    ("embedded", embedded::measure),
-    ("writers", writers::measure),
-    ("sources", sources::measure),
-    ("curves", curves::measure),
+/// Name, heading and code. The manual links to the headings.
+const GROUPS: [(&str, &str, Measure); 12] = [
+    ("versus", "Beside a hand-written loop", versus::measure),
+    ("size", "Memory and size", size::measure),
+    ("latency", "Latency", latency::measure),
+    ("database", "Load on the database", database::measure),
+    ("idle", "An idle relay", idle::measure),
+    ("scheduled", "Events that are not due", scheduled::measure),
+    ("writers", "Cost to writers", writers::measure),
+    ("audit", "Audit and replay", audit::measure),
+    ("order", "Ordering keys", order::measure),
+    ("backlog", "New events beside a backlog", backlog::measure),
+    ("settings", "Settings", settings::measure),
+    ("sources", "Sources", sources::measure),
 ];
 
 fn main() {
     // `cargo test` runs benches too, to see that they start; `--bench` says that measuring is wanted.
-    let (options, chosen): (Vec<String>, Vec<String>) =
+    let (options, names): (Vec<String>, Vec<String>) =
         std::env::args().skip(1).partition(|argument| argument.starts_with("--"));
     if !options.iter().any(|option| option == "--bench") {
         return;
     }
-    let all = chosen.is_empty();
-    let is_chosen = |name: &str| all || chosen.iter().any(|word| word == name);
-    let groups: Vec<_> = GROUPS.into_iter().filter(|(name, _)| is_chosen(name)).collect();
-    if !groups.is_empty() {
-        let ground = Ground::new();
-        let mut page = Page::open(ground.versions());
-        for (name, measure) in groups {
-            page.begin(name);
-            measure(&ground, &mut page);
-            page.end();
+    let known = GROUPS.map(|(name, ..)| name);
+    for name in &names {
+        assert!(known.contains(&name.as_str()), "there is no group {name}; choose from: {}", known.join(" "));
+    }
+    let mut groups = GROUPS.to_vec();
+    groups.retain(|(name, ..)| names.is_empty() || names.iter().any(|it| it == name));
+
+    let durable = PostgresOptions { durable: true, ..PostgresOptions::default() };
+    let servers = Servers::start(durable, RabbitOptions::default());
+    let chosen: Vec<_> = groups.iter().map(|(_, heading, _)| *heading).collect();
+    let mut page = Page::open(&servers, &GROUPS.map(|(_, heading, _)| heading), &chosen);
+    let mut failed = Vec::new();
+    for (name, heading, measure) in groups {
+        println!("\n## {heading}");
+        let began = Instant::now();
+        // A run is long, so a failed group does not end it.
+        match catch_unwind(AssertUnwindSafe(|| measure(&World::new(&servers)))) {
+            Ok(tables) => page.write(heading, &tables),
+            Err(_) => failed.push(name),
         }
-        page.show();
+        println!("\n{name} took {} s", began.elapsed().as_secs());
     }
-    if is_chosen("curves") || is_chosen("plots") {
-        curves::draw();
-    }
+    assert!(failed.is_empty(), "these groups failed: {}", failed.join(" "));
 }

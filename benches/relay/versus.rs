@@ -1,140 +1,155 @@
-//! The relay at its defaults against the loop that one would write by hand (`versus/loop.js`), each from its process's start
-//! to its end. The loop has a table with only what it needs. Who goes first changes with each round.
+//! Is the relay, at its defaults, as fast as the loop that one would write by hand (`versus/loop.js`)?
 
-use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::bare::Bare;
-use crate::drain::{Drain, drain};
-use crate::ground::{Ground, QUEUE, payload};
-use crate::harness::Direction;
-use crate::page::{self, Figure, Page, count, median, with_unit};
+use crate::harness::{Direction, Proc, Proxy};
+use crate::process::Run;
+use crate::rounds::{Rounds, in_turns};
+use crate::table::{Table, at_least, at_most, count, number, spread};
+use crate::world::{Events, OUTBOXD, PAYLOAD_BYTES, World, write_file};
 
 const ROUNDS: usize = 5;
 const PACKAGES: [&str; 2] = ["pg@8", "amqplib@2"];
 
+/// The loop's table has only what the loop needs.
 const PLAIN_TABLE: &str = "
-    drop table if exists plain_outbox;
     create table plain_outbox (
         id bigint generated always as identity primary key, event_id text not null unique, event_type text not null,
-        payload text not null, status text not null default 'WAITING', created_at timestamptz not null default now(),
-        published_at timestamptz
+        payload text not null, ordering_key text, status text not null default 'WAITING',
+        created_at timestamptz not null default now(), published_at timestamptz
     );
-    create index on plain_outbox (id) where status = 'WAITING';
-    insert into plain_outbox (event_id, event_type, payload) select event_id, event_type, payload from event_outbox";
+    create index on plain_outbox (id) where status = 'WAITING'";
 
-struct Case {
+struct Shape {
     name: &'static str,
     events: usize,
     bytes: usize,
-    round_trip_ms: u64,
-    /// The least ratio to the loop, with RabbitMQ 3 and with later ones; and the same to a bare publisher.
-    goal: [f64; 2],
-    goal_bare: Option<[f64; 2]>,
+    key: &'static str,
+    queue: &'static str,
+    /// Round trips.
+    database_ms: u64,
+    broker_ms: u64,
+    ratio_min: f64,
     rss_max_mib: f64,
 }
 
-const NEAR: Case = Case {
-    name: "near",
+const NEAR: Shape = Shape {
+    name: "both servers near",
     events: 50_000,
-    bytes: 500,
-    round_trip_ms: 0,
-    goal: [1.0, 1.2],
-    goal_bare: None,
+    bytes: PAYLOAD_BYTES,
+    key: "null",
+    queue: "classic",
+    database_ms: 0,
+    broker_ms: 0,
+    ratio_min: 1.2,
     rss_max_mib: 32.0,
 };
 
-const CASES: [Case; 3] = [
+const QUORUM: Shape = Shape { queue: "quorum", ratio_min: 1.0, ..NEAR };
+const FAR_DATABASE: Shape = Shape { name: "database 20 ms away", database_ms: 20, ratio_min: 1.0, ..NEAR };
+
+const SHAPES: [Shape; 7] = [
     NEAR,
-    Case { name: "database 20 ms away", round_trip_ms: 20, goal: [0.95, 0.9], ..NEAR },
-    Case {
-        name: "large",
-        events: 20_000,
-        bytes: 10_000,
-        goal: [1.0, 1.0],
-        goal_bare: Some([0.85, 0.6]),
+    QUORUM,
+    Shape {
+        name: "10 kB payloads",
+        events: 10_000,
+        bytes: 10_240,
+        ratio_min: 1.5,
         rss_max_mib: 40.0,
         ..NEAR
     },
+    FAR_DATABASE,
+    Shape {
+        name: "database 20 ms away, three events a key",
+        key: "'order-' || n / 3",
+        ratio_min: 0.85,
+        ..FAR_DATABASE
+    },
+    Shape { name: "broker 20 ms away", broker_ms: 20, ..QUORUM },
+    Shape { name: "broker 80 ms away", broker_ms: 80, ratio_min: 0.85, ..NEAR },
 ];
 
-/// The relay's drain, and the seconds of the loop and of the bare publisher.
-type Round = (Drain, f64, Option<f64>);
-
-pub fn measure(ground: &Ground, page: &mut Page) {
-    let Some(script) = install() else {
-        return println!(
-            "not measured: the loop needs node and npm, and the packages {}",
-            PACKAGES.join(" and ")
-        );
-    };
-    let newer = usize::from(!ground.broker.version().starts_with("3."));
-    for case in CASES {
-        let (proxy, far) = ground.database_proxy();
-        for direction in [Direction::ToServer, Direction::ToClient] {
-            proxy.delay(direction, Duration::from_millis(case.round_trip_ms / 2));
-        }
-        let url = if case.round_trip_ms > 0 { &far } else { &ground.database.url };
-        let mut node = Command::new("node");
-        node.arg(&script).env("DATABASE_URL", url).env("AMQP_URL", ground.servers.amqp_url());
-        let rounds: Vec<Round> =
-            (0..ROUNDS).map(|n| round(ground, &case, url, &mut node, n % 2 == 0)).collect();
-
-        let name = format!("{}, {} events of {} bytes", case.name, count(case.events), count(case.bytes));
-        let middle = |figure: fn(&Round) -> f64| median(rounds.iter().map(figure));
-        let against = |who: &str, seconds: fn(&Round) -> f64| {
-            Figure::new(&name, case.events as f64 / middle(|it| it.0.seconds), "events/s")
-                .beside(format!("{who}: {}", with_unit(case.events as f64 / middle(seconds), "events/s")))
-                .ratios(&rounds.iter().map(|it| seconds(it) / it.0.seconds).collect::<Vec<_>>())
-        };
-        page.add(against("the loop", |it| it.1).at_least(case.goal[newer]));
-        if case.round_trip_ms == 0 {
-            let bare = against("a bare publisher", |it| it.2.unwrap());
-            page.add(case.goal_bare.into_iter().fold(bare, |bare, goal| bare.at_least(goal[newer])));
-        }
-        let rss = middle(|it| it.0.peak_rss_mib);
-        page.add(Figure::new(format!("{name}: the relay's peak RSS"), rss, "MiB").at_most(case.rss_max_mib));
+pub fn measure(world: &World) -> Vec<Table> {
+    let script = install_loop();
+    world.execute(PLAIN_TABLE);
+    let mut table = Table::new(
+        &format!(
+            "`once` and [the loop](relay/versus/loop.js) drain the same backlog, in {ROUNDS} rounds. The goals are for RabbitMQ 4."
+        ),
+        &[
+            "shape",
+            "queue",
+            "events",
+            "outboxd, events/s",
+            "the loop, events/s",
+            "ratio",
+            "goal",
+            "outboxd's peak RSS, MiB",
+            "goal",
+        ],
+    );
+    for shape in SHAPES {
+        let events = Events::new(shape.events).bytes(shape.bytes).keys(shape.key);
+        let runs = drains(world, &shape, &events, &script);
+        let [ours, theirs] = runs.each_ref().map(|runs| Rounds::of(runs, |it| events.rate(it)));
+        let (ratios, rss) = (ours.over(&theirs), Rounds::of(&runs[0], |it| it.peak_rss_mib).highest());
+        let cells = [
+            shape.queue.into(),
+            count(events.count),
+            number(ours.median()),
+            number(theirs.median()),
+            spread(&ratios),
+            at_least(ratios.median(), shape.ratio_min),
+            number(rss),
+            at_most(rss, shape.rss_max_mib),
+        ];
+        table.row(shape.name, &cells);
     }
+    vec![table]
 }
 
-fn round(ground: &Ground, case: &Case, url: &str, node: &mut Command, relay_first: bool) -> Round {
-    ground.fill(case.events, case.bytes);
-    let mut client = ground.database.connect();
-    for sql in [PLAIN_TABLE, "vacuum analyze plain_outbox", "checkpoint"] {
-        client.batch_execute(sql).unwrap();
+/// Those of the relay, and those of the loop.
+fn drains(world: &World, shape: &Shape, events: &Events, script: &Path) -> [Vec<Run>; 2] {
+    let (database_url, _proxy) = delayed(&world.database.url, shape.database_ms);
+    let (amqp_url, _proxy) = delayed(world.servers.amqp_url(), shape.broker_ms);
+    let urls = [("DATABASE_URL", database_url.as_str()), ("AMQP_URL", &amqp_url)];
+    let programs = [(OUTBOXD, "once", "event_outbox"), ("node", script.to_str().unwrap(), "plain_outbox")];
+    in_turns(ROUNDS, &programs, |(program, argument, table)| {
+        world.new_queue(shape.queue);
+        world.execute("truncate event_outbox, plain_outbox");
+        world.insert(table, events);
+        world.execute("checkpoint");
+        let run = Run::of(Proc::spawn(program, &[argument], &urls), 0);
+        world.expect_messages(events.count);
+        assert_eq!(world.number(&format!("select count(*) from {table} where status <> 'PUBLISHED'")), 0.0);
+        run
+    })
+}
+
+/// A URL of the same server at a distance. It works as long as the proxy lives.
+fn delayed(url: &str, round_trip_ms: u64) -> (String, Option<Proxy>) {
+    if round_trip_ms == 0 {
+        return (url.into(), None);
     }
-    let arrived = || {
-        assert_eq!(ground.broker.queue_len(QUEUE) as usize, case.events);
-        ground.renew_queue();
-    };
-    let mut by_hand = || {
-        let started = Instant::now();
-        assert!(node.status().unwrap().success());
-        let seconds = started.elapsed().as_secs_f64();
-        arrived();
-        seconds
-    };
-    let before = (!relay_first).then(&mut by_hand);
-    let ours = drain(ground, url);
-    arrived();
-    let theirs = before.unwrap_or_else(by_hand);
-    assert_eq!(ground.count("status = 'PUBLISHED'"), case.events);
-    let (broker, port, body) =
-        (&ground.config.broker, ground.servers.rabbit().unwrap().port(), payload(case.bytes));
-    let bare = Bare { port, workers: broker.workers, window: broker.window, body: body.as_bytes() };
-    let bare = (case.round_trip_ms == 0).then(|| bare.publish(case.events)).inspect(|_| arrived());
-    println!("{}: outboxd {:.2} s, the loop {theirs:.2} s", case.name, ours.seconds);
-    (ours, theirs, bare)
+    let mut url = url::Url::parse(url).unwrap();
+    let proxy = Proxy::to(url.port().unwrap());
+    for direction in [Direction::ToServer, Direction::ToClient] {
+        proxy.delay(direction, Duration::from_millis(round_trip_ms) / 2);
+    }
+    url.set_port(Some(proxy.port())).unwrap();
+    (url.into(), Some(proxy))
 }
 
 /// The loop's script, with its packages beside it.
-fn install() -> Option<PathBuf> {
-    let folder = page::folder().join("loop");
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("loop.js"), include_str!("versus/loop.js")).unwrap();
+fn install_loop() -> PathBuf {
+    let script = write_file("loop.js", include_str!("versus/loop.js"));
     let mut npm = Command::new("npm");
-    npm.args(["install", "--silent", "--no-audit", "--no-fund", "--prefix"]).arg(&folder).args(PACKAGES);
-    npm.status().ok()?.success().then(|| folder.join("loop.js"))
+    npm.args(["install", "--prefer-offline", "--no-audit", "--no-fund", "--prefix"]);
+    let output =
+        npm.arg(script.parent().unwrap()).args(PACKAGES).output().expect("the loop needs Node.js and npm");
+    assert!(output.status.success(), "npm cannot install {PACKAGES:?}: {output:?}");
+    script
 }

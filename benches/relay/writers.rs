@@ -1,5 +1,8 @@
-//! What the lock on an ordering key costs writers, beside the same writers without it. About 35 s.
+//! What do the application's writers pay for the index of due times, for a key's lock, and for a low latency?
+//!
+//! Commit rates swing with the disk, so the rounds are many and short.
 
+use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -7,76 +10,146 @@ use outboxd::NewEvent;
 use postgres::types::Type;
 use postgres::{Client, Transaction};
 
-use crate::ground::{Ground, PAYLOAD_BYTES, QUEUE, payload};
-use crate::page::{Figure, Page, median, with_unit};
+use crate::rounds::{Rounds, in_turns};
+use crate::table::{Table, at_least, number, spread};
+use crate::world::{PAYLOAD_BYTES, QUEUE, World, payload};
 
-const ROUNDS: usize = 7;
-const WRITING: Duration = Duration::from_millis(400);
+const TURN: Duration = Duration::from_millis(100);
 
-/// Appends one event with this key, with or without its lock.
-type Append = fn(&mut Transaction<'_>, &str, bool);
+static PAYLOAD: LazyLock<String> = LazyLock::new(|| payload(PAYLOAD_BYTES));
 
-pub fn measure(ground: &Ground, page: &mut Page) {
-    for (who, writers, keys) in
-        [("1 writer", 1, 1), ("8 writers, a key each", 8, 8), ("8 writers, one key", 8, 1)]
-    {
-        let mut clients: Vec<_> = (0..writers).map(|_| ground.database.connect()).collect();
-        for (way, append) in [("outbox_append_ordered", in_sql as Append), ("NewEvent::ordered", in_rust)] {
-            let (mut plain, mut ordered) = (Vec::new(), Vec::new());
-            for round in 0..ROUNDS {
-                ground.empty();
-                // They take turns at going first.
-                for locks in [round % 2 == 0, round % 2 == 1] {
-                    let rates = if locks { &mut ordered } else { &mut plain };
-                    rates.push(commits_per_s(&mut clients, keys, append, locks));
-                }
-            }
-            let ratios: Vec<_> = ordered.iter().zip(&plain).map(|(ordered, plain)| ordered / plain).collect();
-            let beside = format!("without the lock: {}", with_unit(median(plain), "commits/s"));
-            page.add(
-                Figure::new(format!("{who}: {way}"), median(ordered), "commits/s")
-                    .beside(beside)
-                    .ratios(&ratios),
-            );
-        }
-    }
-    ground.empty();
+/// Appends one event, with this key if it takes one.
+type Append = fn(&mut Transaction<'_>, &str);
+
+const PLAIN: Append = |it, key| in_sql(it, "select outbox_append($1, $2)", key);
+const SCHEDULED: Append = |it, key| in_sql(it, "select outbox_append($1, $2, available_in => '7 days')", key);
+const KEYED: Append = |it, key| in_sql(it, "select outbox_append($1, $2, $3)", key);
+const ORDERED: Append = |it, key| in_sql(it, "select outbox_append_ordered($1, $2, $3)", key);
+const KEYED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event(key)).unwrap());
+const ORDERED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event(key).ordered()).unwrap());
+
+pub fn measure(world: &World) -> Vec<Table> {
+    vec![key_lock(world), low_latency(world), due_index(world)]
 }
 
-fn in_sql(transaction: &mut Transaction<'_>, key: &str, locks: bool) {
-    let sql =
-        if locks { "select outbox_append_ordered($1, $2, $3)" } else { "select outbox_append($1, $2, $3)" };
-    let payload = payload(PAYLOAD_BYTES);
+fn key_lock(world: &World) -> Table {
+    const ROUNDS: usize = 15;
+    let mut table = Table::new(
+        &format!(
+            "Writers commit one event a transaction, as fast as they can.\n\n\
+             Their rate with the key's lock over that without it, in {ROUNDS} rounds."
+        ),
+        &["writers", "`outbox_append_ordered`", "`NewEvent::ordered`"],
+    );
+    for (name, count, keys) in [("one", 1, 1), ("eight, a key each", 8, 8), ("eight on one key", 8, 1)] {
+        world.empty();
+        let mut writers = Writers::new(world, count, keys);
+        let cells = [[ORDERED, KEYED], [ORDERED_IN_RUST, KEYED_IN_RUST]].map(|appends| {
+            let [with, without] = in_turns(ROUNDS, &appends, |it| writers.rate(*it, TURN)).map(Rounds);
+            spread(&with.over(&without))
+        });
+        table.row(name, &cells);
+    }
+    table
+}
+
+fn low_latency(world: &World) -> Table {
+    const ROUNDS: usize = 5;
+    let mut table = Table::new(
+        &format!(
+            "Their rate over that without a trigger or a relay, in {ROUNDS} rounds. Relay and broker use the same cores."
+        ),
+        &["beside them", "one writer", "eight writers"],
+    );
+    let cases: [(&str, bool, Option<&[&str]>); 4] = [
+        ("nothing", false, None),
+        ("`run --interval 100ms`", false, Some(&["--interval", "100ms", "--min-age", "0s"])),
+        ("the trigger of `init --notify`", true, None),
+        ("that trigger, and `run --listen`", true, Some(&["--listen"])),
+    ];
+    let mut writers = [1, 8].map(|count| Writers::new(world, count, count));
+    let rates = in_turns(ROUNDS, &cases, |(_, trigger, flags)| {
+        world.empty();
+        world.notify(*trigger);
+        let _relay = flags.map(|flags| world.running(flags));
+        // Long enough for several polls.
+        writers.each_mut().map(|it| it.rate(PLAIN, 5 * TURN))
+    });
+    for ((name, ..), beside) in cases.iter().zip(&rates).skip(1) {
+        let ratios =
+            |column: usize| Rounds::of(beside, |it| it[column]).over(&Rounds::of(&rates[0], |it| it[column]));
+        table.row(name, &[spread(&ratios(0)), spread(&ratios(1))]);
+    }
+    table
+}
+
+fn due_index(world: &World) -> Table {
+    const ROUNDS: usize = 61;
+    let mut table = Table::new(
+        &format!("Their rate with the index `event_outbox_due` and without it, in {ROUNDS} rounds."),
+        &["writers", "with, commits/s", "without, commits/s", "ratio", "goal"],
+    );
+    world.empty();
+    let worlds = [World::new(world.servers), World::new(world.servers)];
+    worlds[1].execute("drop index event_outbox_due");
+    for (name, count, append) in
+        [("one", 1, PLAIN), ("eight", 8, PLAIN), ("eight, of scheduled events", 8, SCHEDULED)]
+    {
+        let mut writers = worlds.each_ref().map(|world| Writers::new(world, count, count));
+        let [with, without] = in_turns(ROUNDS, &[0, 1], |it| writers[*it].rate(append, TURN)).map(Rounds);
+        let ratios = with.over(&without);
+        table.row(
+            name,
+            &[
+                number(with.median()),
+                number(without.median()),
+                spread(&ratios),
+                at_least(ratios.median(), 0.95),
+            ],
+        );
+    }
+    table
+}
+
+/// A session and a key for each writer.
+struct Writers(Vec<(Client, String)>);
+
+impl Writers {
+    fn new(world: &World, count: usize, keys: usize) -> Self {
+        let mut writers =
+            Self((0..count).map(|n| (world.database.connect(), format!("key-{}", n % keys))).collect());
+        // A new session has to fill its caches.
+        writers.rate(PLAIN, TURN);
+        writers
+    }
+
+    /// Commits a second, of all together.
+    fn rate(&mut self, append: Append, time: Duration) -> f64 {
+        let began = Instant::now();
+        let write = |(client, key): &mut (Client, String)| {
+            let mut commits = 0;
+            while began.elapsed() < time {
+                let mut transaction = client.transaction().unwrap();
+                append(&mut transaction, key);
+                transaction.commit().unwrap();
+                commits += 1;
+            }
+            commits
+        };
+        let commits: u32 = thread::scope(|scope| {
+            let threads: Vec<_> = self.0.iter_mut().map(|it| scope.spawn(move || write(it))).collect();
+            threads.into_iter().map(|it| it.join().unwrap()).sum()
+        });
+        f64::from(commits) / began.elapsed().as_secs_f64()
+    }
+}
+
+fn in_sql(transaction: &mut Transaction<'_>, sql: &str, key: &str) {
     transaction
-        .query_typed(sql, &[(&QUEUE, Type::TEXT), (&payload, Type::TEXT), (&key, Type::TEXT)])
+        .query_typed(sql, &[(&QUEUE, Type::TEXT), (&*PAYLOAD, Type::TEXT), (&key, Type::TEXT)])
         .unwrap();
 }
 
-fn in_rust(transaction: &mut Transaction<'_>, key: &str, locks: bool) {
-    let event = NewEvent::new(QUEUE).payload(payload(PAYLOAD_BYTES)).ordering_key(key);
-    outboxd::append(transaction, &if locks { event.ordered() } else { event }).unwrap();
-}
-
-/// Of all writers together, with one event in each transaction.
-fn commits_per_s(clients: &mut [Client], keys: usize, append: Append, locks: bool) -> f64 {
-    let began = Instant::now();
-    let write = |number: usize, client: &mut Client| {
-        let (key, mut commits) = (format!("key-{}", number % keys), 0);
-        while began.elapsed() < WRITING {
-            let mut transaction = client.transaction().unwrap();
-            append(&mut transaction, &key, locks);
-            transaction.commit().unwrap();
-            commits += 1;
-        }
-        commits
-    };
-    let commits: u32 = thread::scope(|scope| {
-        let threads: Vec<_> = clients
-            .iter_mut()
-            .enumerate()
-            .map(|(number, it)| scope.spawn(move || write(number, it)))
-            .collect();
-        threads.into_iter().map(|it| it.join().unwrap()).sum()
-    });
-    f64::from(commits) / began.elapsed().as_secs_f64()
+fn event(key: &str) -> NewEvent {
+    NewEvent::new(QUEUE).payload(PAYLOAD.as_str()).ordering_key(key)
 }

@@ -1,0 +1,64 @@
+//! What does publishing an event cost the database, if the relay marks it, and if it deletes it?
+
+use crate::process::server_cpu_seconds;
+use crate::rounds::{Rounds, in_turns};
+use crate::table::{Table, at_most, count, number, spread};
+use crate::world::{Events, World};
+
+const ROUNDS: usize = 3;
+
+/// Label, `retention`, and the goal for bytes of log.
+const CASES: [(&str, &str, Option<f64>); 2] =
+    [("marked PUBLISHED", "none", None), ("deleted, with `retention = \"0s\"`", "0s", Some(200.0))];
+
+/// For each event.
+struct Cost {
+    log_bytes: f64,
+    cpu_us: f64,
+}
+
+pub fn measure(world: &World) -> Vec<Table> {
+    world.disable_autovacuum();
+    let events = Events::new(20_000);
+    let mut table = Table::new(
+        &format!(
+            "For each event of a drain of {}, in {ROUNDS} rounds. The insert, a later purge and vacuum are not counted.\n\
+             If a checkpoint comes between the insert and the drain, the log also gets an image of each page (one round).",
+            count(events.count)
+        ),
+        &[
+            "the event is",
+            "write-ahead log, bytes",
+            "goal",
+            "after a checkpoint, bytes",
+            "PostgreSQL's CPU, µs",
+        ],
+    );
+    let results = in_turns(ROUNDS, &CASES, |(_, retention, _)| {
+        world.empty();
+        world.execute("checkpoint");
+        world.insert("event_outbox", &events);
+        drain(world, &events, retention)
+    });
+    for ((name, retention, goal), costs) in CASES.into_iter().zip(results) {
+        world.fill(&events);
+        let with_images = drain(world, &events, retention).log_bytes;
+        let bytes = Rounds::of(&costs, |it| it.log_bytes).median();
+        let goal = goal.map(|goal| at_most(bytes, goal)).unwrap_or_default();
+        table.row(
+            name,
+            &[number(bytes), goal, number(with_images), spread(&Rounds::of(&costs, |it| it.cpu_us))],
+        );
+    }
+    vec![table]
+}
+
+fn drain(world: &World, events: &Events, retention: &str) -> Cost {
+    let log_position = || world.number("pg_current_wal_insert_lsn() - '0/0'");
+    let (log, cpu) = (log_position(), server_cpu_seconds(world.postgres));
+    world.once(&["--retention", retention], events.count);
+    Cost {
+        cpu_us: (server_cpu_seconds(world.postgres) - cpu) * 1e6 / events.count as f64,
+        log_bytes: (log_position() - log) / events.count as f64,
+    }
+}

@@ -1,0 +1,107 @@
+//! What does a poll read beside many events that are scheduled, or that back off?
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use outboxd::relay::{Relay, Stop};
+
+use crate::harness::wait_until;
+use crate::rounds::Rounds;
+use crate::table::{Table, at_most, count, number};
+use crate::world::{Events, SOON, World};
+
+const POLLS: usize = 3;
+const INTERVAL: Duration = Duration::from_millis(200);
+const PERCENT_MAX: f64 = 1.0;
+
+fn cases() -> [(&'static str, Events); 5] {
+    let scheduled = Events::new(500_000).with("available_at", "clock_timestamp() + interval '7 days'");
+    let failed = Events::new(200_000)
+        .with("status", "'FAILED'")
+        .with("fail_count", "1")
+        .with("available_at", "clock_timestamp() + interval '5 minutes' * (1 + random())");
+    let first_failed = Events::new(100_000)
+        .keys("'order-' || n / 3")
+        .with("status", "case n % 3 when 0 then 'FAILED' else 'WAITING' end")
+        .with("fail_count", "(n % 3 = 0)::int")
+        .with("available_at", "case n % 3 when 0 then clock_timestamp() + interval '10 minutes' end");
+    [
+        ("scheduled for next week", scheduled.clone()),
+        ("scheduled, three events a key", scheduled.keys("'order-' || n / 3")),
+        ("backing off", failed.clone()),
+        ("backing off, a key each", failed.keys("'order-' || n")),
+        ("three events a key, the first backing off", first_failed),
+    ]
+}
+
+pub fn measure(world: &World) -> Vec<Table> {
+    world.disable_autovacuum();
+    let mut table = Table::new(
+        &format!(
+            "Pages of the table and its indexes that are read, from the cache or the disk, when nothing can be published.\n\
+             A poll's pages are the mean of {POLLS} polls after a relay's first."
+        ),
+        &[
+            "backlog",
+            "events",
+            "the table, pages",
+            "a poll, ms",
+            "a poll, pages",
+            "`once`, pages",
+            "the larger, % of the table",
+            "goal",
+        ],
+    );
+    for (name, events) in cases() {
+        world.fill(&events);
+        let size = world.number("pg_relation_size('event_outbox') / current_setting('block_size')::int");
+        let (once, _) = pages_read(world, || world.once(&["--max-duration", "30s"], 0));
+        let (first, _) = pages_read(world, || polls_ms(Relay::new(world.config.clone()), 0));
+        let (all, ms) = pages_read(world, || polls_ms(Relay::new(world.config.clone()), POLLS));
+        let poll = (all - first) / POLLS as f64;
+        let percent = poll.max(once) * 100.0 / size;
+        let [size, poll, once] = [size, poll, once].map(|pages| count(pages.round() as usize));
+        table.row(
+            name,
+            &[
+                count(events.count),
+                size,
+                number(ms.median()),
+                poll,
+                once,
+                number(percent),
+                at_most(percent, PERCENT_MAX),
+            ],
+        );
+    }
+    vec![table]
+}
+
+/// Times so many idle polls after the first, which opens the sessions.
+pub fn polls_ms(mut relay: Relay, polls: usize) -> Rounds {
+    let mut ms = Vec::new();
+    for _ in 0..=polls {
+        thread::sleep(INTERVAL);
+        let began = Instant::now();
+        let tick = relay.tick_within(&Stop::new(), Some(SOON), None);
+        ms.push(began.elapsed().as_secs_f64() * 1000.0);
+        assert!(tick.trouble.is_none() && !tick.more && tick.tally.published == 0, "{tick:?}");
+    }
+    relay.close();
+    Rounds(ms.split_off(1))
+}
+
+fn pages_read<T>(world: &World, work: impl FnOnce() -> T) -> (f64, T) {
+    let so_far = || {
+        // A session may keep its counts to itself until it ends.
+        let sessions = "select count(*) from pg_stat_activity where datname = current_database()";
+        wait_until("the other sessions end", SOON, || (world.number(sessions) == 1.0).then_some(()));
+        world.number(
+            "select heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit
+             from pg_statio_user_tables where relname = 'event_outbox'",
+        )
+    };
+    let before = so_far();
+    let result = work();
+    (so_far() - before, result)
+}

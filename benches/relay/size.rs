@@ -1,0 +1,74 @@
+//! How large is the relay, how soon does it start, and how does its memory grow with the payload?
+
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use crate::process::memory_mib;
+use crate::rounds::{Rounds, scaled};
+use crate::table::{Table, at_most, count, number, spread};
+use crate::world::{Events, OUTBOXD, QUEUE, SOON, World};
+
+const STARTS: usize = 11;
+
+/// After this an idle relay has freed what it needed for its start.
+const IDLE_AFTER: Duration = Duration::from_secs(3);
+
+pub fn measure(world: &World) -> Vec<Table> {
+    vec![at_rest(world), by_payload(world)]
+}
+
+fn at_rest(world: &World) -> Table {
+    let tls = if cfg!(feature = "tls") { "with" } else { "without" };
+    let mut table = Table::new(
+        &format!("The binary is built {tls} TLS. No connection uses TLS."),
+        &["figure", "measured", "goal"],
+    );
+    let mib = fs::metadata(OUTBOXD).unwrap().len() as f64 / 1024.0 / 1024.0;
+    table.row("the binary, MiB", &[number(mib), at_most(mib, 4.0)]);
+
+    let starts = Rounds((0..scaled(STARTS)).map(|_| first_message_ms(world)).collect());
+    table.row(
+        "from the start of `run` to its first message, ms",
+        &[spread(&starts), at_most(starts.median(), 50.0)],
+    );
+
+    world.empty();
+    let relay = world.running(&[]);
+    thread::sleep(IDLE_AFTER);
+    let rss = memory_mib(&relay, "VmRSS:").unwrap();
+    table.row("RSS when idle, MiB", &[number(rss), at_most(rss, 12.0)]);
+    table
+}
+
+fn first_message_ms(world: &World) -> f64 {
+    world.fill(&Events::new(1));
+    let broker = world.servers.broker();
+    let began = Instant::now();
+    let relay = world.outboxd(&["run"]);
+    while broker.queue_len(QUEUE) == 0 {
+        assert!(began.elapsed() < SOON, "{relay}");
+        // Asking without a pause would keep the broker busy.
+        thread::sleep(Duration::from_millis(1));
+    }
+    began.elapsed().as_secs_f64() * 1000.0
+}
+
+fn by_payload(world: &World) -> Table {
+    let mut table = Table::new(
+        "One drain for each size of payload.",
+        &["payload, bytes", "events", "events/s", "MB/s", "peak RSS, MiB"],
+    );
+    for (bytes, events) in
+        [(100, 20_000), (1_000, 20_000), (100_000, 1_000), (1_000_000, 100), (16_000_000, 8)]
+    {
+        let events = Events::new(events).bytes(bytes);
+        world.fill(&events);
+        let run = world.once(&[], events.count);
+        let rate = events.rate(&run);
+        table.row(
+            &count(bytes),
+            &[count(events.count), number(rate), number(rate * bytes as f64 / 1e6), number(run.peak_rss_mib)],
+        );
+    }
+    table
+}

@@ -1,0 +1,185 @@
+//! What each group starts with: a database of its own with an outbox, an empty queue, and the binary.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use outboxd::config::Config;
+use sha2::{Digest, Sha256};
+
+use crate::harness::{AmqpValue, Cluster, Database, Postgres, Proc, Servers, wait_until};
+use crate::process::Run;
+use crate::rounds::scaled;
+
+pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
+
+/// The queue, and the type of the events that go there without any route.
+pub const QUEUE: &str = "bench";
+
+pub const PAYLOAD_BYTES: usize = 512;
+
+/// Far beyond what any program takes here.
+pub const DEADLINE: Duration = Duration::from_secs(300);
+
+/// For what takes a moment.
+pub const SOON: Duration = Duration::from_secs(30);
+
+/// Events to insert. They are an hour old, so they are due at the default `min_age`.
+#[derive(Clone)]
+pub struct Events {
+    pub count: usize,
+    pub bytes: usize,
+    columns: Vec<(&'static str, &'static str)>,
+}
+
+impl Events {
+    pub fn new(count: usize) -> Self {
+        let columns = vec![("created_at", "clock_timestamp() - interval '1 hour'")];
+        Self { count: scaled(count), bytes: PAYLOAD_BYTES, columns }
+    }
+
+    pub fn bytes(self, bytes: usize) -> Self {
+        Self { bytes, ..self }
+    }
+
+    /// Sets a column to an SQL expression, in which `n` counts the events from 0.
+    pub fn with(mut self, column: &'static str, value: &'static str) -> Self {
+        self.columns.push((column, value));
+        self
+    }
+
+    pub fn keys(self, key: &'static str) -> Self {
+        self.with("ordering_key", key)
+    }
+
+    pub fn published(self) -> Self {
+        self.with("status", "'PUBLISHED'").with("published_at", "clock_timestamp() - interval '59 minutes'")
+    }
+
+    /// Events a second.
+    pub fn rate(&self, run: &Run) -> f64 {
+        self.count as f64 / run.seconds
+    }
+}
+
+pub struct World<'a> {
+    pub servers: &'a Servers,
+    pub postgres: &'a Postgres,
+    pub database: Database,
+    /// For the library, with a `min_age` of zero.
+    pub config: Config,
+}
+
+impl<'a> World<'a> {
+    pub fn new(servers: &'a Servers) -> Self {
+        let postgres = servers.postgres().unwrap();
+        // Dropped with its group, so that autovacuum does not work on it during the next one.
+        let database = Cluster::new(postgres.url("postgres"), false).database();
+        let mut config = Config::new(&database.url, servers.amqp_url()).unwrap();
+        config.claim.min_age = Duration::ZERO;
+        outboxd::outbox::init(&config.database).unwrap();
+        let world = Self { servers, postgres, database, config };
+        world.new_queue("classic");
+        world
+    }
+
+    pub fn execute(&self, sql: &str) {
+        self.database.connect().batch_execute(sql).unwrap();
+    }
+
+    /// The result of a query for one number.
+    pub fn number(&self, sql: &str) -> f64 {
+        self.database.connect().query_one(&format!("select ({sql})::float8"), &[]).unwrap().get(0)
+    }
+
+    /// Empties the outbox and the queue.
+    pub fn empty(&self) {
+        self.execute("truncate event_outbox restart identity");
+        self.new_queue("classic");
+    }
+
+    /// Leaves only these events in the outbox, and the servers with nothing to write.
+    pub fn fill(&self, events: &Events) {
+        self.empty();
+        self.insert("event_outbox", events);
+        self.execute("checkpoint");
+    }
+
+    /// Adds events, and vacuums as autovacuum would.
+    pub fn insert(&self, table: &str, events: &Events) {
+        let (names, values): (Vec<_>, Vec<_>) = events.columns.iter().copied().unzip();
+        let (names, values, last) = (names.join(", "), values.join(", "), events.count - 1);
+        let sql = format!(
+            "insert into {table} (event_id, event_type, payload, {names})
+             select lpad((n + 1 + (select coalesce(max(id), 0) from {table}))::text, 26, '0'), $1, $2, {values}
+             from generate_series(0, {last}) as n"
+        );
+        self.database.connect().execute(&sql, &[&QUEUE, &payload(events.bytes)]).unwrap();
+        self.execute(&format!("vacuum analyze {table}"));
+    }
+
+    /// Keeps autovacuum's reads and writes out of a figure.
+    pub fn disable_autovacuum(&self) {
+        self.execute("alter table event_outbox set (autovacuum_enabled = off)");
+    }
+
+    /// Adds or removes the trigger of `init --notify`.
+    pub fn notify(&self, on: bool) {
+        self.execute("drop function if exists event_outbox_notify cascade");
+        if on {
+            outboxd::outbox::init_notify(&self.config.database).unwrap();
+        }
+    }
+
+    pub fn new_queue(&self, kind: &str) {
+        let broker = self.servers.broker();
+        broker.delete_queue(QUEUE);
+        broker.declare_queue(QUEUE, &[("x-queue-type", AmqpValue::LongString(kind.into()))]);
+    }
+
+    /// Fails unless the queue gets exactly so many messages.
+    pub fn expect_messages(&self, count: usize) {
+        let broker = self.servers.broker();
+        let arrived = || Some(broker.queue_len(QUEUE) as usize).filter(|it| *it >= count);
+        assert_eq!(wait_until("all messages are in the queue", SOON, arrived), count);
+    }
+
+    pub fn outboxd(&self, arguments: &[&str]) -> Proc {
+        Proc::spawn(
+            OUTBOXD,
+            arguments,
+            &[("DATABASE_URL", &self.database.url), ("AMQP_URL", self.servers.amqp_url())],
+        )
+    }
+
+    /// `outboxd once`, which has to publish so many events.
+    pub fn once(&self, flags: &[&str], count: usize) -> Run {
+        let run = Run::of(self.outboxd(&[&["once"], flags].concat()), 0);
+        self.expect_messages(count);
+        run
+    }
+
+    /// `outboxd run`, after it has published one event.
+    pub fn running(&self, flags: &[&str]) -> Proc {
+        self.new_queue("classic");
+        self.insert("event_outbox", &Events::new(1));
+        let relay = self.outboxd(&[&["run"], flags].concat());
+        self.expect_messages(1);
+        relay
+    }
+}
+
+/// Hex text, which hardly compresses. Events can share it, since neither server compresses across them.
+pub fn payload(bytes: usize) -> String {
+    // It repeats after 128 KiB, which is further than pglz or lz4 looks back.
+    let random = (0..2048_u32).flat_map(|n| Sha256::digest(n.to_be_bytes()));
+    let block: String = random.take(bytes).map(|byte| format!("{byte:02x}")).collect();
+    block.repeat(bytes.div_ceil(block.len()))[..bytes].into()
+}
+
+/// Writes a file under `target`.
+pub fn write_file(name: &str, text: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("bench");
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join(name), text).unwrap();
+    folder.join(name)
+}
