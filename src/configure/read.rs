@@ -186,6 +186,7 @@ impl<'a> Reader<'a> {
         {
             settings.min_age = Duration::ZERO;
         }
+        settings.is_window_given |= self.is_given("window");
         if settings.max_age.is_some_and(|max_age| max_age <= settings.min_age) {
             self.problems.extend(self.conflict("max_age", "must be more than", "min_age"));
         }

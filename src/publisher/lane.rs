@@ -38,8 +38,8 @@ struct Lane {
     feed: Receiver<Job>,
     feed_ended: bool,
     shared: Arc<LaneShared>,
-    /// The most unconfirmed messages, and the most bytes of their bodies. A single larger message goes alone.
-    window: usize,
+    duty: Duty,
+    /// The most bytes of unconfirmed bodies. A single larger message goes alone.
     window_bytes: usize,
     /// The unconfirmed messages, and the bytes of their bodies.
     ledger: Ledger<Job>,
@@ -112,7 +112,8 @@ impl Lane {
     }
 
     fn wants_more(&self) -> bool {
-        !self.feed_ended && self.held.is_none() && self.ledger.len() < self.window
+        let window = if self.duty == Duty::Trial { 1 } else { self.shared.window.load(Ordering::Relaxed) };
+        !self.feed_ended && self.held.is_none() && self.ledger.len() < window
     }
 
     /// Turns this confirm, and all that wait behind it, into verdicts for the session.

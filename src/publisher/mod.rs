@@ -7,6 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | `desk.rs` | where each job is, so that it gets exactly one outcome |
+//! | `window.rs` | how many messages may be unconfirmed |
 //! | `screen.rs` | checks before sending: the exchange exists, the headers fit a frame |
 //! | `returns.rs` | which message the broker returned, and what to do about it |
 //! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
@@ -37,6 +38,7 @@ mod term;
 #[cfg(feature = "tls")]
 mod tls;
 mod url;
+mod window;
 mod wire;
 
 pub use client::BrokerInfo;

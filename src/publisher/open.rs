@@ -18,6 +18,7 @@ use super::nacks::Nacks;
 use super::nodes::{Node, Nodes, Order, Share, no_thread};
 use super::screen::Exchanges;
 use super::url::{BrokerAddress, Host};
+use super::window::Window;
 use super::wire::opening_failed;
 use super::{BrokerInfo, Session, State, Term};
 
@@ -127,7 +128,8 @@ impl Session {
             lanes: 0,
             last_lane: 0,
             nacks: Nacks::default(),
-            shared: Arc::new(LaneShared::new(sender)),
+            window: Window::new(config),
+            shared: Arc::new(LaneShared::new(sender, config.window)),
             feed: Some(feed),
             fed,
             trial: None,

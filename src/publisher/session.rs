@@ -7,6 +7,7 @@
 
 use std::mem::discriminant;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, select_biased};
@@ -18,6 +19,7 @@ use super::desk::Desk;
 use super::lane::{LaneShared, Update, attempt};
 use super::nacks::Nacks;
 use super::screen::Exchanges;
+use super::window::Window;
 use super::{Heard, Job, News, Site, State, Term};
 use crate::settings::Settings;
 
@@ -35,6 +37,7 @@ pub struct Session {
     pub(super) exchanges: Exchanges,
     pub(super) desk: Desk,
     pub(super) nacks: Nacks,
+    pub(super) window: Window,
     pub(super) pool: rayon::ThreadPool,
     /// How many lanes are running, and the number of the last that was started.
     pub(super) lanes: usize,
@@ -125,6 +128,9 @@ impl Session {
         self.last_update = Instant::now();
         match update {
             Update::Answered(lane, verdicts, times) => {
+                let is_full = !self.fed.is_empty();
+                times.iter().for_each(|took| self.window.confirmed(*took, is_full));
+                self.shared.window.store(self.window.size, Ordering::Relaxed);
                 let room = ANSWERS_MAX.saturating_sub(self.answers.len());
                 self.answers.extend(times.into_iter().take(room));
                 let outcome = |(job, verdict)| {
@@ -136,6 +142,11 @@ impl Session {
             Update::Exited(exit) => self.on_lane_exit(*exit),
         }
         self.flow();
+    }
+
+    /// How many messages fill the windows of all lanes now.
+    pub(crate) fn windows(&self) -> usize {
+        self.window.size.saturating_mul(self.config.workers)
     }
 
     /// The time from publish to confirm of each message since the last call; at most 20,000 of them.

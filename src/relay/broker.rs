@@ -29,6 +29,10 @@ pub(super) trait Connection: Sized {
     fn forsake(&mut self, reason: &str);
     fn awaits_late(&self) -> bool;
 
+    fn windows(&self) -> usize {
+        0
+    }
+
     fn site(&self) -> Option<&Site> {
         None
     }
@@ -92,6 +96,10 @@ impl Connection for Session {
 
     fn awaits_late(&self) -> bool {
         Self::awaits_late(self)
+    }
+
+    fn windows(&self) -> usize {
+        Self::windows(self)
     }
 
     fn site(&self) -> Option<&Site> {

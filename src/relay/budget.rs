@@ -37,6 +37,8 @@ pub(super) struct Budget {
     size: usize,
     size_min: usize,
     size_max: usize,
+    /// How many events fill the windows, which grow far from the broker.
+    pub(super) windows: usize,
     /// Nothing is claimed from then on.
     until: Option<Instant>,
     /// How many events may still be claimed.
@@ -126,8 +128,8 @@ impl Budget {
                 .unwrap_or(usize::MAX)
         };
         // A flight that is shorter than its round trips would leave the broker idle.
-        let fitting = rows_within(FLIGHT_MAX.max(database), pace.flight).min(rows_within(SETTLE_MAX, settle));
-        self.size = wanted.min(fitting).clamp(self.size_min, self.size_max);
+        let flight = wanted.min(rows_within(FLIGHT_MAX.max(database), pace.flight)).max(self.windows);
+        self.size = flight.min(rows_within(SETTLE_MAX, settle)).clamp(self.size_min, self.size_max);
     }
 }
 
@@ -164,6 +166,9 @@ mod tests {
         assert_eq!(sizes(&mut budget(2000), false, 40, 100, 0), [64, 512, 512, 512], "no backlog");
         assert_eq!(sizes(&mut budget(100), true, 40, 100, 0), [64, 100, 100, 100], "a bound");
         assert_eq!(sizes(&mut budget(2000), true, 40, 100, 5000), [64, 512, 512, 512], "a slow trigger");
+        let far_broker = || Budget { windows: 1500, ..budget(2000) };
+        assert_eq!(sizes(&mut far_broker(), true, 0, 500, 0), [64, 1024, 1500, 1500], "a far broker");
+        assert_eq!(sizes(&mut far_broker(), true, 0, 500, 5000), [64, 512, 512, 512], "and a slow trigger");
         let mut far = budget(2000);
         assert_eq!(sizes(&mut far, true, 40, 100, 0), [64, 1024, 2000, 2000], "far");
         assert_eq!(sizes(&mut far, true, 40, 250, 0), [2000, 1000, 1000, 1000], "the broker slows down");

@@ -138,6 +138,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
 
     fn watch_broker(&mut self) {
         self.report.alive(self.broker.answers());
+        self.leases.budget.windows = self.broker.windows();
         let state = self.broker.state();
         self.report.broker_is(state);
         let error = match state {

@@ -36,6 +36,7 @@ settings! {
         },
         routing: Routing = Routing { routes: Vec::new(), fallback: Route::default(), payload_max: 0 },
         sources: Vec<super::Source> = Vec::new(),
+        is_window_given: bool = false,
     ]
     Servers {
         database_url, "PostgreSQL, where the outbox is",
@@ -84,7 +85,7 @@ settings! {
     Publish {
         workers: usize = "2", "publishing threads, a channel each",
             count!(usize, "1" to "32");
-        window: usize = "256", "max. unconfirmed messages per channel",
+        window: usize = "256", "max. unconfirmed per channel; grows if unset",
             count!(usize, "1" to "10000");
         window_bytes: usize = "4MiB", "max. unconfirmed bytes per channel",
             size!("1KiB" to "64MiB", like "4MiB");

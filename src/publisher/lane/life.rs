@@ -1,7 +1,7 @@
 //! How a lane starts, when it counts as stalled, and what it hands back when it exits.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -54,13 +54,16 @@ pub(crate) struct LaneShared {
     pub(crate) blocked: AtomicBool,
     /// Claims numbered below this are given up: nothing of them may be published any more.
     pub(crate) void_below: AtomicU64,
+    /// The most unconfirmed messages of a lane.
+    pub(crate) window: AtomicUsize,
     /// When any lane last heard a confirm.
     last_confirm: Mutex<Instant>,
 }
 
 impl LaneShared {
-    pub(in crate::publisher) fn new(updates: Sender<Update>) -> Self {
-        Self { updates, blocked: false.into(), void_below: 0.into(), last_confirm: Instant::now().into() }
+    pub(in crate::publisher) fn new(updates: Sender<Update>, window: usize) -> Self {
+        let last_confirm = Instant::now().into();
+        Self { updates, blocked: false.into(), void_below: 0.into(), window: window.into(), last_confirm }
     }
 
     pub(super) fn last_confirm(&self) -> MutexGuard<'_, Instant> {
@@ -76,17 +79,19 @@ impl Session {
         feed: Receiver<Job>,
         limit: Duration,
     ) -> amiquip::Result<()> {
-        let (window, timeout) = match duty {
-            Duty::Window => (self.config.window, self.config.publish_timeout),
+        let timeout = match duty {
+            Duty::Window => self.config.publish_timeout,
             // Twice the time, so that a slow message is not taken for the guilty one.
-            Duty::Trial => (1, 2 * self.config.publish_timeout),
+            Duty::Trial => 2 * self.config.publish_timeout,
         };
         self.last_lane += 1;
         let lane = self.client.on_new_channel(limit, |channel| {
             // Both listeners come before the first publish: the client logs what nobody listens for.
             let confirms = channel.listen_for_publisher_confirms()?;
             let returns = channel.listen_for_returns()?;
+            let asked = Instant::now();
             channel.enable_publisher_confirms()?;
+            self.window.answered(asked.elapsed());
             Ok(Lane {
                 number: self.last_lane,
                 confirms,
@@ -95,7 +100,7 @@ impl Session {
                 feed,
                 feed_ended: false,
                 shared: Arc::clone(&self.shared),
-                window,
+                duty,
                 window_bytes: self.config.window_bytes,
                 ledger: Ledger::default(),
                 bytes: 0,
@@ -105,7 +110,7 @@ impl Session {
                 nacking: Duration::ZERO,
             })
         })?;
-        self.pool.spawn(move || lane.run(duty));
+        self.pool.spawn(move || lane.run());
         self.lanes += 1;
         Ok(())
     }
@@ -113,7 +118,7 @@ impl Session {
 
 impl Lane {
     /// Works until it must exit. Then it hands back every job that has no outcome, even after a panic.
-    fn run(mut self, duty: Duty) {
+    fn run(mut self) {
         let worked = catch_unwind(AssertUnwindSafe(|| {
             let cause = self.work();
             // Confirms that came before the end still count.
@@ -130,12 +135,12 @@ impl Lane {
                 Ok(Err(error)) => *closed = Closed::of(&error),
                 Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
             }
-        } else if matches!((&cause, duty), (ExitCause::Finished, Duty::Window)) {
+        } else if matches!((&cause, self.duty), (ExitCause::Finished, Duty::Window)) {
             // Closed before its successor is opened, to stay within the broker's limit on channels.
             let _ = catch_unwind(AssertUnwindSafe(|| self.channel.close()));
         }
         // Sent before an open channel is dropped, because the drop waits for the broker.
-        let exit = LaneExit { duty, cause, in_flight: self.ledger.abandon(), held: self.held };
+        let exit = LaneExit { duty: self.duty, cause, in_flight: self.ledger.abandon(), held: self.held };
         let _ = self.shared.updates.send(Update::Exited(Box::new(exit)));
     }
 

@@ -1,0 +1,80 @@
+//! How many unconfirmed messages a channel may have. Far from the broker most of them are on the wire, so it takes more to
+//! keep the broker busy. Pure.
+
+use std::time::Duration;
+
+use crate::settings::Settings;
+
+/// A window does not grow beyond this. It bounds the duplicates after a closed channel.
+const GROWN_MAX: usize = 2000;
+
+/// Below this round trip the window stays as it is.
+const NEAR: Duration = Duration::from_millis(3);
+
+/// A confirm that takes more round trips than this has mostly waited in the broker. A larger window would not help.
+const ROUND_TRIPS_MAX: u32 = 8;
+
+pub(super) struct Window {
+    pub(super) size: usize,
+    size_min: usize,
+    size_max: usize,
+    /// The broker's fastest answer on this connection.
+    round_trip: Duration,
+}
+
+impl Window {
+    pub(super) fn new(config: &Settings) -> Self {
+        // A host's `Config` does not tell whether a field was set.
+        let is_bound = config.is_window_given || config.window != Settings::defaults().window;
+        let size_max = if is_bound { config.window } else { GROWN_MAX };
+        Self { size: config.window, size_min: config.window, size_max, round_trip: Duration::MAX }
+    }
+
+    /// The broker has answered a request after this time.
+    pub(super) fn answered(&mut self, took: Duration) {
+        self.round_trip = self.round_trip.min(took);
+    }
+
+    /// A message was confirmed after this time. `is_full` says that others wait for room in a window.
+    pub(super) fn confirmed(&mut self, took: Duration, is_full: bool) {
+        self.answered(took);
+        if self.round_trip < NEAR || took > self.round_trip * ROUND_TRIPS_MAX {
+            self.size = self.size.saturating_sub(1).max(self.size_min);
+        } else if is_full {
+            self.size = self.size.saturating_add(1).min(self.size_max);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The size after each run of 3,000 confirms, given as their time in milliseconds and whether the window was full.
+    fn sizes(config: &Settings, round_trip_ms: u64, runs: &[(u64, bool)]) -> Vec<usize> {
+        let mut window = Window::new(config);
+        window.answered(Duration::from_millis(round_trip_ms));
+        let run = |&(took, is_full): &(u64, bool)| {
+            (0..3000).for_each(|_| window.confirmed(Duration::from_millis(took), is_full));
+            window.size
+        };
+        runs.iter().map(run).collect()
+    }
+
+    #[test]
+    fn a_window_grows_only_while_the_round_trip_is_the_limit() {
+        let config = Settings::defaults();
+        assert_eq!(sizes(&config, 1, &[(2, true), (50, true)]), [256, 256], "near");
+        assert_eq!(sizes(&config, 20, &[(25, false), (25, true)]), [256, 2000], "far, then a backlog");
+        assert_eq!(sizes(&config, 20, &[(25, true), (500, true)]), [2000, 256], "the broker slows down");
+        assert_eq!(sizes(&config, 20, &[(1, true), (5, true)]), [256, 256], "only the first answer was slow");
+    }
+
+    #[test]
+    fn a_window_that_is_set_stays() {
+        for (window, is_window_given) in [(256, true), (10, false), (5000, false)] {
+            let config = Settings { window, is_window_given, ..Settings::defaults() };
+            assert_eq!(sizes(&config, 20, &[(25, true), (500, true)]), [window; 2]);
+        }
+    }
+}
