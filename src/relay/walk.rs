@@ -28,6 +28,12 @@ const CHEAP: Duration = Duration::from_millis(20);
 /// A slower one is repeated only after so many times its duration.
 const REST: u32 = 10;
 
+/// A claim by keys that brings fewer events is not worth its round trips. Most such keys were only cut by a claim's end.
+const FEW: usize = 64;
+
+/// After such a claim, a few keys wait for so many times its duration, or for the pass to end.
+const FEW_REST: u32 = 20;
+
 #[derive(Debug)]
 pub(super) struct Walk {
     pass: Pass,
@@ -35,6 +41,8 @@ pub(super) struct Walk {
     /// Keys whose next events may be claimed.
     resumed: VecDeque<String>,
     turn: Turn,
+    /// Fewer than [`FEW`] keys get no turn before this.
+    few_keys_at: Instant,
     newest: Newest,
 }
 
@@ -121,6 +129,7 @@ impl Walk {
             shortcut,
             resumed: VecDeque::new(),
             turn: Turn::Keys,
+            few_keys_at: clock::now(),
             newest: Newest::default(),
         }
     }
@@ -168,7 +177,9 @@ impl Cursor for Walk {
         if self.newest.is_due() && !self.is_over() && self.pass.repeat != Repeat::Never {
             return Some(Area::Newest { barred: self.resumed.iter().cloned().chain(busy).collect() });
         }
-        if !self.resumed.is_empty() && (self.turn == Turn::Keys || self.pass.position == Position::End) {
+        let is_worth_it = self.resumed.len() >= FEW || clock::now() >= self.few_keys_at;
+        let is_turn = self.turn == Turn::Keys && is_worth_it;
+        if !self.resumed.is_empty() && (is_turn || self.pass.position == Position::End) {
             self.turn = Turn::Pass;
             return Some(Area::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
         }
@@ -196,6 +207,9 @@ impl Cursor for Walk {
         }
         batch.barred.iter().for_each(|key| self.pass.bar(key.clone()));
         if !matches!(area, Area::Walk { .. }) {
+            if batch.events.len() < FEW {
+                self.few_keys_at = clock::after(took * FEW_REST);
+            }
             return self.resumed.extend(batch.unasked.iter().cloned());
         }
         let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();
