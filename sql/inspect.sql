@@ -90,6 +90,7 @@ where relation.oid in (select relid from {tree})
 -- $table text: its quoted name
 -- $written text[]: the columns that a relay writes
 -- $filters bool: whether the role's policies, taken together, may refuse a row
+-- $deletes bool: whether a settle deletes, so that triggers and rules on DELETE count too
 with recursive relation as (
     select to_regclass($table)::oid as oid, false as is_child
     union
@@ -106,6 +107,7 @@ where not tgisinternal
     -- The bits mean: for each row (1), insert (4), delete (8), update (16). A row changes partition by a delete and an insert.
     and (
         tgtype & 16 <> 0
+        or $deletes and tgtype & 8 <> 0
         or tgtype & 1 <> 0 and tgtype & 12 <> 0 and exists (
             select from relation as any_level where regexp_split_to_array(pg_get_partkeydef(any_level.oid), '[ (),]') && $written
         )
@@ -114,6 +116,7 @@ where not tgisinternal
     and (not is_child or (tgtype & 1 <> 0 and tgparentid = 0))
     and (
         cardinality(tgattr::int2[]) = 0
+        or ($deletes and tgtype & 8 <> 0)
         or exists (
             select
             from pg_attribute
@@ -125,7 +128,7 @@ select 'rule', quote_ident(rulename)
 from pg_rewrite
 where ev_class = to_regclass($table)
     and ev_enabled in ('O', 'A')
-    and ev_type = '2'
+    and (ev_type = '2' or ($deletes and ev_type = '4'))
 union all
 select 'policy', quote_ident(polname)
 from pg_policy

@@ -16,6 +16,16 @@ where id = any($ids)
     and not {twin}
 returning coalesce(status = 'PUBLISHED', false)
 
+-- name: deleted
+-- Deletes confirmed events. With a retention of 0s it takes the place of `published`.
+-- Index: primary key. Locks: the rows, held by the claim already; it waits for a transaction that adds a reference to one.
+-- $ids int8[]
+delete from {table} as outbox
+where id = any($ids)
+    and status in ('WAITING', 'FAILED')
+    and not {twin}
+returning true
+
 -- name: failed
 -- Marks refused events as failed, each due again after a moment between half its back-off and all of it.
 -- Returns whether each row is so now, as `published`; one whose back-off something has kept would be sent again at
@@ -111,25 +121,32 @@ returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_par
 select getdatabaseencoding() in ('UTF8', 'SQL_ASCII')
 
 -- name: probe
--- Whether the table takes an update at all: asked before a process sends its first events. Fails without a grant, with a
--- rule that replaces updates, or in a publication without a replica identity.
--- Changes no row. Locks: the table as any update does, until the rollback.
-savepoint probe;
-update {table}
-set status = status, published_at = published_at, last_retried_at = last_retried_at, last_error = last_error
-where false
-returning id
+-- Tries `published` or `deleted` on a locked row, with the constraints that would wait for the commit, and rolls back.
+-- Returns the row as `kept` if a trigger or a policy has silently left it unfinished.
+-- Index: primary key. Locks: none that stay. Each try costs a multixact, so it is not for every claim.
+savepoint part;
+set local statement_timeout = '1s';
+{statement};
+set constraints all immediate;
+select id as kept from {table} where id = any({ids}) and status in ('WAITING', 'FAILED');
+rollback to savepoint part;
+release savepoint part
 
 -- name: sample
--- Locks a few unfinished rows from both ends of the backlog, to try an update on them that is then rolled back.
+-- Locks a few unfinished rows for `probe`: from both ends of the backlog, and from the claim. The latter differ each time,
+-- so that the same refused rows cannot keep the others waiting.
 -- Index: the one of unfinished rows. Locks: as `claim::walk`, until the rollback.
 -- $ids int8[]: the rows of the claim
-select id::bigint
-from (
+with oldest as (
+    select id from {table} where status in ('WAITING', 'FAILED') order by id limit 8 for no key update skip locked
+), newest as (
     select id from {table} where status in ('WAITING', 'FAILED') order by id desc limit 8 for no key update skip locked
-) as newest
-union all
-select unnest($ids[:24])
+), claimed as (
+    select id from unnest($ids) as id order by random() limit 24
+)
+select id::bigint
+from (table oldest union all table newest union all table claimed) as sample
+where id is not null
 
 -- name: lock
 -- Locks a claim's rows again, after the table refused one of them and the claim was rolled back. Leaves out rows that were

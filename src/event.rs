@@ -112,7 +112,7 @@ pub enum Outcome {
 pub struct Tally {
     /// Claimed, whatever became of them.
     pub claimed: u64,
-    /// Confirmed and settled PUBLISHED.
+    /// Confirmed and settled: PUBLISHED, or deleted by a `retention` of zero.
     pub published: u64,
     /// Refused or nacked, and due again later.
     pub failed: u64,

@@ -52,7 +52,8 @@ pub struct Config {
     pub listen: bool,
     /// Where it listens, if `database.url` leads through a transaction pooler.
     pub listen_url: Option<Secret>,
-    /// The age at which `run` purges finished events. `None` keeps them.
+    /// The age at which `run` purges finished events. `None` keeps them. With zero, every relay and stage 1 delete a
+    /// confirmed event instead of marking it.
     pub retention: Option<Duration>,
     /// For the binary; the library ignores it.
     pub metrics: Metrics,

@@ -73,7 +73,7 @@ fn the_limits_are_those_of_the_table() {
         ("interval", "9ms", "10ms", "24h", "86400001ms"),
         ("min_age", "-1s", "0s", "30d", "2592000001ms"),
         ("max_age", "999ms", "1s", "3650d", "3651d"),
-        ("retention", "999ms", "1s", "3650d", "3651d"),
+        ("retention", "-1s", "0s", "3650d", "3651d"),
         ("database_password_lifetime", "999ms", "1s", "30d", "31d"),
         ("amqp_password_lifetime", "999ms", "1s", "30d", "31d"),
         ("grace", "999ms", "1s", "10m", "600001ms"),
@@ -291,8 +291,8 @@ fn commands_by_hand_need_no_broker() {
     let operator = given(&[url.clone(), (Origin::Flag, "--retention", "7d")]).unwrap();
     assert_eq!(operator.retention, Some(Duration::from_secs(7 * 24 * 60 * 60)));
     assert_eq!((operator.claim.min_age, operator.claim.max_failures), (Duration::from_secs(30), 3));
-    let refused = given(&[url, (Origin::Flag, "--retention", "0s")]).unwrap_err();
-    assert!(refused.starts_with("--retention \"0s\": expected none, or a duration from 1s"), "{refused}");
+    let refused = given(&[url, (Origin::Flag, "--retention", "3651d")]).unwrap_err();
+    assert!(refused.starts_with("--retention \"3651d\": expected none, or a duration from 0s"), "{refused}");
     assert!(given(&[]).unwrap_err().contains("database_url"));
 }
 

@@ -50,7 +50,12 @@ pub(super) fn look(
         }
     }
     findings.extend(or_failure("indexes", flaws(inspector)));
-    findings.extend(or_failure("settle", settle(inspector)));
+    // The probe would only repeat these.
+    let known = |it: &Finding| it.is_error() && ["writable", "grants", "replica_identity"].contains(&it.item);
+    let probed = if findings.iter().any(known) { Ok(()) } else { inspector.probe() };
+    let onlookers = or_failure("settle", settle(inspector, settings.deletes_confirmed()));
+    findings.extend(probed.as_ref().err().map(|it| Finding::of("settle", it)));
+    findings.extend(onlookers.into_iter().filter(|it| probed.is_ok() || it.state != State::Ok));
     if !may_look {
         return None;
     }
@@ -198,7 +203,7 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
     Ok(findings)
 }
 
-fn settle(inspector: &mut Inspector) -> Result<Vec<Finding>> {
+fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
     let found = inspector.onlookers()?;
     if found.is_empty() {
         return Ok(vec![Finding::ok("settle", "no trigger, rule or policy sees what the relay writes")]);
@@ -211,7 +216,8 @@ fn settle(inspector: &mut Inspector) -> Result<Vec<Finding>> {
             Onlooker::Rule(name) => (format!("rule {name} changes"), "drop it"),
             Onlooker::Policy(name) => (format!("policy {name} decides about"), "give the role bypassrls"),
         };
-        let text = format!("{what} each settle; if it refuses one, that event is sent again");
+        let kept = if deletes { "kept, or " } else { "" };
+        let text = format!("{what} each settle; if it refuses one, that event is {kept}sent again");
         Finding::warning("settle", text, format!("nothing, where it refuses none; else fix it, or {fix}"))
     });
     Ok(warnings.collect())

@@ -209,7 +209,8 @@ impl Ready {
         let shape = session
             .call("looking at the table", move |client| table::trial::complete(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
-        let statements = Arc::new(Statements::new(database, on_dead, shape.fit()));
+        let deletes = claim.is_some_and(Settings::deletes_confirmed);
+        let statements = Arc::new(Statements::new(database, on_dead, shape.fit()).deleting(deletes));
         Ok(Self { session, statements, opened: Instant::now(), has_met_peers: false, _member: Weak::new() })
     }
 }

@@ -57,9 +57,7 @@ impl Owed {
     pub(super) fn trial(&self) -> Trial {
         match self.refused() {
             _ if self.has_published => Trial::None,
-            (count, Some(why)) if count >= FIRST_ROWS as u64 / 2 => Trial::Sample(
-                why.clone().after(&format!("{count} events are confirmed and cannot be marked")),
-            ),
+            (count, _) if count >= FIRST_ROWS as u64 / 2 => Trial::Strict,
             _ => Trial::Probe,
         }
     }

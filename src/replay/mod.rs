@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use crate::config::{Config, TableName};
 use crate::error::Result;
-use crate::outbox::{Filter, checkpoint};
+use crate::outbox::{Filter, checkpoint, published};
 use crate::settings::Settings;
 
 pub use rows::Rows;
@@ -122,7 +122,8 @@ impl Replay {
     /// `go_on` may end it. The same replay goes on from there after any interruption, so at most one window arrives twice.
     ///
     /// # Errors
-    /// A server cannot be reached or refuses, or the queue does not exist. Only a missing queue loses its checkpoints.
+    /// A server cannot be reached or refuses, the queue does not exist, or `retention` is zero.
+    /// Only a missing queue loses its checkpoints.
     pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
         self.run_with(&config.clone().into(), go_on)
     }
@@ -132,6 +133,7 @@ impl Replay {
     /// # Errors
     /// As [`Replay::run`].
     pub fn run_with(&self, config: &Settings, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
+        published::require_history(config)?;
         run::run(self, config, &mut go_on)
     }
 }

@@ -108,7 +108,7 @@ settings! {
         backoff_max: Duration = "10m", "maximum retry delay",
             duration!("1ms" to "24h", like "10m");
         retention: Option<Duration> = "none", "age at which finished events are purged",
-            duration!(none or "1s" to "3650d", like "30d");
+            duration!(none or "0s" to "3650d", like "30d");
     }
     Log {
         log_format: LogFormat = "text", "log format",

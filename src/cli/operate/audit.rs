@@ -27,7 +27,7 @@ const ROUTING_KEY: &str = "audit_routing_key";
 const METRICS_FILE: &str = "audit_metrics_file";
 
 pub(super) fn command() -> Command {
-    let command = filter::command("audit", &[])
+    let command = filter::command("audit", &["retention"])
         .about("List the published events that a consumer's inbox does not have")
         .arg(valued("consumer", "consumer", "NAME").required(true).help("its name in event_inbox"))
         .arg(inbox_url::flag())

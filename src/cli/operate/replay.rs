@@ -20,13 +20,14 @@ use crate::cli::{print, settings};
 use crate::config::{Problems, TableName};
 use crate::configure::Input;
 use crate::error::{Error, Kind};
-use crate::outbox::Outbox;
+use crate::outbox::{Outbox, published};
 use crate::replay::{self, Replay, Replayed, Stopped};
 use crate::settings::Settings;
 
 pub(super) fn command() -> Command {
-    let sending = ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead"];
-    let command = filter::command("replay", &sending)
+    let own =
+        ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead", "retention"];
+    let command = filter::command("replay", &own)
         .about("Send published events again, to one queue alone")
         .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
         .arg(filter::rate().help("rate limit, in events per second"))
@@ -67,6 +68,7 @@ pub(super) fn replay(asked: &ArgMatches, environment: &Environment) -> Result<Ex
 
 fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
     filter::refuse_times(&replay.filter)?;
+    published::require_history(config)?;
     // With `--id` or `--key`, the input is usually that of a `while read` loop around the command.
     if !["ids", "filter_id", "filter_key"].iter().any(|it| asked.contains_id(it)) {
         guards::refuse_input();

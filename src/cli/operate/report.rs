@@ -19,7 +19,8 @@ pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
 }
 
 pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
-    format!("there is no event {} in {}", print::one_line(name), outbox.table())
+    let hint = if outbox.config.deletes_confirmed() { "; retention 0s keeps no published event" } else { "" };
+    format!("there is no event {} in {}{hint}", print::one_line(name), outbox.table())
 }
 
 /// One JSON object with the fields of both.

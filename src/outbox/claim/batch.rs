@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use crate::error::Error;
 use crate::row::{Identity, Row};
 
 use super::order::Chain;
@@ -20,13 +19,13 @@ pub(crate) struct Wanted {
 }
 
 /// How a claim makes sure that its events can be marked, before they are sent.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trial {
     None,
-    /// An update of no row.
+    /// See `settle/probe.rs`.
     Probe,
-    /// Also an update of some rows, which is rolled back. If the table takes none, this is the error.
-    Sample(Error),
+    /// The same, but a row that takes long counts as refused: the table has refused many confirms already.
+    Strict,
 }
 
 impl Wanted {

@@ -15,6 +15,7 @@ use crate::error::Result;
 use crate::row::Identity;
 
 use super::Outbox;
+use super::settle::probe::{PROBING, probe};
 use super::sql::{self, Run, values};
 use ask::Asker;
 use batch::{Batch, Trial, Wanted};
@@ -46,10 +47,10 @@ impl Outbox {
             self.open_spares();
         }
         let mut claim = Claim::new(ready, &batch.events);
-        match wanted.trial {
-            Trial::Sample(error) if !claim.takes_any_confirm()? => return Err(error),
-            Trial::Sample(_) | Trial::Probe => claim.probe()?,
-            Trial::None => {}
+        if wanted.trial != Trial::None {
+            let ids = Vec::from_iter(batch.events.iter().map(|it| it.id));
+            let (session, statements) = (&mut claim.ready.session, Arc::clone(&claim.ready.statements));
+            session.call(PROBING, move |client| probe(client, &statements, &ids, wanted.trial))?;
         }
         Ok((Some(claim), batch))
     }

@@ -7,7 +7,7 @@ use postgres::error::{DbError, SqlState};
 
 use crate::error::{Error, Kind, Server};
 
-use super::words::{REPLICA_IDENTITY_CHECK, is_inside, words};
+use super::words::{PARTITION_ROUTING, REPLICA_IDENTITY_CHECK, is_inside, words};
 use crate::outbox::sql::quoted;
 use crate::shell;
 
@@ -165,6 +165,11 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
 /// Whether a constraint, or an exception that a trigger raised, stopped the statement.
 pub(crate) fn is_vetoed(error: &postgres::Error) -> bool {
     error.code().is_some_and(|it| it.code().starts_with("23") || *it == SqlState::RAISE_EXCEPTION)
+}
+
+/// Whether a partitioned table has no partition for a row.
+pub(crate) fn lacks_partition(error: &postgres::Error) -> bool {
+    error.as_db_error().and_then(DbError::routine) == Some(PARTITION_ROUTING)
 }
 
 /// Whether a published table refuses every update because of its replica identity.

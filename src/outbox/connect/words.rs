@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use postgres::error::DbError;
 
 /// Server routines whose messages never quote a row. Their names, unlike messages, are not translated.
-const HARMLESS: [&str; 8] = [
+const HARMLESS: [&str; 9] = [
     // A RAISE or an ASSERT: the application's own words, whatever code it gives them.
     "exec_stmt_raise",
     "exec_stmt_assert",
@@ -22,7 +22,11 @@ const HARMLESS: [&str; 8] = [
     // A standby.
     "PreventCommandIfReadOnly",
     REPLICA_IDENTITY_CHECK,
+    PARTITION_ROUTING,
 ];
+
+/// The server's function that finds no partition for a row. The row's key is only in the error's detail.
+pub(super) const PARTITION_ROUTING: &str = "ExecFindPartition";
 
 /// The server's function that refuses to change a published table whose replica identity does not fit.
 pub(super) const REPLICA_IDENTITY_CHECK: &str = "CheckCmdReplicaIdentity";

@@ -1,4 +1,4 @@
-//! The questions that `check` asks the database, and one that relays ask too. Writes nothing, decides nothing.
+//! The questions that `check` asks the database, and one that relays ask too. Commits no change, decides nothing.
 //!
 //! Unlike the outbox itself it does not need the table to be there, or complete.
 

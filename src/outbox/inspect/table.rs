@@ -7,7 +7,8 @@ use crate::error::Result;
 use crate::finding::Finding;
 
 use super::Inspector;
-use crate::outbox::row_security;
+use crate::outbox::connect::failure::failure;
+use crate::outbox::settle::probe::{PROBING, probe};
 use crate::outbox::sql::{
     self, Run, Statements, claim_values, filled, integer, quoted, quoted_table, suffixed, values,
 };
@@ -15,6 +16,7 @@ use crate::outbox::table::Queried;
 use crate::outbox::table::advice::{self, Depth};
 use crate::outbox::table::sequence::{self, Sequence};
 use crate::outbox::table::{shape, trial};
+use crate::outbox::{Trial, row_security};
 
 /// The columns that a relay writes.
 const WRITTEN: &[&str] =
@@ -136,7 +138,7 @@ impl Inspector {
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
-        let table = self.database.table.clone();
+        let (table, deletes) = (self.database.table.clone(), self.config.deletes_confirmed());
         self.ask("looking at the table's triggers", move |client| {
             let filters = !row_security::passes(client, &table, &["select", "update", "check"])?;
             let onlooker = |row: &Row| {
@@ -147,14 +149,18 @@ impl Inspector {
                     _ => Onlooker::Trigger(name),
                 })
             };
-            client
-                .rows(
-                    sql::inspect::ONLOOKERS,
-                    values![table = quoted_table(&table), written = WRITTEN, filters],
-                )?
-                .iter()
-                .map(onlooker)
-                .collect()
+            let values = values![table = quoted_table(&table), written = WRITTEN, filters, deletes];
+            client.rows(sql::inspect::ONLOOKERS, values)?.iter().map(onlooker).collect()
+        })
+    }
+
+    /// Tries to finish an event and rolls back, as a relay does before its first send.
+    pub(crate) fn probe(&mut self) -> Result<()> {
+        let statements = self.statements();
+        self.on_session(PROBING, move |client, _| {
+            client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(|it| failure(PROBING, &it))?;
+            probe(client, &statements, &[], Trial::Probe)?;
+            client.batch_execute("rollback").map_err(|it| failure(PROBING, &it))
         })
     }
 
@@ -187,7 +193,7 @@ impl Inspector {
 
     pub(super) fn statements(&self) -> Statements {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Statements::new(&database, self.config.on_dead, self.fit)
+        Statements::new(&database, self.config.on_dead, self.fit).deleting(self.config.deletes_confirmed())
     }
 }
 

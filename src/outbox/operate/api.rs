@@ -112,7 +112,8 @@ impl Outbox {
     ///
     /// # Errors
     /// A database cannot be reached, refuses, or lacks its table. `Kind::Configuration` if the inbox has no row of the
-    /// consumer, or if no types are given and none can be found. `Kind::Denied` if row security hides all rows.
+    /// consumer, if no types are given and none can be found, or if this is the outbox of a relay whose `retention` is zero.
+    /// `Kind::Denied` if row security hides all rows.
     pub fn audit(
         &mut self,
         audit: &Audit,

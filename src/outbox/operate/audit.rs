@@ -160,6 +160,7 @@ pub(super) fn audit(
     audit: &Audit,
     mut go_on: impl FnMut(&[Missing], &Audited) -> bool,
 ) -> Result<Audited> {
+    super::published::require_history(&outbox.config)?;
     let range = id_range(outbox)?;
     let table = outbox.table().clone();
     let hidden = outbox.with_session(|ready| {

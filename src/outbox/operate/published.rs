@@ -7,13 +7,14 @@ use super::filter::{Filter, Reference, Status, When};
 use super::list::listed;
 use super::query::{BadValue, Query, read_rows};
 use super::walk::{Cursor, Selection};
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
 use crate::event::Event;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::reader;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, values};
 use crate::row::Row;
+use crate::settings::Settings;
 
 const FETCHING: &str = "fetching events to replay";
 
@@ -73,6 +74,14 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Re
         }
     }
     Ok(runs)
+}
+
+/// Fails if the outbox keeps no PUBLISHED events. Finding none would look like success then.
+pub(crate) fn require_history(config: &Settings) -> Result<()> {
+    let what = "cannot know which events were published: with retention 0s, each is deleted at its confirm";
+    let remedy = "set a longer retention; for events that are still there, add --retention none";
+    let error = Error::new(Kind::Configuration, what).with_remedy(remedy);
+    if config.deletes_confirmed() { Err(error) } else { Ok(()) }
 }
 
 /// Those of these rows that are still PUBLISHED, in id order.

@@ -81,13 +81,9 @@ impl Settle<'_> {
         &mut self,
         settlements: &[(i64, Settlement)],
         mut tally: Tally,
-        mut refused: Vec<Unsettled>,
+        refused: Vec<Unsettled>,
     ) -> Result<Settled> {
-        if tally.gone > 0 {
-            let silent = self.silently_refused(settlements, &refused)?;
-            tally.gone = tally.gone.saturating_sub(silent.len() as u64);
-            refused.extend(silent);
-        }
+        let refused = self.unwritten(settlements, &mut tally, refused)?;
         tally.unwritten = refused.len() as u64;
         let confirmed = refused.iter().filter(|it| it.alone && it.settlement.receipt().is_some());
         let reasons: Vec<_> =
@@ -98,8 +94,35 @@ impl Settle<'_> {
         Ok(Settled { tally, refused, confirmed: Vec::new() })
     }
 
+    /// All rows that stay unwritten: those `refused` with an error, and those refused silently.
+    ///
+    /// A confirmed event that cannot be deleted is marked instead, so that it is not sent again. The purge deletes it later.
+    pub(super) fn unwritten(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+        tally: &mut Tally,
+        mut refused: Vec<Unsettled>,
+    ) -> Result<Vec<Unsettled>> {
+        if tally.gone > 0 {
+            let silent = self.silently_refused(settlements, &refused)?;
+            tally.gone = tally.gone.saturating_sub(silent.len() as u64);
+            refused.extend(silent);
+        }
+        let is_undeleted = |it: &Unsettled| self.statements.deletes && it.settlement.receipt().is_some();
+        let (undeleted, mut refused): (Vec<_>, Vec<_>) = refused.into_iter().partition(is_undeleted);
+        if !undeleted.is_empty() {
+            let rows = Vec::from_iter(undeleted.into_iter().map(|it| (it.row, it.settlement)));
+            let statements = &self.statements.clone().deleting(false);
+            let mut marking = Settle { client: self.client, statements, began: self.began };
+            let (mut marked, unmarked) = marking.write_in_halves(&rows, Before::Untried)?;
+            refused.extend(marking.unwritten(&rows, &mut marked, unmarked)?);
+            *tally += marked;
+        }
+        Ok(refused)
+    }
+
     /// The rows that are not as they were written, although there was no error.
-    pub(super) fn silently_refused(
+    fn silently_refused(
         &mut self,
         settlements: &[(i64, Settlement)],
         refused: &[Unsettled],
@@ -118,12 +141,15 @@ impl Settle<'_> {
             reasons.push(reason);
         }
         let kept = self.ids(sql::settle::KEPT, values![ids, fail_counts, reasons])?;
+        Ok(unsettled(settlements.iter().filter(|(row, _)| kept.contains(row)), &self.undone(), true))
+    }
+
+    /// The error for a row that is refused silently.
+    pub(super) fn undone(&self) -> Error {
         let twin = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
-        let error = Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
-            .with_remedy(format!(
-                "a trigger, rule or policy of the table does so{twin}: fix that, or the row"
-            ));
-        Ok(unsettled(settlements.iter().filter(|(row, _)| kept.contains(row)), &error, true))
+        let remedy = format!("a trigger, rule or policy of the table does so{twin}: fix that, or the row");
+        Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
+            .with_remedy(remedy)
     }
 
     pub(super) fn ids(&mut self, sql: &str, parameters: Values<'_>) -> Result<HashSet<i64>> {

@@ -1,16 +1,15 @@
 //! Whose fault is a refused update? Tells trouble with the whole table from a bad row, and finds that row by writing in
 //! halves.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use postgres::error::SqlState;
 
 use crate::error::{Error, Kind, Result};
 use crate::event::Tally;
-use crate::outbox::Claim;
-use crate::outbox::connect::failure::{failure, lacks_replica_identity};
-use crate::outbox::sql::{self, filled, values};
+use crate::outbox::connect::failure::{failure, lacks_partition, lacks_replica_identity};
+use crate::outbox::connect::words::is_inside;
+use crate::outbox::sql::{self, filled};
 use crate::policy::Settlement;
 
 use super::apart::{Unsettled, failed, unsettled};
@@ -74,10 +73,7 @@ impl Settle<'_> {
                 match self.attempt(limit, |settle| settle.write(part))? {
                     Ok(written) => tally += written,
                     Err(error) if is_of_the_database(&error) => return Err(failed(error)),
-                    Err(error) => {
-                        let remedy = remedy(&error);
-                        suspects.push((part, last_error.insert(failed(error).with_remedy(remedy)).clone()));
-                    }
+                    Err(error) => suspects.push((part, last_error.insert(refusal(&error)).clone())),
                 }
                 hangs |= began.elapsed() >= limit;
             }
@@ -96,11 +92,11 @@ impl Settle<'_> {
     }
 
     /// What fails here is no row's fault. It also locks the table, so no wait for that lock is blamed on a row later.
-    fn update_no_row(&mut self) -> Result<()> {
+    pub(super) fn update_no_row(&mut self) -> Result<()> {
         // Together these two write every column that any settle writes.
-        for sql in [sql::settle::PUBLISHED, sql::settle::FAILED] {
+        for sql in [self.confirming(), sql::settle::FAILED] {
             let updated = self.attempt(NOTHING_MAX, |it| it.update(sql, Arrays::default().parameters()))?;
-            updated.map(drop).or_else(|error| table_trouble(WHAT, &error))?;
+            updated.map(drop).or_else(|error| table_trouble(&error))?;
         }
         Ok(())
     }
@@ -114,76 +110,49 @@ impl Settle<'_> {
         self.execute(&filled(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())]))?;
         match write(self) {
             Ok(written) => self.execute("release savepoint part").map(|()| Ok(written)),
-            Err(error) => match self.execute("rollback to savepoint part; release savepoint part") {
-                Ok(()) => Ok(Err(error)),
-                // What the server said as it ended the session tells more.
-                Err(lost) => Err(Some(failed(error)).filter(Error::is_transient).unwrap_or(lost)),
-            },
+            Err(error) => self.undo_part(error).map(Err),
+        }
+    }
+
+    /// Rolls back the part that failed with `error`, and hands that back. Fails if the session is lost.
+    pub(super) fn undo_part(&mut self, error: postgres::Error) -> Result<postgres::Error> {
+        match self.execute("rollback to savepoint part; release savepoint part") {
+            Ok(()) => Ok(error),
+            // What the server said as it ended the session tells more.
+            Err(lost) => Err(Some(failed(error)).filter(Error::is_transient).unwrap_or(lost)),
         }
     }
 }
 
-impl Claim {
-    /// Whether the table lets any of a sample of rows become PUBLISHED. Nothing of the trial stays.
-    pub(crate) fn takes_any_confirm(&mut self) -> Result<bool> {
-        let (statements, rows) =
-            (Arc::clone(&self.ready.statements), Vec::from_iter(self.rows.iter().map(|it| it.0)));
-        self.ready.session.call(WHAT, move |client| {
-            let mut settle = Settle { client, statements: &statements, began: Instant::now() };
-            settle.execute(&format!("savepoint sample; {}", sql::settle::APART))?;
-            let mut takes_one = false;
-            for id in settle.ids(sql::settle::SAMPLE, values![ids = &rows])? {
-                if !takes_one && settle.has_time() {
-                    let mark =
-                        |it: &mut Settle<'_>| it.update(sql::settle::PUBLISHED, values![ids = vec![id]]);
-                    takes_one = matches!(settle.attempt(HANGING_MAX, mark)?, Ok(1));
-                }
-            }
-            settle.execute("rollback to savepoint sample; release savepoint sample").map(|()| takes_one)
-        })
-    }
-
-    /// Makes sure that the table takes updates at all. If not, whatever is sent would be sent again by the next run.
-    pub(crate) fn probe(&mut self) -> Result<()> {
-        let what = "making sure that events can be marked";
-        let probe = self.ready.statements.of(sql::settle::PROBE);
-        self.ready.session.call(what, move |client| {
-            let undo = "rollback to savepoint probe; release savepoint probe";
-            client.batch_execute(&format!("{probe}; {undo}")).or_else(|error| {
-                table_trouble(what, &error)?;
-                client.batch_execute(undo).map_err(|error| failure(what, &error))
-            })
-        })
-    }
-}
-
 /// Judges the error of an update of no row. What a statement trigger raises passes here, and is reported for the rows.
-fn table_trouble(what: &str, error: &postgres::Error) -> Result<()> {
-    let ours = failure(what, error);
-    // An error with a context arose in a function, not in our statement.
-    let own = error.as_db_error().filter(|it| it.where_().is_none()).map(|it| it.code());
-    if own == Some(&SqlState::FEATURE_NOT_SUPPORTED) && !ours.is_transient() {
-        let remedy = "a rule of the table replaces the update: make it a trigger";
-        return Err(ours.of_kind(Kind::Configuration).with_remedy(remedy));
-    }
-    if own.is_some() || ours.is_transient() || matches!(ours.kind(), Kind::Denied(_)) {
-        Err(ours)
-    } else {
-        Ok(())
-    }
+fn table_trouble(error: &postgres::Error) -> Result<()> {
+    let ours = if is_unsupported(error) { refusal(error) } else { failure(WHAT, error) };
+    let is_own = error.as_db_error().is_some_and(|it| !is_inside(it));
+    if is_own || ours.is_transient() || matches!(ours.kind(), Kind::Denied(_)) { Err(ours) } else { Ok(()) }
 }
 
-/// What to do about a row whose update failed so.
-fn remedy(error: &postgres::Error) -> &'static str {
-    if error.code() == Some(&SqlState::DATA_CORRUPTED) {
+/// Whether the server cannot run our statement on such a table.
+pub(super) fn is_unsupported(error: &postgres::Error) -> bool {
+    error.as_db_error().is_some_and(|it| !is_inside(it) && *it.code() == SqlState::FEATURE_NOT_SUPPORTED)
+}
+
+/// The error for a row whose update failed so, with what to do.
+pub(super) fn refusal(error: &postgres::Error) -> Error {
+    let ours = failure(WHAT, error);
+    let kind = if is_unsupported(error) { Kind::Configuration } else { ours.kind() };
+    ours.of_kind(kind).with_remedy(if is_unsupported(error) {
+        "if a rule replaces the statement, make it a trigger; if Citus distributes the table, use a local one"
+    } else if lacks_partition(error) {
+        "create the missing partition, or a default partition"
+    } else if error.code() == Some(&SqlState::DATA_CORRUPTED) {
         "a damaged value keeps the row from being marked or skipped: write that value anew, or delete the row"
     } else {
         "a trigger or constraint of the table refuses it: fix that, or the row"
-    }
+    })
 }
 
 /// A full disk or memory hits whichever row comes next. Too many connections can only be a trigger's, to another server.
-fn is_of_the_database(error: &postgres::Error) -> bool {
+pub(super) fn is_of_the_database(error: &postgres::Error) -> bool {
     error.as_db_error().is_some_and(|it| {
         let lacks_room = it.code().code().starts_with("53") && *it.code() != SqlState::TOO_MANY_CONNECTIONS;
         lacks_room || (it.where_().is_none() && lacks_replica_identity(it))

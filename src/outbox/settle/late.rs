@@ -29,7 +29,7 @@ pub(crate) struct LateConfirm {
 /// What became of such confirms.
 #[derive(Debug, Default)]
 pub struct Late {
-    /// The rows that are PUBLISHED now.
+    /// The rows that are PUBLISHED now, or deleted by a `retention` of zero.
     pub written: Vec<i64>,
     /// The rows that the table refused.
     pub refused: Vec<Unsettled>,
@@ -61,10 +61,8 @@ impl Settle<'_> {
         let ours = ask(self, sql::settle::LATE_LOCK)?;
         let rows = confirmed.iter().filter(|it| ours.contains(&it.row));
         let rows: Vec<_> = rows.map(|it| (it.row, Settlement::Published(it.receipt.clone()))).collect();
-        let (tally, mut refused) = self.write_in_halves(&rows, Before::Untried)?;
-        if tally.gone > 0 {
-            refused.extend(self.silently_refused(&rows, &refused)?);
-        }
+        let (mut tally, refused) = self.write_in_halves(&rows, Before::Untried)?;
+        let refused = self.unwritten(&rows, &mut tally, refused)?;
         let open = ask(self, sql::settle::LATE_OPEN)?;
         self.commit()?;
         let written = rows.iter().map(|(row, _)| *row).filter(|row| !open.contains(row)).collect();

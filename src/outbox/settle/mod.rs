@@ -4,6 +4,7 @@ pub(super) mod apart;
 mod halves;
 pub(super) mod late;
 mod others;
+pub(super) mod probe;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -59,18 +60,23 @@ impl Settle<'_> {
         self.commit().map(|()| settled)
     }
 
-    /// One UPDATE for each kind of settlement. Rows that did not become what they should count as gone.
+    /// One statement for each kind of settlement. Rows that did not become what they should count as gone.
     fn write(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
-        // Only a receipt makes a row PUBLISHED, and only the broker's ack makes a receipt.
+        // Only a receipt makes a row PUBLISHED or deletes it, and only the broker's ack makes a receipt.
         let ids: Vec<i64> =
             settlements.iter().filter(|(_, it)| it.receipt().is_some()).map(|it| it.0).collect();
         if !ids.is_empty() {
-            tally.published = self.update(sql::settle::PUBLISHED, values![ids = &ids])?;
+            tally.published = self.update(self.confirming(), values![ids = &ids])?;
             tally.gone = (ids.len() as u64).saturating_sub(tally.published);
         }
         tally += self.write_others(settlements)?;
         Ok(tally)
+    }
+
+    /// The statement that finishes confirmed events.
+    fn confirming(&self) -> &'static str {
+        if self.statements.deletes { sql::settle::DELETED } else { sql::settle::PUBLISHED }
     }
 
     /// Counts the rows that are as the statement wanted them.

@@ -9,7 +9,7 @@
 //! ```
 //! A section that begins with `-- part: due` is what `{due}` stands for in any file.
 //!
-//! The one place where identifiers become SQL. Values are always parameters, except those that SET LOCAL cannot take as one.
+//! The one place where identifiers become SQL. Values are always parameters, except for SET LOCAL and the probe's row id.
 
 mod named;
 
@@ -19,7 +19,7 @@ use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
 use crate::settings::Settings;
 
-pub(crate) use named::{Run, Values, columns, from_row, values};
+pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
 
@@ -61,6 +61,8 @@ impl Default for Fit {
 #[derive(Debug, Clone)]
 pub(super) struct Statements {
     pub(super) fit: Fit,
+    /// Whether a settle deletes confirmed events.
+    pub(super) deletes: bool,
     values: Vec<(&'static str, String)>,
 }
 
@@ -76,7 +78,11 @@ impl Statements {
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];
-        Self { fit, values }
+        Self { fit, deletes: false, values }
+    }
+
+    pub(super) fn deleting(self, deletes: bool) -> Self {
+        Self { deletes, ..self }
     }
 
     /// The statement for this table.

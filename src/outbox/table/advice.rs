@@ -67,7 +67,9 @@ pub(crate) fn flaws(
     let shape = Shape::read(client, begin, table)?;
     within_limits(client, begin, WHAT, |client| {
         let (mut flaws, mut indexes) = (Vec::new(), index::partial());
-        flaws.extend(row_security::hidden_from(client, table, &["select", "update"])?);
+        let mut commands = vec!["select", "update"];
+        commands.extend(config.deletes_confirmed().then_some("delete"));
+        flaws.extend(row_security::hidden_from(client, table, &commands)?);
         if config.database.time_zone.is_none() {
             flaws.extend(zoneless(client, &shape)?);
         }

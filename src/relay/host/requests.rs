@@ -40,6 +40,8 @@ struct Open {
 /// The requests that were made and are not answered.
 pub(crate) struct Requests {
     inbox: Receiver<Request>,
+    /// The answer for an event that has no row.
+    absent: Answer,
     /// By event id.
     open: HashMap<String, Open>,
     /// The events to be looked for, in the order in which they were asked for: the first of a key comes first.
@@ -53,9 +55,10 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn new(inbox: Receiver<Request>) -> Self {
+    pub(crate) fn new(inbox: Receiver<Request>, absent: Answer) -> Self {
         Self {
             inbox,
+            absent,
             open: HashMap::new(),
             waiting: BTreeMap::new(),
             asked: 0,
@@ -157,7 +160,7 @@ impl Cursor for Requests {
                     self.behind.push(event_id.clone());
                     continue;
                 }
-                Left::NotFound => Answer::NotFound,
+                Left::NotFound => self.absent.clone(),
                 Left::Finished(status) if status == "PUBLISHED" => Answer::AlreadyPublished,
                 Left::Finished(status) => Answer::Finished(status.clone()),
                 Left::Later => Answer::NotDue,

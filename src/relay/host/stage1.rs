@@ -46,6 +46,7 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 /// | `Refused` | is tried again after its back-off, or is dead | tells the operator: a queue or a route is missing |
 /// | `Finished` | is over; never sent, or dead | nothing, or tells the operator |
 /// | `NotFound` | is not there | looks for a bug: it asked before the commit, or at another table |
+/// | `PublishedOrNotFound` | is not there, and `retention` is zero | nothing, if it asked after the commit |
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
@@ -71,6 +72,9 @@ pub enum Answer {
     NotFound,
     /// It was not sent, or not in time; why. The relay sends it.
     Left(String),
+    /// Takes the place of `NotFound` where `retention` is zero. A published event leaves no row then, so it cannot be told
+    /// from one that was never committed.
+    PublishedOrNotFound,
 }
 
 /// A handle on stage 1. Cheap to clone, for any number of threads.
@@ -109,11 +113,12 @@ impl Stage1 {
     pub fn start_with(mut config: Settings) -> Result<Self> {
         config.min_age = Duration::ZERO;
         let (requests, inbox) = bounded(REQUESTS_MAX);
+        let absent = if config.deletes_confirmed() { Answer::PublishedOrNotFound } else { Answer::NotFound };
         let stop = Stop::new();
         let stopped = stop.clone();
         let thread = Thread::start(
             "outboxd-stage1",
-            move || serve(config, Requests::new(inbox), &stopped),
+            move || serve(config, Requests::new(inbox, absent), &stopped),
             |reason| log::error!("stage 1 ended by a panic, and leaves all events to the relay: {reason}"),
         )?;
         Ok(Self { shared: Arc::new(Shared { requests: Some(requests), stop, thread }) })

@@ -201,7 +201,7 @@ fn triggers_and_rules_that_see_what_the_relay_writes_are_warnings() {
             "trigger late runs at each settle",
         ),
         (
-            "create rule kept as on update to event_outbox where old.id < 0 do instead nothing",
+            "create rule kept as on update to event_outbox where old.id < 0 do also nothing",
             "rule kept changes each settle",
         ),
     ] {

@@ -9,10 +9,12 @@ const EVENTS: i64 = 1500;
 const FIRST_ROWS: usize = 64;
 
 /// The server's own error for a full disk or memory. A real one needs a mount, which a test may not make.
+/// There is room for one row, the probe's.
 fn fill(world: &mut World, code: &str) {
     let sql = format!(
-        "create function fill() returns trigger language plpgsql as
-             $$ begin raise 'no room' using errcode = '{code}'; end $$;
+        "create sequence room;
+         create function fill() returns trigger language plpgsql as
+             $$ begin if nextval('room') = 1 then return new; end if; raise 'no room' using errcode = '{code}'; end $$;
          create trigger fill before update on event_outbox for each row execute function fill()"
     );
     world.client.batch_execute(&sql).unwrap();
@@ -28,6 +30,8 @@ fn a_run_sends_little_while_nothing_can_be_marked_and_blames_the_database() {
         let output = world.once(&[], 69);
         assert!(output.stderr.contains(code) && !output.stderr.contains("trigger"), "{output:?}");
         assert_eq!(world.arrivals(&queue).len(), FIRST_ROWS);
+        world.once(&[], 69);
+        assert_eq!(world.broker.queue_len(&queue), 0);
     }
 }
 
@@ -71,8 +75,8 @@ fn a_reason_is_cut_to_what_last_error_takes() {
 }
 
 #[test]
-fn a_run_stops_early_where_no_row_can_be_marked_and_goes_on_where_only_the_first_cannot() {
-    for (refused, code, sent) in [(300, 78, FIRST_ROWS), (150, 75, 300)] {
+fn a_run_sends_nothing_where_no_row_can_be_marked_and_goes_on_where_only_the_first_cannot() {
+    for (refused, code, sent) in [(300, 78, 0), (150, 75, 300)] {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many(&queue, 300);

@@ -1,6 +1,7 @@
 //! How the database is reached, and what its faults do. In all of it nothing is lost, nothing is PUBLISHED that has not
 //! arrived, no attempt is counted, and the relay goes on by itself.
 
+mod deleting;
 mod distance;
 mod drains;
 mod environment;
@@ -10,6 +11,7 @@ mod hosts;
 mod migrations;
 mod phases;
 mod pooler;
+mod probe;
 mod refusing;
 mod refusing_bounds;
 mod restarts;

@@ -290,9 +290,9 @@ fn an_outcome_that_is_refused_is_not_decided_at_every_beat_and_holds_its_key() {
     for _ in 0..5 {
         goes_on(&mut world, &queue, &relay);
     }
-    // With the others of its claim, and alone.
+    // In the probe once or twice, with the others of its claim, and alone.
     let tries: i64 = world.client.query_one("select last_value from tries", &[]).unwrap().get(0);
-    assert_eq!(tries, 2, "{relay}");
+    assert!((3..=4).contains(&tries), "{tries}: {relay}");
     assert_eq!(world.row(follower).status, "WAITING", "{relay}");
     assert_eq!(world.arrivals(&queue).len(), 5, "{relay}");
 }

@@ -84,10 +84,10 @@ fn a_run_does_not_call_unwritten_what_it_has_written_after_all() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
-    // With its claim, alone, and the note of that.
+    // Twice in the probe, with its claim, alone, and the note of that.
     let refusal = refusals(bad)[0].replace(
         "begin raise exception 'not this one';",
-        "begin if nextval('tries') <= 3 then raise exception 'not this one'; end if; return new;",
+        "begin if nextval('tries') <= 5 then raise exception 'not this one'; end if; return new;",
     );
     world.client.batch_execute(&format!("create sequence tries; {refusal}")).unwrap();
     let output = world.once(&[], 0);

@@ -15,7 +15,8 @@ fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
                 "create sequence calls;
                  create function refuse() returns trigger language plpgsql as $$
                      begin
-                         if nextval('calls') = 1 then raise exception 'not now' using errcode = '{code}'; end if;
+                         -- The first call is the probe's.
+                         if nextval('calls') = 2 then raise exception 'not now' using errcode = '{code}'; end if;
                          return new;
                      end $$;
                  create trigger refuse before update on event_outbox for each row execute function refuse()"

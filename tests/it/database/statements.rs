@@ -46,6 +46,7 @@ const SAMPLES: Texts = &[
     ("schema", "app"),
     ("second", "2"),
     ("sequence", "event_outbox_id_seq"),
+    ("settle.ids", "array[1]"),
     ("share", "1"),
     ("source.available_at", "available_at"),
     ("source.concurrently", ""),

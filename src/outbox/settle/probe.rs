@@ -1,0 +1,69 @@
+//! Makes sure that the table takes a confirm, before events are sent: otherwise each new process would send them again.
+//! It runs the settle's own statement on real rows, and rolls back.
+
+use std::time::Instant;
+
+use postgres::error::SqlState;
+use postgres::{Client, SimpleQueryMessage};
+
+use crate::error::{Error, Result};
+use crate::outbox::Trial;
+use crate::outbox::connect::failure::{lacks_partition, met_moved_row};
+use crate::outbox::sql::{self, Statements, filled, numbered, values};
+
+use super::halves::{is_of_the_database, is_unsupported, refusal};
+use super::{Settle, apart::failed};
+
+pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
+
+/// Fewer refused rows say nothing about the table. They are sent, as they would be among rows that it takes.
+const REFUSED_MIN: usize = 3;
+
+/// Fails if the table refuses every row of a sample. Runs in a claim's transaction, which holds the rows `ids`.
+pub(in crate::outbox) fn probe(client: &mut Client, sql: &Statements, ids: &[i64], how: Trial) -> Result<()> {
+    let verb = if sql.deletes { "deleted (retention is 0s)" } else { "marked as published" };
+    let probed = Settle { client, statements: sql, began: Instant::now() }.probe(ids, how == Trial::Strict);
+    probed.map_err(|error| error.after(&format!("nothing is sent until events can be {verb}")))
+}
+
+impl Settle<'_> {
+    fn probe(&mut self, claimed: &[i64], is_strict: bool) -> Result<()> {
+        if let Some(first) = claimed.first() {
+            let Some(_) = self.refusal_of(*first, is_strict)? else { return Ok(()) };
+        }
+        self.execute("savepoint sample")?;
+        self.update_no_row()?;
+        let mut refusals = Vec::new();
+        let sample = self.ids(sql::settle::SAMPLE, values![ids = claimed]);
+        // A row that has just moved to another partition shows that the table takes updates.
+        for id in sample.or_else(|error| met_moved_row(&error).then(Default::default).ok_or(error))? {
+            match self.refusal_of(id, is_strict)? {
+                Some(refusal) => refusals.push(refusal),
+                None => refusals.clear(),
+            }
+            if refusals.is_empty() || !self.has_time() {
+                break;
+            }
+        }
+        self.execute("rollback to savepoint sample; release savepoint sample")?;
+        let are_many = refusals.len() >= REFUSED_MIN;
+        refusals.into_iter().find(|(_, is_of_table)| are_many || *is_of_table).map_or(Ok(()), |it| Err(it.0))
+    }
+
+    /// Why the table refuses this row, if it does, and whether that reason is enough to blame the table.
+    fn refusal_of(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
+        // Statements that share a round trip cannot have parameters.
+        let ids = format!("'{{{id}}}'::int8[]");
+        let statement = numbered(self.confirming()).0.replace("$1", &ids);
+        let probe = filled(sql::settle::PROBE, &[("statement", &statement), ("ids", &ids)]);
+        let is_kept = |it: &_| matches!(it, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());
+        let error = match self.client.simple_query(&self.statements.of(&probe)) {
+            Ok(answers) => return Ok(answers.iter().any(is_kept).then(|| (self.undone(), false))),
+            Err(error) if is_of_the_database(&error) => return Err(failed(error)),
+            Err(error) => self.undo_part(error)?,
+        };
+        // A settle has more time than the probe, so a slow row may still be taken.
+        let is_refused = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
+        Ok(is_refused.then(|| (refusal(&error), lacks_partition(&error) || is_unsupported(&error))))
+    }
+}

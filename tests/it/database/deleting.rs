@@ -1,0 +1,155 @@
+//! `retention = "0s"`: the settle deletes confirmed events.
+
+use std::time::Duration;
+
+use outboxd::config::Config;
+use outboxd::relay::{Answer, Relay, Stage1, Stop};
+
+use super::probe::assert_refused;
+use super::refusing::refusals;
+use super::{RUN, amqp_url};
+use crate::harness::{Postgres, PostgresOptions, unique, wait_until};
+use crate::world::{DEADLINE, World, init};
+
+/// An outbox with this retention and so many events, and their queue.
+fn deleting(events: i64) -> (World, String) {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.configure("retention = \"0s\"");
+    world.insert_many(&queue, events);
+    (world, queue)
+}
+
+fn statuses(world: &mut World) -> Vec<String> {
+    let rows = world.client.query("select status from event_outbox order by id", &[]).unwrap();
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+#[test]
+fn a_settle_deletes_only_confirmed_events_and_the_purge_only_finished_ones() {
+    let (mut world, queue) = deleting(100);
+    world.insert(&unique("nowhere"), "{}");
+    world.insert(&"x".repeat(300), "{}");
+    world.insert_with(&queue, "{}", "created_at, expired_at", "'2020-01-01', '2020-01-02'");
+    world.insert_with(&queue, "{}", "available_at", "now() + interval '1 day'");
+    let output = world.once(&[], 75);
+    assert!(output.stdout.starts_with("claimed 103: published 100, "), "{output:?}");
+    assert_eq!(statuses(&mut world), ["FAILED", "DEAD", "EXPIRED", "WAITING"]);
+    world.start(&RUN).wait_for_line("retention: purged", DEADLINE);
+    assert_eq!(statuses(&mut world), ["FAILED", "DEAD", "WAITING"]);
+    assert_eq!(world.arrivals(&queue).len(), 100);
+}
+
+#[test]
+fn an_event_that_cannot_be_deleted_is_marked_and_not_sent_again() {
+    let [at_once, at_commit, _] = refusals(1).map(|it| it.replace(" update on", " delete on"));
+    let silently = at_once.replace("raise exception 'not this one'", "return null");
+    let referenced = "create table notes (id bigint references event_outbox); insert into notes values (1)";
+    for refusal in [&at_once, &at_commit, &silently, referenced] {
+        let (mut world, queue) = deleting(20);
+        world.client.batch_execute(refusal).unwrap();
+        let check = world.outboxd(&["check", "--retention", "0s"]);
+        assert_eq!((check.code, check.stdout.contains("trigger refuse")), (Some(0), refusal != referenced));
+        assert_eq!(world.once(&[], 0).stdout, "claimed 20: published 20\n", "{refusal}");
+        assert_eq!(statuses(&mut world), ["PUBLISHED"], "{refusal}");
+        assert_eq!(world.arrivals(&queue).len(), 20);
+    }
+}
+
+#[test]
+fn nothing_is_sent_by_a_role_that_may_not_delete() {
+    let policies =
+        "grant delete on event_outbox to public; alter table event_outbox enable row level security;
+        create policy reads on event_outbox for select using (true);
+        create policy writes on event_outbox for update using (true)";
+    let (mut world, queue) = deleting(1);
+    let role = unique("relay").replace('-', "_");
+    let sql =
+        format!("create role {role} login password 'w'; grant select, update on event_outbox to {role}");
+    world.client.batch_execute(&sql).unwrap();
+    let mut url = url::Url::parse(&world.database.url).unwrap();
+    url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
+    world.database.url = url.into();
+    assert_refused(&mut world, &queue, 77, &["delete", "grant"]);
+
+    world.insert_many(&queue, 5);
+    world.client.batch_execute(policies).unwrap();
+    for output in ["once", "check"].map(|it| world.outboxd(&[it, "--retention", "0s"])) {
+        assert!(output.code >= Some(77) && format!("{output:?}").contains("create policy"), "{output:?}");
+    }
+    assert_eq!(world.broker.queue_len(&queue), 0);
+}
+
+fn config(world: &World) -> Config {
+    Config { retention: Some(Duration::ZERO), ..Config::new(&world.database.url, &world.amqp_url).unwrap() }
+}
+
+#[test]
+fn a_confirm_that_is_written_late_deletes_its_event() {
+    let (mut world, queue) = deleting(2);
+    world.client.batch_execute(&refusals(2)[0].replace(" update on", " update or delete on")).unwrap();
+    // A tick does not purge.
+    let (mut relay, stop) = (Relay::new(config(&world)), Stop::new());
+    assert_eq!(relay.tick(&stop).tally.published, 1);
+    assert_eq!(statuses(&mut world), ["WAITING"]);
+    world.client.batch_execute("drop function refuse cascade").unwrap();
+    wait_until("the confirm is written", DEADLINE, || (relay.tick(&stop).tally.published == 1).then_some(()));
+    assert_eq!((statuses(&mut world).len(), world.arrivals(&queue).len()), (0, 2));
+}
+
+#[test]
+fn stage_1_deletes_and_does_not_call_a_deleted_event_uncommitted() {
+    let (mut world, queue) = deleting(1);
+    let (stage1, ids) = (Stage1::start(config(&world)).unwrap(), [world.row(1).event_id]);
+    assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::Published]);
+    wait_until("it is deleted", DEADLINE, || statuses(&mut world).is_empty().then_some(()));
+    assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::PublishedOrNotFound]);
+    assert_eq!(world.arrivals(&queue), ids);
+}
+
+#[test]
+fn commands_say_that_published_events_are_not_kept() {
+    let (world, queue) = deleting(1);
+    world.once(&[], 0);
+    for (command, code) in [
+        (&["audit", "--consumer", "billing", "--type", "*", "--json"][..], 78),
+        (&["replay", "--to", &queue], 78),
+        (&["replay", "--to", &queue, "--id", "1"], 78),
+        (&["show", "1"], 66),
+        (&["retry", "--id", "1"], 66),
+    ] {
+        let output = world.outboxd(&[command, &["--config", world.config_path()]].concat());
+        assert!(output.code == Some(code) && output.stderr.contains("retention 0s"), "{output:?}");
+    }
+    let output = world.outboxd(&[
+        "replay",
+        "--to",
+        &world.queue(),
+        "--retention",
+        "none",
+        "--config",
+        world.config_path(),
+    ]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+#[test]
+fn an_event_costs_at_most_200_bytes_of_write_ahead_log() {
+    const EVENTS: i64 = 3000;
+    // The log is the whole server's.
+    let config = vec!["autovacuum = off".to_owned()];
+    let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    let write = "insert into event_outbox (event_id, event_type, payload, created_at)
+        select n, $1, repeat('x', 500), '2020-01-01' from generate_series(1, $2::bigint) as n";
+    let queue = world.queue();
+    world.client.execute(write, &[&queue, &EVENTS]).unwrap();
+    let position = |world: &mut World| -> i64 {
+        world.client.query_one("select (pg_current_wal_insert_lsn() - '0/0')::bigint", &[]).unwrap().get(0)
+    };
+    let before = position(&mut world);
+    world.once(&["--retention", "0s"], 0);
+    let bytes = (position(&mut world) - before) / EVENTS;
+    assert!(bytes <= 200, "{bytes}");
+    assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
+}

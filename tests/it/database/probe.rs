@@ -1,0 +1,98 @@
+//! Nothing is sent from a table that could not record it.
+
+use super::RUN;
+use super::refusing::{published, refusals};
+use crate::world::{DEADLINE, World};
+
+const NO_PARTITION: &str = "alter table event_outbox rename to unpublished;
+    alter table unpublished alter id drop identity;
+    create table event_outbox (like unpublished including defaults) partition by list (status);
+    alter table event_outbox attach partition unpublished for values in ('WAITING', 'FAILED', 'DEAD', 'EXPIRED', 'SKIPPED')";
+
+/// `once` and `check` exit with `code` and say `words`, and no event is sent or changed.
+pub(super) fn assert_refused(world: &mut World, queue: &str, code: i32, words: &[&str]) {
+    let waiting = world.count("WAITING");
+    for command in ["once", "check"] {
+        let output = world.outboxd(&[command, "--config", world.config_path()]);
+        let said = format!("{}{}", output.stdout, output.stderr);
+        assert_eq!((world.broker.queue_len(queue), world.count("WAITING")), (0, waiting), "{said}");
+        assert!(
+            output.code == Some(code) && words.iter().all(|it| said.contains(it)),
+            "{words:?}: {output:?}"
+        );
+    }
+}
+
+fn for_every_row(refusal: &str) -> String {
+    refusal.replace("(old.id = 0)", "(true)")
+}
+
+#[test]
+fn nothing_is_sent_until_a_missing_partition_is_created() {
+    for events in [1, 100] {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, events);
+        world.client.batch_execute(NO_PARTITION).unwrap();
+        assert_refused(&mut world, &queue, 78, &["no partition of relation", "create the missing partition"]);
+        let mut relay = world.start(&RUN);
+        relay.wait_for_line("nothing is sent until events can be marked", DEADLINE);
+        world.client.batch_execute("create table rest partition of event_outbox default").unwrap();
+        published(&mut world, &relay, events);
+        assert_eq!(world.arrivals(&queue).len() as i64, events);
+    }
+}
+
+#[test]
+fn nothing_is_sent_if_a_trigger_or_a_deferred_constraint_refuses_every_row() {
+    let [at_once, at_commit, _] = refusals(0).map(|it| for_every_row(&it));
+    let foreign_key = "create table known (status text primary key); insert into known values ('WAITING');
+        alter table event_outbox add foreign key (status) references known initially deferred";
+    for (refusal, words) in [
+        (at_once.as_str(), "not this one"),
+        (&at_commit, "not this one"),
+        (&at_once.replace("raise exception 'not this one'", "return null"), "silently undone"),
+        (&at_once.replace("raise exception 'not this one'", "return old"), "silently undone"),
+        (foreign_key, "event_outbox_status_fkey"),
+    ] {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 3);
+        world.client.batch_execute(refusal).unwrap();
+        assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "fix that"]);
+    }
+}
+
+#[test]
+fn refused_rows_at_both_ends_do_not_stop_the_row_between_them() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 21);
+    world.client.batch_execute(&refusals(11)[0].replace("old.id =", "old.id <>")).unwrap();
+    assert_eq!(world.once(&[], 75).stdout, "claimed 21: published 1, not written 20\n");
+}
+
+#[test]
+fn the_probe_tries_one_row_and_leaves_nothing_behind() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 10);
+    let notes = "insert into seen default values; return new";
+    let trigger = for_every_row(&refusals(0)[0]).replace("raise exception 'not this one'", notes);
+    world.client.batch_execute(&format!("create table seen (call bigserial); {trigger}")).unwrap();
+    assert_eq!(world.outboxd(&["check"]).code, Some(0));
+    assert_eq!(world.once(&[], 0).stdout, "claimed 10: published 10\n");
+    let seen = world.client.query_one("select count(*), max(call) from seen", &[]).unwrap();
+    assert_eq!((seen.get::<_, i64>(0), seen.get::<_, i64>(1)), (10, 12));
+}
+
+/// The server refuses the statement with the SQLSTATE that Citus has for a distributed table.
+#[test]
+fn nothing_is_sent_if_the_server_does_not_support_the_statement() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 1);
+    let rule = "create rule kept as on update to event_outbox where old.id < 0 do instead nothing";
+    world.client.batch_execute(rule).unwrap();
+    assert_refused(&mut world, &queue, 78, &["0A000", "make it a trigger"]);
+}
