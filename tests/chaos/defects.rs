@@ -61,6 +61,14 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "let _ = self.watch(stop);",
         r#"if crate::defect("claim-blocks-settle") { continue; }"#,
     ),
+    (
+        "outbox/settle/mod.rs",
+        "tally += self.write_others(",
+        r#"if crate::defect("deletes-unconfirmed") {
+            let unconfirmed = settlements.iter().filter(|it| matches!(it.1, Settlement::Unconfirmed { .. }));
+            self.update(self.confirming(), values![ids = Vec::from_iter(unconfirmed.map(|it| it.0))])?;
+        }"#,
+    ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (
         "relay/leases.rs",

@@ -4,6 +4,7 @@
 //! ```sh
 //! make chaos SECONDS_MAX=180 SEED=7    # faults for 180 seconds, drawn by this seed
 //! make chaos KINDS=BrokerRoad,Relay    # only faults whose kinds begin so, to look into one
+//! make chaos TABLE=partitioned         # another kind of outbox: partitioned, or deleting
 //! make chaos-cluster                   # a broker of three nodes, and its faults
 //! make chaos-mutants                   # known defects in the relay, each of which has to be caught
 //! ```
@@ -48,6 +49,7 @@ use std::time::{Duration, Instant, SystemTime};
 use std::{env, fs};
 
 use run::{Plan, Verdict};
+use setting::Table;
 
 /// How long faults go on in a plain `cargo test`, in seconds.
 const SECONDS: u64 = 60;
@@ -71,11 +73,13 @@ fn main() -> ExitCode {
 
 fn chaos(target: &str, mut plan: Plan) -> ExitCode {
     let (seed, seconds) = (plan.seed, plan.faults.as_secs());
-    println!("chaos: seed {seed}, faults for {seconds} s");
+    plan.table = table();
+    let table = plan.table.name();
+    println!("chaos: seed {seed}, {table} table, faults for {seconds} s");
     // Whatever fails, the last words say how to see it again.
     let kinds = env::var("KINDS").unwrap_or_default();
     let only = if kinds.is_empty() { String::new() } else { format!(" KINDS={kinds}") };
-    let again = Again(format!("make {target} SECONDS_MAX={seconds} SEED={seed}{only}"));
+    let again = Again(format!("make {target} SECONDS_MAX={seconds} SEED={seed} TABLE={table}{only}"));
     let began = Instant::now();
     plan.kinds.retain(|kind| kinds.split(',').any(|start| kind.name().starts_with(start)));
     assert!(!plan.kinds.is_empty(), "no kind of fault begins with any of KINDS={kinds}");
@@ -92,6 +96,14 @@ fn chaos(target: &str, mut plan: Plan) -> ExitCode {
     println!("{}", too_little.unwrap_or_default());
     println!("The ledger and the relays' logs are in {}", folder.display());
     ExitCode::FAILURE
+}
+
+fn table() -> Table {
+    let name = env::var("TABLE").unwrap_or_default();
+    let mut tables = [Table::Plain, Table::Partitioned, Table::Deleting].into_iter();
+    tables
+        .find(|it| name.is_empty() || it.name() == name)
+        .expect("TABLE must be plain, partitioned or deleting")
 }
 
 fn number(variable: &str) -> Option<u64> {

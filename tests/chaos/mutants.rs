@@ -10,10 +10,14 @@ use std::time::{Duration, Instant};
 use crate::faults::Kind::{self, BrokerRoad, DatabaseCloses, RelayFreeze};
 use crate::faults::Trouble::{Refuse, Reset, Slow, Stall, Swallow, SwallowAnswers};
 use crate::run::{self, Plan};
+use crate::setting::Table;
 use crate::writers::PLAIN_APPEND;
 
 /// How long faults go on for each, at most.
 const SECONDS: u64 = 30;
+
+/// The defect that needs `retention = "0s"`.
+const DELETES_UNCONFIRMED: &str = "deletes-unconfirmed";
 
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
@@ -28,7 +32,7 @@ struct Mutant {
 }
 
 /// The last one is the relay as it is, under the faults of all the others: it must not be caught.
-const MUTANTS: [Mutant; 11] = [
+const MUTANTS: [Mutant; 12] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -52,6 +56,14 @@ const MUTANTS: [Mutant; 11] = [
         kinds: &[BrokerRoad(Reset), BrokerRoad(Swallow), BrokerRoad(Refuse)],
         poison_percent: 6,
         long_percent: 20,
+    },
+    Mutant {
+        name: DELETES_UNCONFIRMED,
+        what: "an event is deleted although its confirm never came",
+        breaks: &["I1"],
+        kinds: &[BrokerRoad(Reset), BrokerRoad(Swallow)],
+        poison_percent: 6,
+        long_percent: 50,
     },
     Mutant {
         name: "outage-counted",
@@ -148,6 +160,7 @@ pub fn all(seed: u64) -> ExitCode {
             kinds: mutant.kinds.to_vec(),
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,
+            table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },
             hands: 3,
             pause_ms: (200, 800),
             // What is lost or stuck by a defect is not waited for.

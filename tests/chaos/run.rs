@@ -14,7 +14,7 @@ use crate::dice::Dice;
 use crate::faults::{Injector, Kind, clean_up, migrate, restore};
 use crate::fleet::Fleet;
 use crate::ledger::{Entry, Fault, Ledger, Millis, now};
-use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS};
+use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
 
@@ -37,6 +37,7 @@ pub struct Plan {
     /// How long faults go on.
     pub faults: Duration,
     pub kinds: Vec<Kind>,
+    pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
     /// How many faults there are at a time.
@@ -59,6 +60,7 @@ impl Plan {
             seed,
             faults,
             kinds: Kind::all(),
+            table: Table::Plain,
             nodes: 1,
             hands: 2,
             pause_ms: (200, 1500),
@@ -111,14 +113,14 @@ pub fn run(plan: &Plan) -> Verdict {
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).expect("a folder for the ledger");
     let ledger = Ledger::create(&folder.join("ledger"));
-    let world = World::start(folder.clone(), plan.nodes);
+    let world = World::start(folder.clone(), plan.nodes, plan.table);
     let found = OnceLock::new();
     let healed = work(plan, &world, &ledger, &found);
     for (number, node) in lock(&world.nodes).all.iter().enumerate() {
         fs::copy(node.log_path(), folder.join(format!("broker-{number}"))).expect("a broker's log");
     }
     let history = history(&world).expect("the history");
-    let facts = Facts::new(ledger.read(), history, logs(&folder), healed);
+    let facts = Facts { table: plan.table, ..Facts::new(ledger.read(), history, logs(&folder), healed) };
     let violations = found.into_inner().unwrap_or_else(|| facts.judge());
     let report = Report::of(&facts, &violations);
     Verdict { violations, report, folder }

@@ -127,11 +127,30 @@ pub const BROKER_USER: &str = "chaos";
 /// What is in each payload and in each header, and must be in no log.
 pub const MARK: &str = "MARK-of-a-payload";
 
+/// The kind of outbox.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Table {
+    #[default]
+    Plain,
+    /// The layout of `docs/scaling.md`.
+    Partitioned,
+    /// The plain table with `retention = "0s"`.
+    Deleting,
+}
+
+impl Table {
+    pub fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+}
+
 /// The configuration file of all relays.
-pub fn config() -> String {
+pub fn config(table: Table) -> String {
+    let retention = if table == Table::Deleting { "0s" } else { "none" };
     format!(
         r#"min_age = "0s"
 payload_max = "{PAYLOAD_MAX}B"
+retention = "{retention}"
 max_failures = 6
 backoff_base = "200ms"
 backoff_max = "3s"

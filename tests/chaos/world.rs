@@ -15,7 +15,7 @@ use postgres::{Client, NoTls};
 use crate::harness::{Database, Nodes, Postgres, PostgresOptions, Proc, Proxy, Rabbit};
 use crate::inbox::Inbox;
 use crate::setting::{self, BRITTLE, BROKER_PASSWORD, BROKER_USER, DATABASE_PASSWORD, DIRECT, FULL, KEPT};
-use crate::setting::{RELAYS, VOLATILE};
+use crate::setting::{RELAYS, Table, VOLATILE};
 
 /// The binary under test.
 pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
@@ -47,7 +47,7 @@ pub struct Road {
 
 impl World {
     /// Starts the servers, and makes the table, the exchanges and the queues.
-    pub fn start(folder: PathBuf, nodes: usize) -> World {
+    pub fn start(folder: PathBuf, nodes: usize, table: Table) -> World {
         // What is committed must survive a kill of the server. It need not survive the machine.
         // The checker takes the order of commits from their timestamps.
         let config = vec!["synchronous_commit = on".into(), "track_commit_timestamp = on".into()];
@@ -66,11 +66,11 @@ impl World {
             ok = rabbit_auth_backend_internal:set_permissions(User, <<"/">>, All, All, All, User)."#
         ));
         let database = postgres.database();
-        prepare(&database);
+        prepare(&database, table);
         topology(&rabbit.url())
             .unwrap_or_else(|error| panic!("cannot declare exchanges and queues: {error}"));
         let to = |port| (0..RELAYS).map(|_| Road { proxy: Proxy::to(port), taken: Mutex::new(()) }).collect();
-        fs::write(folder.join("outboxd.toml"), setting::config()).expect("a configuration file");
+        fs::write(folder.join("outboxd.toml"), setting::config(table)).expect("a configuration file");
         World {
             broker_roads: to(rabbit.port()),
             database_roads: to(postgres.port()),
@@ -169,10 +169,16 @@ pub fn init(database: &Database, flags: &[&str]) {
     assert_eq!(made.code, Some(0), "{made:?}");
 }
 
-fn prepare(database: &Database) {
-    init(database, &["--notify"]);
+fn prepare(database: &Database, table: Table) {
     let mut client = database.connect();
-    client.batch_execute(include_str!("history.sql")).expect("the history of changes");
+    if table == Table::Partitioned {
+        let mut blocks = include_str!("../../docs/scaling.md").split("```");
+        let layout = blocks.find_map(|it| it.strip_prefix("sql\n")).expect("a layout in the manual");
+        client.batch_execute(layout).expect("the manual's layout");
+    }
+    init(database, &["--notify"]);
+    let history = include_str!("history.sql").replace("{table}", &table.name());
+    client.batch_execute(&history).expect("the history of changes");
     let keys = "insert into chaos_key (key) select $1 || n from generate_series(0, $2::bigint - 1) as n";
     for (prefix, count) in [
         ("key-", setting::KEYS),

@@ -1,9 +1,9 @@
-//! I14: `outboxd audit` names exactly the events that are PUBLISHED and were not handled.
+//! I14: `outboxd audit` names exactly the events that are PUBLISHED and were not handled. If none is kept, it refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ledger::{Audit, Millis};
-use crate::setting::KEPT;
+use crate::setting::{KEPT, Table};
 
 use super::delivery::told;
 use super::{Event, Facts, Violations};
@@ -20,6 +20,12 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
 }
 
 fn compare(audit: &Audit, facts: &Facts, wrong: &mut impl FnMut(String)) {
+    if facts.table == Table::Deleting {
+        if audit.code != Some(78) {
+            wrong(format!("it cannot know what was published, and exited with {:?}", audit.code));
+        }
+        return;
+    }
     let events = || facts.events.values().filter(|it| it.attempt.event_type.starts_with(&audit.consumer));
     let is_purged = |event: &Event| event.changes.iter().any(|change| change.operation == "DELETE");
     let (handled, mut unhandled): (Vec<&Event>, Vec<&Event>) =
@@ -89,6 +95,18 @@ mod tests {
             Audit { consumer: "t".into(), inbox_began: 1100, missing, not_known, handled, code: Some(code) };
         let events = events.map(|event| (event.attempt.event_id.clone(), event)).into();
         verdict(judge, &Facts { events, audits: vec![audit], ..Facts::default() })
+    }
+
+    #[test]
+    fn an_all_clear_is_wrong_where_published_events_are_deleted() {
+        for (code, expected) in [(Some(78), ""), (Some(0), "I14")] {
+            let (consumer, inbox_began, missing, not_known, handled) = Default::default();
+            let audits = vec![Audit { consumer, inbox_began, missing, not_known, handled, code }];
+            assert_eq!(
+                verdict(judge, &Facts { table: Table::Deleting, audits, ..Facts::default() }),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -37,6 +37,7 @@ pub mod waits;
 use std::collections::{BTreeMap, HashMap};
 
 use crate::ledger::{Attempt, Audit, Entry, Failover, Fault, Life, Millis, Outcome, Receipt, Sample};
+use crate::setting::Table;
 
 /// A change of a row, as the table's history tells of it.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -58,6 +59,7 @@ pub struct Change {
 /// All that there is to judge by.
 #[derive(Debug, Default)]
 pub struct Facts {
+    pub table: Table,
     pub events: BTreeMap<String, Event>,
     /// What came that nobody had attempted.
     pub strangers: Vec<Receipt>,

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::ledger::{End, Failover, Outcome};
-use crate::setting::{BY_RUST, BY_SOURCE, BY_SQL, RELAYS};
+use crate::setting::{BY_RUST, BY_SOURCE, BY_SQL, RELAYS, Table};
 
 use super::copies::{bound, copies};
 use super::delivery::is_kept;
 use super::order::compared;
 use super::processes::memory;
-use super::{Facts, Violations, recovery, waits};
+use super::{Change, Facts, Violations, recovery, waits};
 
 /// How many kinds of faults a run has to meet, of so many that could be drawn; one that met fewer proves too little.
 pub fn kinds_least(kinds: usize) -> usize {
@@ -40,6 +40,8 @@ pub struct Report {
     /// Events that the audits named as missing.
     pub unhandled: usize,
     pub published: usize,
+    /// Those of them that their settle deleted, if it is meant to.
+    pub deleted: Option<usize>,
     /// PUBLISHED and never received: to nobody, where its route allows that, or into a queue that was deleted.
     pub nobodys: usize,
     pub ends: BTreeMap<&'static str, usize>,
@@ -58,7 +60,12 @@ impl Report {
     pub fn of(facts: &Facts, violations: &Violations) -> Report {
         let count = |invariant: &str| violations.0.get(invariant).map_or(0, |(count, _)| *count);
         let received = || facts.events.values().filter(|event| !event.receipts.is_empty());
+        let is_deletion = |it: &&Change| {
+            it.operation == "DELETE" && matches!(it.old_status.as_deref(), Some("WAITING" | "FAILED"))
+        };
+        let deletions = facts.events.values().flat_map(|event| &event.changes).filter(is_deletion);
         let mut report = Report {
+            deleted: (facts.table == Table::Deleting).then(|| deletions.count()),
             unlocked: [BY_SQL, BY_RUST]
                 .map(|way| received().filter(|it| it.attempt.event_type == way).count()),
             moved: received().filter(|it| it.attempt.event_type == BY_SOURCE).count(),
@@ -120,7 +127,10 @@ impl Report {
         if self.moved == 0 {
             return Some("nothing was received from the source".into());
         }
-        if self.unhandled == 0 {
+        if self.deleted.is_some_and(|deleted| deleted < self.published * 9 / 10) {
+            return Some("over a tenth of the published events were marked, not deleted".into());
+        }
+        if self.unhandled == 0 && self.deleted.is_none() {
             return Some("no audit named an event".into());
         }
         (self.received == 0 || self.compared == 0)
@@ -143,6 +153,9 @@ impl fmt::Display for Report {
             "published    {:>7}   {} of them to nobody, or into a queue that was deleted; the rest cannot be sent",
             self.published, self.nobodys
         )?;
+        if let Some(deleted) = self.deleted {
+            writeln!(f, "deleted      {deleted:>7}   by their settle")?;
+        }
         writeln!(f, "received     {:>7}", self.received)?;
         writeln!(f, "lost         {:>7}", self.lost)?;
         writeln!(f, "unexpected   {:>7}", self.unexpected)?;
