@@ -7,6 +7,7 @@ set lock_timeout = '1s';
 set default_transaction_read_only = off;
 set default_transaction_isolation = 'read committed';
 set statement_timeout = 0;
+set jit = off;
 select set_config('transaction_timeout', '0', false) where current_setting('transaction_timeout', true) is not null
 
 -- name: lock
@@ -32,7 +33,8 @@ select distinct
     ) as who
 from pg_locks
 left join pg_stat_activity using (pid)
-where granted and (
+-- An index build also waits for the snapshot of this very query.
+where granted and pid is distinct from pg_backend_pid() and (
     coalesce(pid, 0) in (select unnest(pg_blocking_pids($pid)))
     or relation in (select relid from {tree})
         and database = (select oid from pg_database where datname = current_database())

@@ -10,6 +10,8 @@ set local statement_timeout = '15s';
 set local lock_timeout = '2s';
 set local idle_in_transaction_session_timeout = '15s';
 set local tcp_user_timeout = '10s';
+-- With hundreds of partitions, even a query of the catalogue is estimated high enough to be compiled.
+set local jit = off;
 set local time zone {time_zone}
 
 -- name: no_transaction_timeout
@@ -27,8 +29,7 @@ set transaction read write
 -- For the transaction, as a pooler drops settings of the session.
 set local enable_seqscan = off;
 set local enable_bitmapscan = off;
-set local enable_sort = off;
-set local jit = off
+set local enable_sort = off
 
 -- name: facts
 -- Asked once for each new session: is the server a standby, are transactions read-only by default, and does the server
