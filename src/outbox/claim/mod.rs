@@ -15,7 +15,6 @@ use crate::error::Result;
 use crate::row::Identity;
 
 use super::Outbox;
-use super::settle::probe::{PROBING, probe};
 use super::sql::{self, Run, values};
 use ask::Asker;
 use batch::{Batch, Trial, Wanted};
@@ -48,9 +47,7 @@ impl Outbox {
         }
         let mut claim = Claim::new(ready, &batch.events);
         if wanted.trial != Trial::None {
-            let ids = Vec::from_iter(batch.events.iter().map(|it| it.id));
-            let (session, statements) = (&mut claim.ready.session, Arc::clone(&claim.ready.statements));
-            session.call(PROBING, move |client| probe(client, &statements, &ids, wanted.trial))?;
+            claim.probe(wanted.trial)?;
         }
         Ok((Some(claim), batch))
     }

@@ -7,9 +7,9 @@ use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
 
 use crate::error::{Error, Result};
-use crate::outbox::Trial;
 use crate::outbox::connect::failure::{lacks_partition, met_moved_row};
 use crate::outbox::sql::{self, Statements, filled, numbered, values};
+use crate::outbox::{Claim, Trial};
 
 use super::halves::{is_of_the_database, is_unsupported, refusal};
 use super::{Settle, apart::failed};
@@ -18,6 +18,13 @@ pub(in crate::outbox) const PROBING: &str = "making sure that events can be mark
 
 /// Fewer refused rows say nothing about the table. They are sent, as they would be among rows that it takes.
 const REFUSED_MIN: usize = 3;
+
+impl Claim {
+    pub(in crate::outbox) fn probe(&mut self, how: Trial) -> Result<()> {
+        let (sql, ids) = (self.ready.statements.clone(), Vec::from_iter(self.rows.iter().map(|it| it.0)));
+        self.ready.session.call(PROBING, move |client| probe(client, &sql, &ids, how))
+    }
+}
 
 /// Fails if the table refuses every row of a sample. Runs in a claim's transaction, which holds the rows `ids`.
 pub(in crate::outbox) fn probe(client: &mut Client, sql: &Statements, ids: &[i64], how: Trial) -> Result<()> {
