@@ -19,11 +19,13 @@ fn cases() -> [(&'static str, Events); 5] {
     let failed = Events::new(200_000)
         .with("status", "'FAILED'")
         .with("fail_count", "1")
+        .with("last_retried_at", "clock_timestamp()")
         .with("available_at", "clock_timestamp() + interval '5 minutes' * (1 + random())");
     let first_failed = Events::new(100_000)
         .keys("'order-' || n / 3")
         .with("status", "case n % 3 when 0 then 'FAILED' else 'WAITING' end")
         .with("fail_count", "(n % 3 = 0)::int")
+        .with("last_retried_at", "case n % 3 when 0 then clock_timestamp() end")
         .with("available_at", "case n % 3 when 0 then clock_timestamp() + interval '10 minutes' end");
     [
         ("scheduled for next week", scheduled.clone()),

@@ -1,4 +1,4 @@
-//! What do the application's writers pay for the index of due times, for a key's lock, and for a low latency?
+//! What do the application's writers pay for the indexes of times, for a key's lock, and for a low latency?
 //!
 //! Commit rates swing with the disk, so the rounds are many and short.
 
@@ -29,7 +29,7 @@ const KEYED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event(key)).un
 const ORDERED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event(key).ordered()).unwrap());
 
 pub fn measure(world: &World) -> Vec<Table> {
-    vec![key_lock(world), low_latency(world), due_index(world)]
+    vec![key_lock(world), low_latency(world), time_indexes(world)]
 }
 
 fn key_lock(world: &World) -> Table {
@@ -83,15 +83,17 @@ fn low_latency(world: &World) -> Table {
     table
 }
 
-fn due_index(world: &World) -> Table {
+fn time_indexes(world: &World) -> Table {
     const ROUNDS: usize = 61;
     let mut table = Table::new(
-        &format!("Their rate with the index `event_outbox_due` and without it, in {ROUNDS} rounds."),
+        &format!(
+            "Their rate with the indexes `event_outbox_due` and `event_outbox_expiring`, and without, in {ROUNDS} rounds."
+        ),
         &["writers", "with, commits/s", "without, commits/s", "ratio", "goal"],
     );
     world.empty();
     let worlds = [World::new(world.servers), World::new(world.servers)];
-    worlds[1].execute("drop index event_outbox_due");
+    worlds[1].execute("drop index event_outbox_due, event_outbox_expiring");
     for (name, count, append) in
         [("one", 1, PLAIN), ("eight", 8, PLAIN), ("eight, of scheduled events", 8, SCHEDULED)]
     {
