@@ -54,6 +54,7 @@ select exists (
 -- changes; rows that are locked already are skipped.
 -- $rows_max int4
 -- $first_id int8
+-- $among int8[]: if not null, only these rows. See `scheduled::due_ids`
 -- $barred text[]: keys to leave out
 -- $skipped int8[]: rows to leave out, because the table does not hold their last outcome
 --
@@ -72,6 +73,7 @@ select
 from {table} as outbox
 where status in ('WAITING', 'FAILED')
     and outbox.id >= $first_id
+    and ($among is null or outbox.id = any($among))
     and outbox.id <> all ($skipped)
     and (ordering_key is null or (ordering_key collate "C") <> all ($barred))
     and {due}
@@ -85,12 +87,14 @@ for no key update skip locked
 -- Index and locks: as `walk`.
 -- $rows_max int4
 -- $first_id int8
+-- $among int8[]
 -- $barred text[]
 -- $skipped int8[]
 select {stored}, last_error, {size} as bytes
 from {table}
 where status in ('WAITING', 'FAILED')
     and id >= $first_id
+    and ($among is null or id = any($among))
     and id <> all ($skipped)
     and (ordering_key is null or (ordering_key collate "C") <> all ($barred))
     and {due}

@@ -86,7 +86,9 @@ with recursive {candidates}
 select candidates.key::text
 from candidates
 join {table} as head using (id)
-where (status = 'DEAD' or {state} in ('backing_off', 'scheduled'))
+-- Spares the partitions of published events.
+where status <> 'PUBLISHED'
+    and (status = 'DEAD' or {state} in ('backing_off', 'scheduled'))
     and not exists (
         select
         from {table} as earlier

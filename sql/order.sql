@@ -37,7 +37,7 @@ select exists (
     where ordering_key is not null
         and status in ({holding})
         and (status = 'DEAD' or available_at is not null)
-)
+) as may_hold
 
 -- name: held_keys
 -- The keys that are held back for a while. A walk leaves them out, and so does not pay for the events that wait in them.

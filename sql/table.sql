@@ -26,6 +26,12 @@ select
         join pg_class on oid = inhrelid
         where attname = 'id' and inhparent = attrelid and not relispartition
     ) as child,
+    attname = 'available_at' and coalesce((
+        select bool_or(sql like '% btree (%fail_count%last_retried_at%END), available_at, id) WHERE %''WAITING''%''FAILED''%')
+            and bool_or(sql like '% btree (expired_at) WHERE %available_at%''WAITING''%''FAILED''%')
+        from pg_index, pg_get_indexdef(indexrelid) as sql
+        where indrelid = attrelid and indisvalid and indpred is not null
+    ), false) as has_due_indexes,
     attgenerated <> '' or attidentity <> '' as is_generated,
     coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default,
     -- The statuses that an enum, or a CHECK that looks like a list of statuses, does not mention. Only a hint.

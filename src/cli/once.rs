@@ -167,6 +167,10 @@ impl Run {
         let left = if self.leaves_work() { "more is due" } else { "nothing more is due" };
         match &self.backlog {
             Some(Ok(backlog)) => nothing_due(backlog, min_age),
+            _ if self.is_uncounted => format!(
+                "0 due; many scheduled for later or backing off: {} counts them",
+                shell::command("status", None)
+            ),
             _ if self.at_bound => format!("{}; {} ended it, {left}", self.tally, asked.bound(&self.tally).0),
             _ => self.tally.to_string(),
         }

@@ -13,7 +13,7 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::finding::Finding;
 use crate::outbox::source::Mover;
-use crate::outbox::{Backlog, Outbox};
+use crate::outbox::{Backlog, Outbox, are_many_scheduled};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::settings::Settings;
 
@@ -38,6 +38,8 @@ pub(super) struct Run {
     pub(super) unusable: Option<Error>,
     /// Read only if nothing was due.
     pub(super) backlog: Option<Result<Backlog>>,
+    /// Whether the backlog was not read, because many events are scheduled.
+    pub(super) is_uncounted: bool,
     pub(super) figures: Option<Figures>,
 }
 
@@ -124,7 +126,10 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run:
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
         trouble = relay.probe_broker();
         lock(run).trouble.clone_from(&trouble);
-        backlog = Some(relay.outbox().backlog());
+        // Counting them reads them all. Only the JSON and the metrics promise the numbers.
+        let is_uncounted = !asked.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
+        backlog = (!is_uncounted).then(|| relay.outbox().backlog());
+        lock(run).is_uncounted = is_uncounted;
         lock(run).backlog.clone_from(&backlog);
     }
     if trouble.as_ref().is_none_or(|it| it.error.may_be_of_table()) && !stop.requested() {

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use postgres::fallible_iterator::FallibleIterator;
-use postgres::{Client, SimpleQueryMessage};
+use postgres::{Client, SimpleQueryMessage as Answer};
 
 use crate::clock;
 use crate::error::{Error, Kind, Result};
@@ -21,12 +21,17 @@ use super::search::{Ask, BARRED_MAX, SPAN_ROWS};
 
 const WHAT: &str = "claiming events";
 
+/// Most due rows that are looked up one by one. More are worth reading the scheduled events between them.
+const AMONG_MAX: i64 = 5000;
+
 /// A session's client, with all that a claim's statements need.
 pub(super) struct Asker<'a> {
     client: &'a mut Client,
     statements: &'a Statements,
     config: &'a Settings,
     wanted: &'a Wanted,
+    /// Where a walk finds due rows: from this id on, and only among these if they are known. Asked once for each claim.
+    due: Option<(i64, Option<Vec<i64>>)>,
     /// Rows that were fetched together with their locks.
     fetched: Vec<Row>,
     /// The server's own error, if the last query failed.
@@ -37,19 +42,11 @@ pub(super) struct Asker<'a> {
 
 impl Ask for Asker<'_> {
     fn begin(&mut self) -> Result<()> {
-        self.execute(sql::claim::BEGIN)
+        self.open(None).map(drop)
     }
 
     fn begin_walk(&mut self) -> Result<Vec<String>> {
-        // One round trip for both, as neither has parameters.
-        let both = [sql::claim::BEGIN, sql::order::MAY_HOLD].join(";\n");
-        let answers =
-            self.client.simple_query(&self.statements.of(&both)).map_err(|it| failure(WHAT, &it))?;
-        let is_no = |it: &SimpleQueryMessage| match it {
-            SimpleQueryMessage::Row(row) => row.try_get(0).is_ok_and(|it| it == Some("f")),
-            _ => false,
-        };
-        if answers.iter().any(is_no) {
+        if !self.open(Some(sql::order::MAY_HOLD))? {
             return Ok(Vec::new());
         }
         let values = values![keys_max = integer(BARRED_MAX), drain_age = 0.0];
@@ -144,7 +141,39 @@ impl<'a> Asker<'a> {
         config: &'a Settings,
         wanted: &'a Wanted,
     ) -> Self {
-        Self { client, statements, config, wanted, fetched: Vec::new(), failed: None, met_twins: false }
+        Self {
+            client,
+            statements,
+            config,
+            wanted,
+            due: None,
+            fetched: Vec::new(),
+            failed: None,
+            met_twins: false,
+        }
+    }
+
+    /// Opens the transaction. Beside many scheduled events, also finds the due rows of a walk. Returns whether the keys
+    /// that are held back have to be listed.
+    fn open(&mut self, may_hold: Option<&str>) -> Result<bool> {
+        let walk =
+            self.wanted.area.first_id().filter(|_| self.statements.fit.has_due_indexes && self.due.is_none());
+        self.due.get_or_insert((i64::MIN, None));
+        // One round trip for all, as none has parameters.
+        let all = [Some(sql::claim::BEGIN), may_hold, walk.map(|_| sql::scheduled::ARE_MANY)];
+        let all = self.statements.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
+        let answers = self.client.simple_query(&all).map_err(|it| failure(WHAT, &it))?;
+        let says = |column: &str| {
+            answers
+                .iter()
+                .any(|it| matches!(it, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))))
+        };
+        if let Some(first_id) = walk.filter(|_| says("are_many")) {
+            let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
+            self.due =
+                self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = AMONG_MAX], read)?.pop();
+        }
+        Ok(says("may_hold") && matches!(self.due, Some((_, None))))
     }
 
     /// Those of `ids` that several unfinished rows have.
@@ -165,10 +194,11 @@ impl<'a> Asker<'a> {
     ) -> Result<Vec<T>> {
         let skipped = &self.wanted.passed_over.rows;
         let (lock, values) = match area {
-            Area::Walk { after, barred, fresh } => {
-                let first_id = if *after == i64::MIN { *after } else { after.saturating_add(1) };
+            Area::Walk { barred, fresh, .. } => {
+                let (first_due, among) = self.due.clone().unzip();
+                let (first_id, among) = (area.first_id().max(first_due), among.flatten());
                 let lock = if *fresh { sql::claim::WALK } else { sql::claim::BACKLOG };
-                (lock, values![rows_max = integer(rows_max), first_id, barred, skipped])
+                (lock, values![rows_max = integer(rows_max), first_id, among, barred, skipped])
             }
             Area::Newest { barred } => {
                 (sql::claim::NEWEST, values![rows_max = integer(rows_max), barred, skipped])

@@ -54,6 +54,14 @@ pub(crate) enum Area {
     Events(Vec<String>),
 }
 
+impl Area {
+    /// The lowest id that a walk looks at.
+    pub(super) fn first_id(&self) -> Option<i64> {
+        let Self::Walk { after, .. } = self else { return None };
+        Some(if *after == i64::MIN { *after } else { after.saturating_add(1) })
+    }
+}
+
 /// Rows that a claim leaves alone, because the table does not hold their last outcome.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PassedOver {

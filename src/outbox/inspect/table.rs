@@ -178,9 +178,14 @@ impl Inspector {
             let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
                 let parts: Vec<String> = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
-                let (barred, skipped) = (Vec::<String>::new(), Vec::<i64>::new());
-                let values =
-                    values![rows_max = integer(claim.batch_rows), first_id = i64::MIN, barred, skipped];
+                let (among, barred, skipped) = (None::<Vec<i64>>, Vec::<String>::new(), Vec::<i64>::new());
+                let values = values![
+                    rows_max = integer(claim.batch_rows),
+                    first_id = i64::MIN,
+                    among,
+                    barred,
+                    skipped
+                ];
                 let explain =
                     statements.of(&filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::WALK)]));
                 let rows = client.rows(&explain, values.or(&claim_values(&claim)))?;

@@ -49,11 +49,13 @@ pub(super) struct Fit {
     pub(super) last_error_max: usize,
     /// Whether the table lets an id repeat, or be null.
     pub(super) loose_ids: bool,
+    /// Whether it has the indexes that `sql/scheduled.sql` needs.
+    pub(super) has_due_indexes: bool,
 }
 
 impl Default for Fit {
     fn default() -> Self {
-        Self { payload_text: "payload", last_error_max: 1 << 30, loose_ids: false }
+        Self { payload_text: "payload", last_error_max: 1 << 30, loose_ids: false, has_due_indexes: false }
     }
 }
 

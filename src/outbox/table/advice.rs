@@ -91,7 +91,7 @@ pub(crate) fn flaws(
             } else {
                 flaws.extend(ids::flaw(&shape));
             }
-            indexes.extend(index::for_event_id(client, &shape)?);
+            indexes.extend(index::optional(client, &shape)?);
         }
         flaws.extend(ids::rows(client, &shape)?);
         flaws.extend(index::flaws(client, table, &indexes)?);

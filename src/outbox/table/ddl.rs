@@ -8,11 +8,11 @@ use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, w
 pub(super) const COLUMNS: &str = schema!("0014_event_outbox");
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
-const INDEXES: &str = schema!("0002_indexes");
+const INDEXES: &str = concat!(schema!("0002_indexes"), "\n", schema!("0016_due"));
 
-/// How the names of our indexes end, in the order of the schema's files.
-pub(super) const INDEX_SUFFIXES: [&str; 6] =
-    ["unfinished", "keys", "held", "refused", "event_id", "event_text"];
+/// How the names of our indexes end, in the order of their statements.
+pub(super) const INDEX_SUFFIXES: [&str; 8] =
+    ["unfinished", "keys", "held", "refused", "due", "expiring", "event_id", "event_text"];
 
 /// Creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {

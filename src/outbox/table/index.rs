@@ -10,12 +10,17 @@ use crate::finding::Finding;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
 /// What the definitions of our partial indexes hold, in the order of the schema.
-const PARTIAL: [&[&str]; 4] = [
+const PARTIAL: [&[&str]; 6] = [
     &["(id)", "'WAITING'", "'FAILED'"],
     &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'"],
     &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'", "available_at"],
     &["(id)", "'FAILED'", "'DEAD'"],
+    &["last_retried_at", "available_at", ", id)", "'WAITING'", "'FAILED'"],
+    &["(expired_at)", "available_at", "'WAITING'", "'FAILED'"],
 ];
+
+/// The suffixes of the indexes that let a poll skip scheduled events. Tables of earlier releases lack them.
+pub(super) const DUE: [&str; 2] = ["due", "expiring"];
 
 /// What bears the name of one of our indexes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,13 +35,13 @@ pub(super) enum IndexState {
     Foreign,
 }
 
-/// The suffixes of the partial indexes, which every outbox needs.
+/// The suffixes of the partial indexes that every outbox needs.
 pub(super) fn partial() -> Vec<&'static str> {
-    INDEX_SUFFIXES.into_iter().take(PARTIAL.len()).collect()
+    INDEX_SUFFIXES.into_iter().take(PARTIAL.len() - DUE.len()).collect()
 }
 
-/// The suffixes of the indexes that lookups by event id need, and that the table has under no name.
-pub(super) fn for_event_id(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
+/// The suffixes of the indexes that only some uses need, and that the table has under no name.
+pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
     let row = client
         .row(&sql::with_parts(sql::table::INDEX_EVENT_ID), values![table = quoted_table(&shape.table)])?;
@@ -44,7 +49,8 @@ pub(super) fn for_event_id(client: &mut Client, shape: &Shape) -> Queried<Vec<&'
         ("event_id", row.try_get("by_column")?),
         ("event_text", column.kind != "character" || row.try_get("by_text")?),
     ];
-    Ok(served.into_iter().filter(|(_, is_served)| !is_served).map(|(suffix, _)| suffix).collect())
+    let served = served.into_iter().chain(DUE.map(|it| (it, shape.fit().has_due_indexes)));
+    Ok(served.filter(|(_, is_served)| !is_served).map(|(suffix, _)| suffix).collect())
 }
 
 pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Queried<IndexState> {
@@ -69,6 +75,9 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
         let (what, remedy) = match state(client, table, suffix)? {
             IndexState::Usable => continue,
             IndexState::Missing if partial().contains(suffix) => (lacks, run),
+            IndexState::Missing if DUE.contains(suffix) => {
+                (lacks + ", so each poll reads all scheduled events", run)
+            }
             IndexState::Missing => (lacks + ", so a lookup by event_id may read the whole table", run),
             IndexState::Invalid => {
                 (format!("the index {index} is not valid, its build was interrupted"), run)

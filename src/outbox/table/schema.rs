@@ -87,7 +87,7 @@ fn plain_index(client: &mut Client, table: &TableName, suffix: &str, gives_up: b
     if gives_up { Ok(()) } else { client.batch_execute(&ddl::index_create(table, suffix)) }
 }
 
-/// Returns false if an optional index cannot hold the table's values.
+/// Returns false if an optional index cannot hold the table's values, or the role may not add it: see [`upgrade`].
 fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> {
     let (table, build) = (&home.table, if home.is_partitioned { partition::index } else { plain_index });
     let is_optional = !index::partial().contains(&suffix);
@@ -97,6 +97,11 @@ fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> 
             log::warn!(
                 "table {table} holds an event_id that is too long for an index: shorten it, or create a hash index on event_id"
             );
+            Ok(false)
+        }
+        Err(error)
+            if index::DUE.contains(&suffix) && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) =>
+        {
             Ok(false)
         }
         built => built.map(|()| true),
@@ -191,7 +196,7 @@ impl Init<'_> {
 
     fn indexes_to_build(&mut self, shape: &Shape, home: &Home) -> Result<Vec<&'static str>> {
         let mut suffixes = Vec::new();
-        let optional = self.patiently(|client| index::for_event_id(client, shape))?;
+        let optional = self.patiently(|client| index::optional(client, shape))?;
         for &suffix in index::partial().iter().chain(&optional) {
             match self.patiently(|client| index::state(client, &home.table, suffix))? {
                 IndexState::Missing | IndexState::Invalid => suffixes.push(suffix),

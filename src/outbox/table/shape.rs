@@ -81,6 +81,8 @@ pub(super) struct Column {
     /// Only for `id`: whether a unique index covers it alone, and a child table, whose rows that index does not cover.
     pub(super) is_unique: bool,
     pub(super) child: Option<String>,
+    /// Only for `available_at`.
+    has_due_indexes: bool,
     pub(super) is_generated: bool,
     pub(super) default: Option<String>,
     unlisted: Vec<String>,
@@ -91,7 +93,7 @@ impl Column {
         let length = row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
-            default, unlisted; length
+            has_due_indexes, default, unlisted; length
         }))
     }
 
@@ -151,7 +153,13 @@ impl Shape {
     pub(crate) fn fit(&self) -> Fit {
         let loose_ids =
             self.column("id").is_some_and(|it| !it.is_unique || !it.is_not_null || it.child.is_some());
-        Fit { payload_text: self.payload().as_text, last_error_max: self.last_error_max(), loose_ids }
+        let has_due_indexes = self.columns.iter().any(|it| it.has_due_indexes);
+        Fit {
+            payload_text: self.payload().as_text,
+            last_error_max: self.last_error_max(),
+            loose_ids,
+            has_due_indexes,
+        }
     }
 
     pub(super) fn lacking(&self, wanted: &[(&'static str, &[&str])]) -> Vec<&'static str> {

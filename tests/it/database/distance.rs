@@ -1,4 +1,4 @@
-//! What keeps the broker busy while the database is slow or far: settles in the background, and claims that grow.
+//! What keeps the broker busy while a server is slow or far: settles in the background, and claims and windows that grow.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use outboxd::config::Config;
 use outboxd::relay::{Happening, Relay, Stop};
 
-use super::{TERMINATE_CLAIMS, behind_a_proxy};
-use crate::harness::{Direction, unique, wait_until};
+use super::{TERMINATE_CLAIMS, behind_a_proxy, port, with_port};
+use crate::harness::{Direction, Proxy, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -74,4 +74,49 @@ fn rows_over_their_share_of_a_claim_arrive_whole_and_one_session_is_enough() {
     let messages = world.broker.drain_ready(&queue);
     let large = messages.iter().filter(|it| it.text().len() == 20000 && it.headers.contains_key("large"));
     assert_eq!((messages.len(), large.count()), (400, 10));
+}
+
+#[test]
+fn keys_that_a_claims_end_has_cut_do_not_cost_a_claim_each() {
+    let (mut world, proxy) = behind_a_proxy();
+    proxy.delay(Direction::ToClient, Duration::from_millis(10));
+    world.insert_many("any", 4000);
+    world.client.batch_execute("update event_outbox set ordering_key = id / 3").unwrap();
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+    (config.claim.batch_rows, config.claim.max_age) = (100, Some(Duration::from_secs(60)));
+    let (tell, told) = mpsc::channel();
+    let mut relay = Relay::new(config).observed_by(move |it| {
+        if let Happening::Claimed { events: events @ 1..=2, .. } = it {
+            tell.send(events).unwrap();
+        }
+    });
+    assert_eq!(relay.tick(&Stop::new()).tally.expired, 4000);
+    let tiny_claims = told.try_iter().count();
+    assert!(tiny_claims <= 5, "{tiny_claims} beside about 40 full ones");
+}
+
+#[test]
+fn the_window_grows_for_a_far_broker_unless_it_is_set() {
+    for (options, expected) in [(&[][..], 257..=2000), (&["--window", "256"], 1..=256)] {
+        let mut world = World::new();
+        let (queue, proxy) = (world.queue(), Proxy::to(port(&world.amqp_url)));
+        world.amqp_url = with_port(&world.amqp_url, proxy.port());
+        proxy.delay(Direction::ToClient, Duration::from_millis(400));
+        world.insert_many(&queue, 12_000);
+        let _relay = world.start(&[&["--workers", "1", "--publish-timeout", "5s"], options].concat());
+        wait_until("a backlog drains", DEADLINE, || (world.count("PUBLISHED") > 1000).then_some(()));
+        // What is on its way from now on stays unconfirmed.
+        proxy.swallow(Direction::ToClient, true);
+        let sql = "select count(*) filter (where last_error like 'unconfirmed%'), count(*) = (select count(*) from event_outbox)
+            from (select last_error from event_outbox for share skip locked) as free";
+        let unconfirmed: i64 = wait_until("the claims are settled", DEADLINE, || {
+            world
+                .client
+                .query_opt("select from event_outbox where last_error is not null limit 1", &[])
+                .unwrap()?;
+            let row = world.client.query_one(sql, &[]).unwrap();
+            row.get::<_, bool>(1).then(|| row.get(0))
+        });
+        assert!(expected.contains(&unconfirmed), "{options:?}: {unconfirmed}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Which rows a run takes: every due rule at its borders, by the database's clock.
 
 mod ids;
+mod scheduled;
 
 use crate::world::World;
 
@@ -25,15 +26,22 @@ fn unsent(name: &'static str, values: &'static str, becomes: &'static str) -> Ca
     Case { name, values, becomes, sent: false }
 }
 
-/// Writes the cases' rows, runs once, and compares every row and every message.
+/// Checks the cases alone, and beside so many scheduled events that claims find due rows in another way.
 fn check(world: &mut World, arguments: &[&str], code: i32, cases: &[Case]) {
+    check_beside(world, 0, arguments, code, cases);
+    check_beside(&mut World::new(), 600, arguments, code, cases);
+}
+
+/// Writes the cases' rows, runs once, and compares every row and every message.
+fn check_beside(world: &mut World, scheduled: usize, arguments: &[&str], code: i32, cases: &[Case]) {
     let queue = world.queue();
     let ids: Vec<i64> =
         cases.iter().map(|case| world.insert_with(&queue, "{}", COLUMNS, case.values)).collect();
+    scheduled::schedule(world, &queue, scheduled, "status", "'WAITING'");
     world.once(arguments, code);
     let rows: Vec<_> = ids.iter().map(|id| world.row(*id)).collect();
     for (case, row) in cases.iter().zip(&rows) {
-        assert_eq!(row.status, case.becomes, "{}: {row:?}", case.name);
+        assert_eq!(row.status, case.becomes, "{}, beside {scheduled}: {row:?}", case.name);
     }
     let mut arrived = world.arrivals(&queue);
     arrived.sort();

@@ -1,0 +1,126 @@
+//! Polls beside many events that are scheduled or back off: they read few pages, and miss nothing.
+
+use crate::harness::wait_until;
+use crate::world::{DEADLINE, World};
+
+/// Events of 1 kB for next week, with these further columns.
+pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, values: &str) {
+    let sql = format!(
+        "insert into event_outbox (event_id, event_type, payload, available_at, {columns})
+         select gen_random_uuid(), '{queue}', repeat('x', 1000), now() + interval '7 days' * (1 + random()), {values}
+         from generate_series(1, {count}) as n"
+    );
+    world.client.batch_execute(&sql).unwrap();
+}
+
+/// Runs `once`, and returns its summary and the share of the table's pages that it read.
+fn once(world: &mut World) -> (String, f64) {
+    let read = |world: &mut World| -> f64 {
+        // A session may keep its counts to itself until it ends.
+        let sessions = "select count(*) = 1, pg_stat_force_next_flush() from pg_stat_activity where datname = current_database()";
+        wait_until("the other sessions end", DEADLINE, || {
+            world.client.query_one(sessions, &[]).unwrap().get::<_, bool>(0).then_some(())
+        });
+        let sql = "select (heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit)::float8
+            from pg_statio_user_tables where relname = 'event_outbox'";
+        world.client.query_one(sql, &[]).unwrap().get(0)
+    };
+    let before = read(world);
+    let summary = world.once(&["--min-age", "0s"], 0).stdout;
+    let pages =
+        world.client.query_one("select pg_relation_size('event_outbox')::float8 / 8192", &[]).unwrap();
+    (summary, (read(world) - before) / pages.get::<_, f64>(0))
+}
+
+#[test]
+fn a_poll_reads_few_pages_whatever_the_statistics_say() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 2000);
+    let nothing_is_unfinished = "alter table event_outbox set (autovacuum_enabled = false);
+        update event_outbox set status = 'PUBLISHED'; analyze event_outbox";
+    world.client.batch_execute(nothing_is_unfinished).unwrap();
+    schedule(&mut world, &queue, 25_000, "ordering_key, expired_at", "n, now() + interval '1 year'");
+    schedule(&mut world, &queue, 25_000, "status, fail_count, last_retried_at", "'FAILED', 1, now()");
+    for round in 0..2 {
+        let (summary, share) = once(&mut world);
+        assert!(summary.starts_with("0 due; many scheduled") && share < 0.07, "{share} {summary}");
+        let changes = format!(
+            "update event_outbox set available_at = now() where id in (3000 + {round}, 30000 + {round});
+             update event_outbox set available_at = null where id in (4000 + {round}, 40000 + {round});
+             update event_outbox set expired_at = now() where id in (5000 + {round}, 50000 + {round})"
+        );
+        world.client.batch_execute(&changes).unwrap();
+        world.insert(&queue, "{}");
+        let (summary, share) = once(&mut world);
+        assert!(share < 0.2, "{share} {summary}");
+        assert_eq!((world.arrivals(&queue).len(), world.count("EXPIRED")), (5, 2 * round + 2), "{summary}");
+        world.client.batch_execute("analyze event_outbox").unwrap();
+    }
+    let summary: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
+    assert_eq!([&summary["not_due"]["scheduled"], &summary["not_due"]["backing_off"]], [24_994; 2]);
+}
+
+#[test]
+fn more_due_events_than_a_claim_looks_up_are_all_found() {
+    let mut world = World::new();
+    schedule(&mut world, "any", 18_000, "status", "'WAITING'");
+    // They end unsent, which is quick. Their times run against their ids.
+    let ago = "now() - id * interval '1 s'";
+    for (round, due_at) in [(1, "null"), (2, ago), (3, "available_at")] {
+        let sql = format!(
+            "update event_outbox set available_at = {due_at}, expired_at = {ago} where id % 3 = {round} - 1 and id > 900"
+        );
+        world.client.batch_execute(&sql).unwrap();
+        world.once(&[], 0);
+        assert_eq!(world.count("EXPIRED"), round * 5700, "{due_at}");
+    }
+}
+
+#[test]
+fn a_scheduled_event_holds_its_key_back_until_it_is_due() {
+    let mut world = World::new();
+    let queue = world.queue();
+    schedule(&mut world, &queue, 600, "ordering_key", "n");
+    let follower = world.insert_with(&queue, "{}", "ordering_key", "'300'");
+    world.once(&["--min-age", "0s"], 0);
+    let locked = world.client.query("select from event_outbox where xmax::text <> '0'", &[]).unwrap();
+    assert_eq!((world.arrivals(&queue).len(), locked.len()), (0, 0));
+    world.client.batch_execute("update event_outbox set available_at = now() where id = 300").unwrap();
+    world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.arrivals(&queue), [300, follower].map(|id| world.row(id).event_id));
+}
+
+#[test]
+fn back_offs_are_void_after_the_clock_was_set_back_and_end_at_a_lower_limit() {
+    let mut world = World::new();
+    let queue = world.queue();
+    schedule(&mut world, &queue, 1000, "status", "'WAITING'");
+    for (rows, tried_in, fail_count, code) in [(1, "1 hour", 1, 0), (2, "0 s", 3, 75)] {
+        let sql = format!(
+            "update event_outbox set status = 'FAILED', fail_count = {fail_count}, last_retried_at = now() + '{tried_in}',
+                 available_at = now() + '{tried_in}' + interval '5 minutes' * (1 + random())
+             where id % 10 = {rows}"
+        );
+        world.client.batch_execute(&sql).unwrap();
+        world.once(&[], code);
+    }
+    assert_eq!(["PUBLISHED", "DEAD", "WAITING"].map(|it| world.count(it)), [100, 100, 800]);
+}
+
+#[test]
+fn a_table_without_the_indexes_works_and_its_owner_adds_them() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.client.batch_execute("drop index event_outbox_due, event_outbox_expiring").unwrap();
+    schedule(&mut world, &queue, 600, "status", "'WAITING'");
+    world.insert(&queue, "{}");
+    world.once(&[], 0);
+    assert_eq!(world.arrivals(&queue).len(), 1);
+    let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
+    let output = world.outboxd(&["init", "--database-url", &reader]);
+    assert!(output.code == Some(0) && output.stderr.contains("reads all scheduled events"), "{output:?}");
+    assert_eq!(world.once(&[], 0).stdout.trim(), "0 due; 600 scheduled for later");
+    assert_eq!(world.outboxd(&["init"]).code, Some(0));
+    assert!(world.once(&[], 0).stdout.starts_with("0 due; many scheduled"));
+}
