@@ -196,16 +196,7 @@ where status in ('WAITING', 'FAILED')
     and (
         ordering_key is null
         or (ordering_key collate "C") <> all ($barred)
-        and outbox.id = (
-            select head.id
-            from {table} as head
-            -- With `=` the planner might go along an index of ids. The first row found is of this key anyway.
-            where (head.ordering_key collate "C") >= (outbox.ordering_key collate "C")
-                and head.ordering_key is not null
-                and head.status in ({holding})
-            order by (head.ordering_key collate "C"), head.id
-            limit 1
-        )
+        and outbox.id = (select id {head_of outbox.ordering_key})
     )
 order by outbox.id desc
 limit $rows_max
@@ -221,21 +212,20 @@ for no key update skip locked
 select
     outbox.id::bigint,
     outbox.bytes,
-    outbox.ordering_key as key
+    outbox.key
 from unnest($keys) as wanted (key)
 cross join lateral (
     select
         id,
         {size} as bytes,
-        ordering_key::text
+        ordering_key::text as key
     from {table}
-    where (ordering_key collate "C") = wanted.key
-        and ordering_key is not null
+    where {of_key wanted.key}
         and status in ('WAITING', 'FAILED')
         and (id is not null or not {loose_ids})
         and id <> all ($skipped)
         and {due}
-    order by id
+    {key_order}
     limit $rows_max
     for no key update skip locked
 ) as outbox
@@ -253,6 +243,8 @@ where event_id = any($event_ids::varchar[])
     -- `id is not null` could draw the planner to an index of ids.
     and num_nulls(id) = 0
     and {due}
+-- Keeps it from reading all unfinished rows when the statistics say that there are none.
+order by event_id
 for no key update skip locked
 
 -- name: left
@@ -271,14 +263,7 @@ left join lateral (
         status::text,
         ordering_key::text,
         {state} in ('backing_off', 'scheduled') as is_later,
-        ordering_key is not null and exists (
-            select
-            from {table} as earlier
-            where (earlier.ordering_key collate "C") = (own.ordering_key collate "C")
-                and earlier.ordering_key is not null
-                and earlier.status in ({holding})
-                and earlier.id < own.id
-        ) as is_held
+        coalesce(own.id > (select id {head_of own.ordering_key}), false) as is_held
     from {table} as own
     where own.event_id = wanted.event_id::varchar
 ) as outbox on true

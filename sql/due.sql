@@ -77,23 +77,15 @@ candidates as (
     where candidates.number < $keys_max
 )
 
+-- part: is_held
+-- Whether the first unfinished event of this key is dead, backs off or is scheduled.
+(select status = 'DEAD' or {state} in ('backing_off', 'scheduled') {head_of {column}})
+
 -- part: held
--- The keys whose first unfinished event is dead, backs off or is scheduled.
+-- All such keys.
 -- Index: that of `candidates`, and the one on key and id. Locks: none.
--- Only a hint: `order::unfinished` finds what it misses. It reads one page
--- when nothing is held, and takes 90 ms for 5,000 keys.
+-- Only a hint: `order::unfinished` finds what it misses. It reads one page when nothing is held.
 with recursive {candidates}
 select candidates.key::text
 from candidates
-join {table} as head using (id)
--- Spares the partitions of published events.
-where status <> 'PUBLISHED'
-    and (status = 'DEAD' or {state} in ('backing_off', 'scheduled'))
-    and not exists (
-        select
-        from {table} as earlier
-        where (earlier.ordering_key collate "C") = candidates.key
-            and earlier.ordering_key is not null
-            and earlier.status in ({holding})
-            and earlier.id < candidates.id
-    )
+where {is_held candidates.key}

@@ -1,5 +1,18 @@
 -- What a claim asks to keep the events of each key in order.
 
+-- part: of_key
+-- Whether a row has this key. Together with `key_order` it leaves the planner only the index on key and id. With `=` it
+-- might go along an index of ids, through the whole backlog for each key.
+(ordering_key collate "C") between {column} and {column} and ordering_key is not null
+
+-- part: key_order
+-- The order of that index.
+order by (ordering_key collate "C"), id
+
+-- part: head_of
+-- The first unfinished event of this key.
+from {table} as head where {of_key {column}} and status in ({holding}) {key_order} limit 1
+
 -- name: unfinished
 -- The first unfinished events of each claimed key, in id order: as many as are locked by the claim, and one more.
 -- Index: the one on key and id of unfinished rows. Locks: none.
@@ -17,12 +30,11 @@ from unnest($keys, $locked) with ordinality as claimed (key, locked, number)
 cross join lateral (
     select id
     from {table}
-    where (ordering_key collate "C") = claimed.key
-        and ordering_key is not null
+    where {of_key claimed.key}
         and status in ({holding})
         and (id is not null or not {loose_ids})
         and id <> all ($confirmed)
-    order by id
+    {key_order}
     limit claimed.locked + 1
 ) as unfinished
 
@@ -67,14 +79,12 @@ select
         where span.is_due
             and (
                 span.ordering_key is null
-                or not exists (
-                    select
-                    from {table} as earlier
-                    where (earlier.ordering_key collate "C") = (span.ordering_key collate "C")
-                        and earlier.ordering_key is not null
-                        and earlier.status in ({holding})
-                        and earlier.id < span.id
-                        and earlier.id <> all ($confirmed)
+                or span.id = (
+                    select id
+                    from {table} as head
+                    where {of_key span.ordering_key} and status in ({holding}) and id <> all ($confirmed)
+                    {key_order}
+                    limit 1
                 )
             )
     )::bigint as head,

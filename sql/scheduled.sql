@@ -61,7 +61,7 @@ with due as materialized (
 sample as (
     (
         select {state} as state
-        {by_due_time} and {tried} = 1 and available_at > statement_timestamp() and available_at < 'infinity'
+        {by_due_time} and {tried} = 1 and available_at > statement_timestamp()
         order by available_at desc
         limit 20
     )
@@ -76,18 +76,7 @@ sample as (
 select
     case when reads_all then $first_id else coalesce(first_due, $first_id) end as first_id,
     case when is_complete and not reads_all then array(
-        select id::bigint
-        from due
-        where ordering_key is null or (
-            select status <> 'DEAD' and {state} not in ('backing_off', 'scheduled')
-            from {table} as head
-            -- `>=` as in `claim::newest`.
-            where (head.ordering_key collate "C") >= (due.ordering_key collate "C")
-                and head.ordering_key is not null
-                and head.status in ({holding})
-            order by (head.ordering_key collate "C"), head.id
-            limit 1
-        )
+        select id::bigint from due where ordering_key is null or not {is_held due.ordering_key}
     ) end as ids
 from (
     select

@@ -26,6 +26,12 @@ where id = any($ids)
     and not {twin}
 returning true
 
+-- part: entry
+-- Where the arrays have the entry for a row of `outbox`. A join with them would depend on the statistics: if these say that
+-- nothing is unfinished, the planner compares every unfinished row with every entry.
+-- $ids int8[]
+array_position($ids, outbox.id::bigint)
+
 -- name: failed
 -- Marks refused events as failed, each due again after a moment between half its back-off and all of it.
 -- Returns whether each row is so now, as `published`; one whose back-off something has kept would be sent again at
@@ -37,16 +43,15 @@ returning true
 -- $reasons text[]
 update {table} as outbox
 set status = 'FAILED',
-    fail_count = settled.fail_count,
-    available_at = clock_timestamp() + make_interval(secs => settled.backoff * (0.5 + random() / 2)),
+    fail_count = $fail_counts[{entry}],
+    available_at = clock_timestamp() + make_interval(secs => $backoffs[{entry}] * (0.5 + random() / 2)),
     last_retried_at = clock_timestamp(),
-    last_error = settled.reason
-from unnest($ids, $fail_counts, $backoffs, $reasons) as settled (id, fail_count, backoff, reason)
-where outbox.id = settled.id
+    last_error = $reasons[{entry}]
+where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
 returning coalesce(
     outbox.status = 'FAILED'
-        and outbox.fail_count = settled.fail_count
+        and outbox.fail_count = $fail_counts[{entry}]
         and outbox.available_at >= now() - interval '1 second',
     false
 )
@@ -60,14 +65,13 @@ returning coalesce(
 -- $reasons text[]
 update {table} as outbox
 set status = 'DEAD',
-    fail_count = settled.fail_count,
+    fail_count = $fail_counts[{entry}],
     last_retried_at = case
-        when outbox.fail_count is distinct from settled.fail_count then clock_timestamp()
+        when outbox.fail_count is distinct from $fail_counts[{entry}] then clock_timestamp()
         else outbox.last_retried_at
     end,
-    last_error = settled.reason
-from unnest($ids, $fail_counts, $reasons) as settled (id, fail_count, reason)
-where outbox.id = settled.id
+    last_error = $reasons[{entry}]
+where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
 returning coalesce(outbox.status = 'DEAD', false)
 
@@ -81,9 +85,8 @@ returning coalesce(outbox.status = 'DEAD', false)
 update {table} as outbox
 set status = 'EXPIRED',
     available_at = clock_timestamp(),
-    last_error = settled.reason
-from unnest($ids, $reasons) as settled (id, reason)
-where outbox.id = settled.id
+    last_error = $reasons[{entry}]
+where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
     and not {twin}
 returning coalesce(outbox.status = 'EXPIRED', false)
@@ -97,15 +100,14 @@ returning coalesce(outbox.status = 'EXPIRED', false)
 -- $reasons text[]
 update {table} as outbox
 set available_at = coalesce(
-        clock_timestamp() + make_interval(secs => settled.backoff * (0.5 + random() / 2)),
+        clock_timestamp() + make_interval(secs => $backoffs[{entry}] * (0.5 + random() / 2)),
         outbox.available_at
     ),
     last_retried_at = clock_timestamp(),
-    last_error = settled.note
-from unnest($ids, $backoffs, $reasons) as settled (id, backoff, note)
-where outbox.id = settled.id
+    last_error = $reasons[{entry}]
+where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
-returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_part(settled.note, ':', 1), false)
+returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_part($reasons[{entry}], ':', 1), false)
 
 -- part: twin
 -- Whether a row of `outbox` shares its id with another one that is still to be sent. A twin may have been committed since
@@ -157,9 +159,9 @@ where id is not null
 -- $age float8: how long ago they were claimed, in seconds
 select outbox.id::bigint
 from {table} as outbox
-join unnest($ids, $identities) as claimed (id, identity) on claimed.id = outbox.id
--- 0 stands for an identity that cannot be read.
-where case claimed.identity when 0 then true else {identity} = claimed.identity end
+where outbox.id = any($ids)
+    -- 0 stands for an identity that cannot be read.
+    and case $identities[{entry}] when 0 then true else {identity} = $identities[{entry}] end
     and status in ('WAITING', 'FAILED')
     -- An attempt that is dated ahead was made before the clock was set back. A column may hold whole seconds only.
     and not coalesce(
@@ -203,16 +205,15 @@ set local lock_timeout = '2s'
 -- $reasons text[]: if it is unconfirmed. An event with neither is to be finished
 select outbox.id::bigint
 from {table} as outbox
-join unnest($ids, $fail_counts, $reasons) as settled (id, fail_count, note) on settled.id = outbox.id
 where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
     and not coalesce(
         (
             outbox.status = 'FAILED'
-            and outbox.fail_count = settled.fail_count
+            and outbox.fail_count = $fail_counts[{entry}]
             and outbox.available_at >= now() - interval '1 second'
         )
-        or split_part(outbox.last_error collate "C", ':', 1) = split_part(settled.note, ':', 1),
+        or split_part(outbox.last_error collate "C", ':', 1) = split_part($reasons[{entry}], ':', 1),
         false
     )
 
@@ -226,19 +227,19 @@ where outbox.id = any($ids)
 -- $identities int8[]: 0 where unknown
 -- $marks text[]: for all events, the LIKE patterns that show a retry
 from {table} as outbox
-join unnest($ids, $retried, $ages, $identities) as confirmed (id, retried, age, identity) on confirmed.id = outbox.id
-where confirmed.identity in (0, {identity})
+where outbox.id = any($ids)
+    and $identities[{entry}] in (0, {identity})
     and outbox.status in ('WAITING', 'FAILED')
     and case
         -- See `claim/unreadable.rs`. Reading it here would fail all late confirms.
-        when confirmed.retried like '%: last_error cannot be read' then true
+        when $retried[{entry}] like '%: last_error cannot be read' then true
         else not coalesce(outbox.last_error collate "C" like any ($marks), false)
-            or left(outbox.last_error, 1000) = confirmed.retried
+            or left(outbox.last_error, 1000) = $retried[{entry}]
     end
     and (
         outbox.status = 'WAITING'
         or outbox.last_retried_at is null
-        or outbox.last_retried_at <= statement_timestamp() - make_interval(secs => confirmed.age) + interval '1 second'
+        or outbox.last_retried_at <= statement_timestamp() - make_interval(secs => $ages[{entry}]) + interval '1 second'
     )
 
 -- name: late_lock

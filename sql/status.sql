@@ -86,13 +86,7 @@ where status in ('WAITING', 'FAILED')
     and case
         when ordering_key is null then true
         when (ordering_key::text collate "C") in ({held}) then false
-        else id = (
-            select head.id
-            from {table} as head
-            where (head.ordering_key collate "C") = outbox.ordering_key and head.status in ({holding})
-            order by head.id
-            limit 1
-        )
+        else id = (select id {head_of outbox.ordering_key})
     end
 order by id
 limit 1
@@ -126,13 +120,14 @@ unfinished as not materialized (
 blocked as materialized (
     select head.*
     from (select key from refused union select key from candidates) as keys
-    cross join lateral (select * from unfinished where key = keys.key order by id limit 1) as head
+    -- BETWEEN as in `of_key`.
+    cross join lateral (select * from unfinished where key between keys.key and keys.key order by key, id limit 1) as head
     where case
         when head.status = 'DEAD' then true
         when head.state not in ('backing_off', 'scheduled') then false
         -- An event that `retry` has scheduled only waits for its turn.
         when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
-        else exists (select from unfinished where key = head.key and id > head.id)
+        else (select true from unfinished where key between head.key and head.key order by key, id offset 1 limit 1)
     end
 )
 select
@@ -140,7 +135,12 @@ select
     totals.blocked,
     head.id::bigint,
     {age head.since} as age,
-    (select count(*) from (select from unfinished where key = head.key and id > head.id limit $depth_max) as behind) as depth
+    (
+        select count(*)
+        from (
+            select from unfinished where key between head.key and head.key and id > head.id order by key, id limit $depth_max
+        ) as behind
+    ) as depth
 from (
     select
         (select count(*) >= $keys_max from refused) or (select count(*) >= $keys_max from candidates) as more,

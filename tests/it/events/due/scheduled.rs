@@ -14,7 +14,7 @@ pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, val
 }
 
 /// Runs `once`, and returns its summary and the share of the table's pages that it read.
-fn once(world: &mut World) -> (String, f64) {
+fn once(world: &mut World, options: &[&str], code: i32) -> (String, f64) {
     let read = |world: &mut World| -> f64 {
         // A session may keep its counts to itself until it ends.
         let sessions = "select count(*) = 1, pg_stat_force_next_flush() from pg_stat_activity where datname = current_database()";
@@ -26,24 +26,41 @@ fn once(world: &mut World) -> (String, f64) {
         world.client.query_one(sql, &[]).unwrap().get(0)
     };
     let before = read(world);
-    let summary = world.once(&["--min-age", "0s"], 0).stdout;
+    let summary = world.once(&[&["--min-age", "0s"], options].concat(), code).stdout;
     let pages =
         world.client.query_one("select pg_relation_size('event_outbox')::float8 / 8192", &[]).unwrap();
     (summary, (read(world) - before) / pages.get::<_, f64>(0))
 }
 
-#[test]
-fn a_poll_reads_few_pages_whatever_the_statistics_say() {
+/// An outbox whose statistics say that nothing is unfinished, as they do while a relay keeps up; and a queue.
+fn analysed() -> (World, String) {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 2000);
-    let nothing_is_unfinished = "alter table event_outbox set (autovacuum_enabled = false);
+    let sql = "alter table event_outbox set (autovacuum_enabled = false);
         update event_outbox set status = 'PUBLISHED'; analyze event_outbox";
-    world.client.batch_execute(nothing_is_unfinished).unwrap();
+    world.client.batch_execute(sql).unwrap();
+    (world, queue)
+}
+
+#[test]
+fn keys_and_failures_read_few_pages_whatever_the_statistics_say() {
+    let (mut world, queue) = analysed();
+    schedule(&mut world, &queue, 30_000, "ordering_key", "n");
+    for event_type in [&*queue, &queue, &queue, "no queue takes it"] {
+        world.insert_with(event_type, "{}", "ordering_key", "'k'");
+    }
+    let (summary, share) = once(&mut world, &["--batch-rows", "2", "--on-dead", "skip"], 75);
+    assert!(summary.contains("published 3, failed 1") && share < 0.5, "{share} {summary}");
+}
+
+#[test]
+fn a_poll_reads_few_pages_whatever_the_statistics_say() {
+    let (mut world, queue) = analysed();
     schedule(&mut world, &queue, 25_000, "ordering_key, expired_at", "n, now() + interval '1 year'");
     schedule(&mut world, &queue, 25_000, "status, fail_count, last_retried_at", "'FAILED', 1, now()");
     for round in 0..2 {
-        let (summary, share) = once(&mut world);
+        let (summary, share) = once(&mut world, &[], 0);
         assert!(summary.starts_with("0 due; many scheduled") && share < 0.07, "{share} {summary}");
         let changes = format!(
             "update event_outbox set available_at = now() where id in (3000 + {round}, 30000 + {round});
@@ -52,7 +69,7 @@ fn a_poll_reads_few_pages_whatever_the_statistics_say() {
         );
         world.client.batch_execute(&changes).unwrap();
         world.insert(&queue, "{}");
-        let (summary, share) = once(&mut world);
+        let (summary, share) = once(&mut world, &[], 0);
         assert!(share < 0.2, "{share} {summary}");
         assert_eq!((world.arrivals(&queue).len(), world.count("EXPIRED")), (5, 2 * round + 2), "{summary}");
         world.client.batch_execute("analyze event_outbox").unwrap();
