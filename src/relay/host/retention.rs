@@ -16,8 +16,11 @@ const BUDGET_MIN: Duration = Duration::from_millis(50);
 /// Between the end of one walk through the table and the start of the next.
 const REST: Duration = Duration::from_secs(60);
 
-/// Each protected row costs failed statements in the server's log, so it adds a second to the rest, up to this many.
-const KEPT_MAX: u64 = 3600;
+/// A walk that purged nothing may have read many scheduled events. The rest is then at least so many times its duration.
+const REST_FACTOR: u32 = 500;
+
+/// The longest rest.
+const REST_MAX: Duration = Duration::from_secs(3600);
 
 /// Where the purge is.
 #[derive(Debug, Default)]
@@ -29,6 +32,7 @@ pub(crate) struct Retention {
     /// Purged in this walk.
     purged: u64,
     kept: u64,
+    took: Duration,
     has_warned_of_kept: bool,
     failed: bool,
 }
@@ -74,6 +78,7 @@ impl Retention {
                 .log();
             self.has_warned_of_kept = true;
         }
+        self.took += now.elapsed();
         self.record(result.map(|it| it.0), now);
     }
 
@@ -85,11 +90,13 @@ impl Retention {
                 self.kept += changes.kept;
                 self.after = changes.stopped_at;
                 if self.after.is_none() {
-                    self.rests_until = Some(now + REST + Duration::from_secs(self.kept.min(KEPT_MAX)));
+                    let rest = if self.purged == 0 { REST.max(self.took * REST_FACTOR) } else { REST };
+                    // Each protected row costs failed statements in the server's log.
+                    self.rests_until = Some(now + (rest + Duration::from_secs(self.kept)).min(REST_MAX));
                     if self.purged > 0 {
                         Line::new(Level::Info, "retention: purged").with("events", self.purged).log();
                     }
-                    (self.purged, self.kept) = (0, 0);
+                    (self.purged, self.kept, self.took) = (0, 0, Duration::ZERO);
                 }
             }
             Err(error) => {
@@ -118,6 +125,11 @@ mod tests {
         assert_eq!((retention.after, retention.purged, retention.rests_until), (Some(70), 5, None));
         retention.record(Ok(Changes { changed: 2, ..Changes::default() }), now);
         assert_eq!((retention.after, retention.purged, retention.rests_until), (None, 0, Some(now + REST)));
+        for (changed, took, rest) in [(0, 1, 500), (1, 1, 60), (0, 60, 3600)] {
+            retention.took += Duration::from_secs(took);
+            retention.record(Ok(Changes { changed, ..Changes::default() }), now);
+            assert_eq!(retention.rests_until, Some(now + Duration::from_secs(rest)));
+        }
         retention.record(Err(Error::new(Kind::Internal, "no")), now);
         assert!(retention.failed);
     }
