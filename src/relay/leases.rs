@@ -67,6 +67,11 @@ impl<T: Store> Leases<T> {
         (Some(self.last_number), batch)
     }
 
+    /// Whether the relay's first claim is open, and took all that was due.
+    pub(super) fn first_took_all(&self) -> bool {
+        self.open.get(&1).is_some_and(|(_, rows)| !rows.pace.was_full)
+    }
+
     /// Begins to write a claim's settlements, and does not wait for it.
     pub(super) fn begin_settle(&mut self, number: u64, settlements: Vec<(i64, Settlement)>) {
         let Some((mut lease, mut rows)) = self.open.remove(&number) else { return };

@@ -85,8 +85,10 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     pub(super) fn room(&mut self) -> Option<usize> {
         let Phase::Claiming { flights_max } = self.phase else { return None };
         // A commit frees its session sooner than another could be opened, and a pooler may have no other.
-        let awaits_commit =
-            !self.settling.is_empty() && (self.leases.budget.on_request || !self.leases.table.has_session());
+        // A run with a few events needs no second session at all.
+        let (on_request, settles) = (self.leases.budget.on_request, !self.settling.is_empty());
+        let ends_soon = settles || (!on_request && self.leases.first_took_all());
+        let awaits_commit = ends_soon && (on_request || !self.leases.table.has_session());
         let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
         let has_room = self.open_claims()
             < flights_max.min(FLIGHTS_MAX - usize::from(self.leases.budget.lends_session))

@@ -38,6 +38,16 @@ fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session(
 }
 
 #[test]
+fn a_run_with_a_few_events_opens_one_session() {
+    let (mut world, proxy) = behind_a_proxy();
+    let queue = world.queue();
+    world.insert_many(&queue, 5);
+    let before = proxy.accepted();
+    assert_eq!(world.once(&[], 0).stdout, "claimed 5: published 5\n");
+    assert_eq!(proxy.accepted() - before, 1);
+}
+
+#[test]
 fn claims_grow_for_a_far_database_up_to_batch_rows() {
     let (mut world, proxy) = behind_a_proxy();
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
