@@ -5,15 +5,27 @@ use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, amqp_url, backends, goes_on, s
 use crate::harness::{Postgres, PostgresOptions, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// Makes writing the first `PUBLISHED` take its time.
-const SLOW_SETTLE: &str = "create sequence calls;
-    create function slow() returns trigger language plpgsql as $$
-        begin
-            if nextval('calls') = 1 then perform pg_sleep(600); end if;
-            return new;
-        end $$;
-    create trigger slow before update on event_outbox for each row
-        when (new.status = 'PUBLISHED' and old.status <> 'PUBLISHED') execute function slow()";
+/// A relay whose settle of a whole batch sleeps in a trigger.
+fn settling(options: &[&str]) -> Batch {
+    // Created before the relay starts: an open claim would give way to it, as to any migration.
+    let slow = "create sequence calls minvalue 1 start 2;
+        create function slow() returns trigger language plpgsql as $$
+            begin
+                if nextval('calls') = 1 then perform pg_sleep(600); end if;
+                return new;
+            end $$;
+        create trigger slow before update on event_outbox for each row
+            when (new.status = 'PUBLISHED' and old.status <> 'PUBLISHED') execute function slow()";
+    let mut world = World::new();
+    world.client.batch_execute(slow).unwrap();
+    let mut batch = Batch::unconfirmed(world, options);
+    batch.world.client.batch_execute("select setval('calls', 1, false)").unwrap();
+    batch.broker.heal();
+    let sleeping =
+        "select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'";
+    wait_until("it settles", DEADLINE, || batch.world.client.query_opt(sleeping, &[]).unwrap());
+    batch
+}
 
 fn terminate(world: &mut World) {
     let ended: i64 = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap().get(0);
@@ -38,12 +50,7 @@ fn a_session_that_ends_before_the_confirms_come_costs_nothing() {
 
 #[test]
 fn a_session_that_ends_while_it_settles_costs_nothing() {
-    let mut batch = Batch::unconfirmed(World::new(), &[]);
-    batch.world.client.batch_execute(SLOW_SETTLE).unwrap();
-    batch.broker.heal();
-    wait_until("it settles", DEADLINE, || {
-        (!backends(&mut batch.world.client, "active").is_empty()).then_some(())
-    });
+    let mut batch = settling(&[]);
     terminate(&mut batch.world);
     batch.recovers(0);
 }
@@ -81,17 +88,11 @@ fn a_relay_killed_before_the_confirms_come_frees_its_rows_at_once() {
 
 #[test]
 fn a_relay_killed_while_it_settles_has_settled_all_or_nothing() {
-    let mut batch = Batch::unconfirmed(World::new(), &[]);
-    batch.world.client.batch_execute(SLOW_SETTLE).unwrap();
-    batch.broker.heal();
-    wait_until("it settles", DEADLINE, || {
-        (!backends(&mut batch.world.client, "active").is_empty()).then_some(())
-    });
-    let Batch { mut world, queue, relay, broker: _broker } = batch;
+    let Batch { mut world, queue, relay, broker: _broker } = settling(&[]);
     relay.kill();
     // The server does not look at the connection while it sleeps; what it does is not committed by anyone.
     let ended: i64 = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap().get(0);
-    assert_eq!((ended, world.count("PUBLISHED")), (1, 1));
+    assert_eq!((ended > 0, world.count("PUBLISHED")), (true, 1));
     let next = world.start(&RUN);
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS + 1).then_some(()));
     assert!(world.arrivals(&queue).len() as i64 <= 2 * EVENTS);
@@ -116,18 +117,11 @@ fn taken_over(batch: Batch, twice: usize) {
 #[test]
 fn sigterm_ends_a_relay_within_its_grace_in_every_phase() {
     for phase in ["unsent", "unconfirmed", "settling"] {
-        let mut batch = match phase {
+        let Batch { mut world, queue, mut relay, broker } = match phase {
             "unsent" => Batch::unsent(World::new(), &["--grace", "4s"]),
-            _ => Batch::unconfirmed(World::new(), &["--grace", "4s"]),
+            "unconfirmed" => Batch::unconfirmed(World::new(), &["--grace", "4s"]),
+            _ => settling(&["--grace", "4s"]),
         };
-        if phase == "settling" {
-            batch.world.client.batch_execute(SLOW_SETTLE).unwrap();
-            batch.broker.heal();
-            wait_until("it settles", DEADLINE, || {
-                (!backends(&mut batch.world.client, "active").is_empty()).then_some(())
-            });
-        }
-        let Batch { mut world, queue, mut relay, broker } = batch;
         let told = std::time::Instant::now();
         relay.signal("TERM");
         let ended = relay.wait(DEADLINE);

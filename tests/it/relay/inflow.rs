@@ -30,15 +30,8 @@ fn events_behind_more_blocked_keys_than_a_claim_remembers_are_sent() {
     let output = world.once(&[], 0);
     assert_eq!(output.stdout, "claimed 10: published 10\n", "{output:?}");
     assert!(ready.iter().all(|id| world.row(*id).status == "PUBLISHED"));
-    let held = world.once(&[], 0).stdout;
-    assert_eq!(
-        held,
-        format!(
-            "0 due; {KEYS} failed and backing off; {} held back by the first event of their key: \
-             outboxd status names it\n",
-            KEYS * 3
-        )
-    );
+    let idle: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
+    assert_eq!([&idle["not_due"]["backing_off"], &idle["not_due"]["held_back"]], [KEYS, KEYS * 3]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ struct Scene {
     proxy: Proxy,
     queue: String,
     relay: Proc,
+    events: i64,
 }
 
 impl Scene {
@@ -45,7 +46,7 @@ impl Scene {
             "--claim-max-idle",
             limit,
         ]);
-        let mut scene = Scene { world, proxy, queue, relay };
+        let mut scene = Scene { world, proxy, queue, relay, events: EVENTS };
         scene.goes_on(20);
         scene
     }
@@ -59,22 +60,24 @@ impl Scene {
         self.world.count("PUBLISHED") < EVENTS
     }
 
-    /// Waits until it sends over another connection. Rows tell less: what is written now may have been sent before.
-    fn sends_again(&mut self) {
-        let before = self.world.broker.queue_len(&self.queue);
-        wait_until(&format!("it sends again:\n{}", self.relay), DEADLINE, || {
-            (self.world.broker.queue_len(&self.queue) > before + 30).then_some(())
-        });
+    /// Loses all that goes this way until the relay has given up on confirms, then lets it send those events again.
+    fn loses(&mut self, direction: Direction) {
+        self.proxy.swallow(direction, true);
+        // On a busy machine the relay may have finished the others by now.
+        self.world.insert(&self.queue, "{}");
+        self.events += 1;
+        self.awaits_unconfirmed(true);
+        self.proxy.swallow(direction, false);
+        // What was cut out of the stream makes no sense any more.
+        self.proxy.reset();
+        // They go alone, on a channel of their own. A fault while that is opened would leave nothing unconfirmed.
+        self.awaits_unconfirmed(false);
     }
 
-    /// Waits until the relay has given up on confirms that were to come from now on, and has written that down.
-    fn misses_confirms(&mut self) {
-        let now = "select extract(epoch from clock_timestamp())::float8";
-        let now: f64 = self.world.client.query_one(now, &[]).unwrap().get(0);
-        let missed = "select from event_outbox \
-             where last_error like 'unconfirmed%' and last_retried_at > to_timestamp($1)";
-        wait_until(&format!("it misses confirms:\n{}", self.relay), DEADLINE, || {
-            (!self.world.client.query(missed, &[&now]).unwrap().is_empty()).then_some(())
+    fn awaits_unconfirmed(&mut self, any: bool) {
+        let sql = "select exists (select from event_outbox where last_error like 'unconfirmed%')";
+        wait_until(&format!("unconfirmed events: {any}\n{}", self.relay), DEADLINE, || {
+            (self.world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0) == any).then_some(())
         });
     }
 
@@ -82,14 +85,14 @@ impl Scene {
     fn ends_well(&mut self) {
         self.proxy.heal();
         wait_until(&format!("all are published:\n{}", self.relay), DEADLINE, || {
-            (self.world.count("PUBLISHED") == EVENTS).then_some(())
+            (self.world.count("PUBLISHED") == self.events).then_some(())
         });
         let failed = "select count(*) from event_outbox where fail_count > 0";
         assert_eq!(self.world.client.query_one(failed, &[]).unwrap().get::<_, i64>(0), 0);
         let verdict = Oracle::read(&mut self.world.client).check(&self.world.arrivals(&self.queue));
         let Verdict { received, compared, .. } =
             verdict.unwrap_or_else(|story| panic!("{story}\n{}", self.relay));
-        assert_eq!((received as i64, compared as i64), (EVENTS, 3 * (EACH - 1)), "{}", self.relay);
+        assert_eq!((received as i64, compared as i64), (self.events, 3 * (EACH - 1)), "{}", self.relay);
     }
 }
 
@@ -109,13 +112,7 @@ fn a_connection_that_is_reset_again_and_again_changes_no_order() {
 fn confirms_that_are_lost_change_no_order() {
     let mut scene = Scene::new();
     for _ in 0..2 {
-        scene.proxy.swallow(Direction::ToClient, true);
-        scene.misses_confirms();
-        assert!(scene.world.count("PUBLISHED") < EVENTS);
-        scene.proxy.swallow(Direction::ToClient, false);
-        // What was cut out of the stream makes no sense any more.
-        scene.proxy.reset();
-        scene.sends_again();
+        scene.loses(Direction::ToClient);
     }
     scene.ends_well();
 }
@@ -124,12 +121,7 @@ fn confirms_that_are_lost_change_no_order() {
 fn messages_that_are_lost_are_sent_before_their_followers() {
     let mut scene = Scene::new();
     for _ in 0..2 {
-        scene.proxy.swallow(Direction::ToServer, true);
-        scene.misses_confirms();
-        assert!(scene.world.count("PUBLISHED") < EVENTS);
-        scene.proxy.swallow(Direction::ToServer, false);
-        scene.proxy.reset();
-        scene.sends_again();
+        scene.loses(Direction::ToServer);
     }
     scene.ends_well();
 }
