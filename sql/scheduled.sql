@@ -76,7 +76,10 @@ sample as (
 select
     case when reads_all then $first_id else coalesce(first_due, $first_id) end as first_id,
     case when is_complete and not reads_all then array(
-        select id::bigint from due where ordering_key is null or not {is_held due.ordering_key}
+        -- Once for each key, however many events wait behind its first.
+        select unnest(ids)
+        from (select ordering_key collate "C" as key, array_agg(id::bigint) as ids from due group by 1 offset 0) as keyed
+        where key is null or not {is_held keyed.key}
     ) end as ids
 from (
     select

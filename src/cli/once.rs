@@ -168,7 +168,7 @@ impl Run {
         match &self.backlog {
             Some(Ok(backlog)) => nothing_due(backlog, min_age),
             _ if self.is_uncounted => format!(
-                "0 due; many scheduled for later or backing off: {} counts them",
+                "0 due; many scheduled, backing off or held back: {} counts them",
                 shell::command("status", None)
             ),
             _ if self.at_bound => format!("{}; {} ended it, {left}", self.tally, asked.bound(&self.tally).0),

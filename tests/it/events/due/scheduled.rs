@@ -79,6 +79,18 @@ fn a_poll_reads_few_pages_whatever_the_statistics_say() {
 }
 
 #[test]
+fn a_blocked_key_is_looked_up_once_however_many_events_wait_behind_it() {
+    let (mut world, queue) = analysed();
+    schedule(&mut world, &queue, 10_000, "status", "'WAITING'");
+    world.insert_with(&queue, "{}", "ordering_key, status", "'k', 'DEAD'");
+    world.insert_many(&queue, 4000);
+    world.client.batch_execute("update event_outbox set ordering_key = 'k' where id > 12001").unwrap();
+    world.client.batch_execute("vacuum event_outbox").unwrap();
+    let (summary, share) = once(&mut world, &[], 0);
+    assert!(summary.starts_with("0 due; many scheduled") && share < 1.0, "{share} {summary}");
+}
+
+#[test]
 fn more_due_events_than_a_claim_looks_up_are_all_found() {
     let mut world = World::new();
     schedule(&mut world, "any", 18_000, "status", "'WAITING'");
