@@ -266,6 +266,9 @@ left join lateral (
         coalesce(own.id > (select id {head_of own.ordering_key}), false) as is_held
     from {table} as own
     where own.event_id = wanted.event_id::varchar
+    -- Where ids are unique only within a partition, the newest event is meant. `+ 0` keeps the planner off the index of ids.
+    order by own.id + 0 desc nulls last
+    limit 1
 ) as outbox on true
 
 -- name: twins

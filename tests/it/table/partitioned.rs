@@ -3,7 +3,7 @@
 use std::thread;
 
 use outboxd::config::Config;
-use outboxd::relay::Stage1;
+use outboxd::relay::{Answer, Stage1};
 
 use super::shapes::{complaints, init};
 use crate::harness::{Proc, Servers, unique, wait_until};
@@ -220,6 +220,18 @@ fn the_commands_and_a_source_work_on_the_layout() {
     assert_eq!(world.arrivals(&other), ["first", "moved"]);
     run(&world, "purge --older-than 0s", 0);
     assert_eq!(number(&mut world, "select count(*) from event_outbox"), 0);
+}
+
+#[test]
+fn stage_1_answers_for_the_newest_event_of_an_id() {
+    let mut world = world_of(layout());
+    init(&world, 0);
+    let sql = "select outbox_append('t', '1', event_id => 'twice');
+        update event_outbox set status = 'PUBLISHED', published_at = now();
+        select outbox_append('t', '2', event_id => 'twice', available_in => '1 day')";
+    world.client.batch_execute(sql).unwrap();
+    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    assert_eq!(stage1.publish_now(&["twice"], DEADLINE), [Answer::NotDue]);
 }
 
 /// A policy stops a locking statement between its snapshot and its lock on each of the first three rows. That row is
