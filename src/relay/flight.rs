@@ -1,6 +1,6 @@
 //! One claim's events on their way: ready, then sent, then decided. No I/O.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::time::Instant;
 
 use crate::clock;
@@ -12,7 +12,7 @@ use crate::reason::{Attempt, Reason};
 use crate::row::Row;
 use crate::settings::Settings;
 
-use super::followers::Followers;
+use super::followers::{Events, Followers};
 
 pub(super) struct Flight {
     /// The number of its claim.
@@ -21,11 +21,11 @@ pub(super) struct Flight {
     pub(super) departed: Instant,
     /// Events that wait for an earlier one of their key.
     pub(super) followers: Followers,
-    ready: VecDeque<Row>,
-    /// With the workers or the broker, by row. Boxed, so that each is freed at its outcome.
+    pub(super) ready: Events,
+    /// With the workers or the broker, by row.
     pub(super) sent: HashMap<i64, Box<Row>>,
     /// Decided, and not reported yet.
-    pub(super) decided: Vec<(Row, Settlement, Option<Reason>)>,
+    pub(super) decided: Vec<(Box<Row>, Settlement, Option<Reason>)>,
     /// What is to be written, by row.
     pub(super) settlements: Vec<(i64, Settlement)>,
 }
@@ -54,28 +54,27 @@ impl Flight {
             match if may_send { Message::of(&row, payload, &config.routing) } else { Err(Attempt::UNSENT) } {
                 Ok(message) => {
                     jobs.push(Job::of(self.claim, &row, message));
-                    self.sent.insert(row.id, Box::new(row));
+                    self.sent.insert(row.id, row);
                 }
                 Err(attempt) => self.decide(row, attempt, config),
             }
         }
-        self.ready.shrink_to_fit();
         jobs
     }
 
     /// Takes in what the broker said of an event.
     pub(super) fn hear(&mut self, id: i64, attempt: Attempt, config: &Settings) {
         if let Some(row) = self.sent.remove(&id) {
-            self.decide(*row, attempt, config);
+            self.decide(row, attempt, config);
         }
     }
 
-    fn decide(&mut self, row: Row, attempt: Attempt, config: &Settings) {
+    fn decide(&mut self, row: Box<Row>, attempt: Attempt, config: &Settings) {
         let settlement = policy::decide(&row, attempt.outcome, config);
         self.record(row, settlement, attempt.reason, config);
     }
 
-    fn record(&mut self, row: Row, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
+    fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
         self.ready.extend(self.followers.after(row.id, &settlement, config.on_dead));
         self.settlements.push((row.id, settlement.clone()));
         self.decided.push((row, settlement, reason));

@@ -7,7 +7,8 @@ use crate::outbox::Chain;
 use crate::policy::{self, Settlement};
 use crate::row::Row;
 
-type Events = VecDeque<Row>;
+/// Boxed, so that each is freed at its outcome.
+pub(super) type Events = VecDeque<Box<Row>>;
 
 pub(super) struct Followers {
     keys: Vec<Key>,
@@ -49,20 +50,17 @@ impl Followers {
             let rest = if more { Remaining::Next } else { Remaining::Nothing };
             keys.push(Key { name: key, waiting: Events::new(), rest });
         }
-        if keys.is_empty() {
-            return (events.into(), Self { keys, places, withheld });
-        }
         let mut ready = Events::with_capacity(events.len());
         for event in events {
             let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));
-            key.map_or(&mut ready, |key| &mut key.waiting).push_back(event);
+            key.map_or(&mut ready, |key| &mut key.waiting).push_back(Box::new(event));
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
         (ready, Self { keys, places, withheld })
     }
 
     /// The event that may be sent now that this row is decided.
-    pub(super) fn after(&mut self, row: i64, settlement: &Settlement, on_dead: OnDead) -> Option<Row> {
+    pub(super) fn after(&mut self, row: i64, settlement: &Settlement, on_dead: OnDead) -> Option<Box<Row>> {
         let key = self.keys.get_mut(*self.places.get(&row)?)?;
         if !policy::frees_key(settlement) {
             key.hand_back();
