@@ -166,9 +166,10 @@ impl Session {
 
     /// Ends the connection in order, in at most `limit`; by force after that.
     pub fn close(mut self, limit: Duration) {
-        self.feed = None;
+        // Idle channels end with the connection, which saves a round trip.
+        self.feed.take_if(|_| self.desk.is_waiting() || self.desk.awaits_late());
         let deadline = Instant::now() + limit / 2;
-        while self.lanes > 0 && self.state == State::Open {
+        while self.feed.is_none() && self.lanes > 0 && self.state == State::Open {
             match self.updates.recv_deadline(deadline) {
                 Ok(Update::Exited(_)) => self.lanes -= 1,
                 Ok(Update::Answered(..)) => {}

@@ -128,8 +128,7 @@ impl Session {
         self.last_update = Instant::now();
         match update {
             Update::Answered(lane, verdicts, times) => {
-                let is_full = !self.fed.is_empty();
-                times.iter().for_each(|took| self.window.confirmed(*took, is_full));
+                times.iter().for_each(|took| self.window.confirmed(*took));
                 self.shared.window.store(self.window.size, Ordering::Relaxed);
                 let room = ANSWERS_MAX.saturating_sub(self.answers.len());
                 self.answers.extend(times.into_iter().take(room));

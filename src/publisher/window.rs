@@ -8,6 +8,9 @@ use crate::settings::Settings;
 /// A window does not grow beyond this. It bounds the duplicates after a closed channel.
 const GROWN_MAX: usize = 2000;
 
+/// It grows by so many messages for each quick confirm, and shrinks by one for each slow one.
+const STEP: usize = 4;
+
 /// Below this round trip the window stays as it is.
 const NEAR: Duration = Duration::from_millis(3);
 
@@ -35,14 +38,12 @@ impl Window {
         self.round_trip = self.round_trip.min(took);
     }
 
-    /// A message was confirmed after this time. `is_full` says that others wait for room in a window.
-    pub(super) fn confirmed(&mut self, took: Duration, is_full: bool) {
+    /// A message was confirmed after this time.
+    pub(super) fn confirmed(&mut self, took: Duration) {
         self.answered(took);
-        if self.round_trip < NEAR || took > self.round_trip * ROUND_TRIPS_MAX {
-            self.size = self.size.saturating_sub(1).max(self.size_min);
-        } else if is_full {
-            self.size = self.size.saturating_add(1).min(self.size_max);
-        }
+        let is_limit = self.round_trip >= NEAR && took <= self.round_trip * ROUND_TRIPS_MAX;
+        let size = if is_limit { self.size.saturating_add(STEP) } else { self.size.saturating_sub(1) };
+        self.size = size.min(self.size_max).max(self.size_min);
     }
 }
 
@@ -50,12 +51,12 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// The size after each run of 3,000 confirms, given as their time in milliseconds and whether the window was full.
-    fn sizes(config: &Settings, round_trip_ms: u64, runs: &[(u64, bool)]) -> Vec<usize> {
+    /// The size after each run of 3,000 confirms, given as their time in milliseconds.
+    fn sizes(config: &Settings, round_trip_ms: u64, runs: &[u64]) -> Vec<usize> {
         let mut window = Window::new(config);
         window.answered(Duration::from_millis(round_trip_ms));
-        let run = |&(took, is_full): &(u64, bool)| {
-            (0..3000).for_each(|_| window.confirmed(Duration::from_millis(took), is_full));
+        let run = |&took: &u64| {
+            (0..3000).for_each(|_| window.confirmed(Duration::from_millis(took)));
             window.size
         };
         runs.iter().map(run).collect()
@@ -64,17 +65,17 @@ mod tests {
     #[test]
     fn a_window_grows_only_while_the_round_trip_is_the_limit() {
         let config = Settings::defaults();
-        assert_eq!(sizes(&config, 1, &[(2, true), (50, true)]), [256, 256], "near");
-        assert_eq!(sizes(&config, 20, &[(25, false), (25, true)]), [256, 2000], "far, then a backlog");
-        assert_eq!(sizes(&config, 20, &[(25, true), (500, true)]), [2000, 256], "the broker slows down");
-        assert_eq!(sizes(&config, 20, &[(1, true), (5, true)]), [256, 256], "only the first answer was slow");
+        assert_eq!(sizes(&config, 1, &[2, 50]), [256, 256], "near");
+        assert_eq!(sizes(&config, 20, &[500, 25]), [256, 2000], "far, and the broker speeds up");
+        assert_eq!(sizes(&config, 20, &[25, 500]), [2000, 256], "the broker slows down");
+        assert_eq!(sizes(&config, 20, &[1, 5]), [256, 256], "only the first answer was slow");
     }
 
     #[test]
     fn a_window_that_is_set_stays() {
         for (window, is_window_given) in [(256, true), (10, false), (5000, false)] {
             let config = Settings { window, is_window_given, ..Settings::defaults() };
-            assert_eq!(sizes(&config, 20, &[(25, true), (500, true)]), [window; 2]);
+            assert_eq!(sizes(&config, 20, &[25, 500]), [window; 2]);
         }
     }
 }

@@ -89,12 +89,14 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let (on_request, settles) = (self.leases.budget.on_request, !self.settling.is_empty());
         let ends_soon = settles || (!on_request && self.leases.first_took_all());
         let awaits_commit = ends_soon && (on_request || !self.leases.table.has_session());
-        let is_wide = |it: &&Flight| it.sent.len() >= NARROW || !it.followers.any_waits();
+        let is_wide = |it: &&Flight| it.sent.len() + it.ready.len() >= NARROW || !it.followers.any_waits();
+        // Windows that have grown hold two claims. A third one fills them while the next is taken.
+        let is_far = self.broker.windows() > self.config.window.saturating_mul(self.config.workers);
         let has_room = self.open_claims()
             < flights_max.min(FLIGHTS_MAX - usize::from(self.leases.budget.lends_session))
             && !awaits_commit
             && !self.broker.needs_renewal()
-            && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX
+            && self.flights.iter().filter(is_wide).count() < WIDE_FLIGHTS_MAX + usize::from(is_far)
             && clock::since(self.began) <= self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
         Some(self.leases.budget.rows()).filter(|rows| has_room && *rows > 0)
     }

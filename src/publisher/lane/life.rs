@@ -85,13 +85,14 @@ impl Session {
             Duty::Trial => 2 * self.config.publish_timeout,
         };
         self.last_lane += 1;
+        let asked = Instant::now();
         let lane = self.client.on_new_channel(limit, |channel| {
+            self.window.answered(asked.elapsed());
             // Both listeners come before the first publish: the client logs what nobody listens for.
             let confirms = channel.listen_for_publisher_confirms()?;
             let returns = channel.listen_for_returns()?;
-            let asked = Instant::now();
-            channel.enable_publisher_confirms()?;
-            self.window.answered(asked.elapsed());
+            // Saves a round trip. The broker handles a channel's frames in order, so it confirms the first message too.
+            channel.enable_publisher_confirms_nowait()?;
             Ok(Lane {
                 number: self.last_lane,
                 confirms,
