@@ -142,7 +142,7 @@ end::float8 as last_backoff,
 {identity} as identity
 
 -- name: along
--- Fetches rows in the statement that locks them, `backlog` or `events`: a round trip and an index scan fewer
+-- Fetches rows in the statement that locks them, which may be any but `walk`: a round trip and an index scan fewer
 -- than with `fetch`. A row over its share of batch_bytes comes without payload and headers, so the answer is bounded.
 -- Index and locks: those of that statement. Sets the settle's time limit, as `fetch` does.
 select {fetched}, bytes, ordering_key::text as key
@@ -170,10 +170,7 @@ where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
 -- $rows_max int4
 -- $barred text[]: as in `walk`
 -- $skipped int8[]: as in `walk`
-select
-    outbox.id::bigint,
-    {size} as bytes,
-    ordering_key::text as key
+select {stored}, last_error, {size} as bytes
 from {table} as outbox
 where status in ('WAITING', 'FAILED')
     and outbox.id >= (
@@ -209,16 +206,10 @@ for no key update skip locked
 -- $keys text[]
 -- $rows_max int4: for each key
 -- $skipped int8[]: as in `walk`
-select
-    outbox.id::bigint,
-    outbox.bytes,
-    outbox.key
+select outbox.*
 from unnest($keys) as wanted (key)
 cross join lateral (
-    select
-        id,
-        {size} as bytes,
-        ordering_key::text as key
+    select {stored}, last_error, {size} as bytes
     from {table}
     where {of_key wanted.key}
         and status in ('WAITING', 'FAILED')

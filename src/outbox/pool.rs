@@ -11,6 +11,7 @@ use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::settings::Settings;
 
+use super::claim::ask::Hints;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, Opening};
 use super::inspect::Peer;
@@ -50,6 +51,11 @@ pub(super) struct Ready {
     pub(super) statements: Arc<Statements>,
     opened: Instant,
     pub(super) has_met_peers: bool,
+    /// The other relays, until the pool takes them.
+    pub(super) peers: Option<Vec<Peer>>,
+    /// A transaction that is opened for the next claim, and one that this claim has taken over: see `claim/ahead.rs`.
+    pub(super) ahead: Option<Receiver<Hints>>,
+    pub(super) begun: Option<Hints>,
     _member: Weak<()>,
 }
 
@@ -120,7 +126,7 @@ impl Outbox {
     pub(super) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
         self.pool.await_spare()?;
         if let Some(mut ready) = self.pool.resting.pop() {
-            match self.meet_peers(&mut ready).and_then(|()| ready.run(&work)) {
+            match self.run_on(&mut ready, &work) {
                 Ok(done) => return Ok((ready, done)),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The others are as old, and not worth a try.
@@ -129,8 +135,14 @@ impl Outbox {
         }
         let mut ready = Ready::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
         ready._member = Arc::downgrade(&self.pool.members);
-        self.meet_peers(&mut ready)?;
-        ready.run(&work).map(|done| (ready, done))
+        self.run_on(&mut ready, &work).map(|done| (ready, done))
+    }
+
+    fn run_on<T>(&mut self, ready: &mut Ready, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
+        ready.ahead = None; // rolls it back
+        ready.meet_peers(&self.database, &self.pool.facts)?;
+        self.pool.peers = ready.peers.take().or(self.pool.peers.take());
+        ready.run(work)
     }
 
     /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
@@ -143,10 +155,10 @@ impl Outbox {
         let (opened, spares) = unbounded();
         for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
             let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
-            let member = Arc::downgrade(&pool.members);
+            let (member, facts) = (Arc::downgrade(&pool.members), pool.facts.clone());
             let open = move || {
-                Ready::open(&database, Some(&claim), &mut Opening::default())
-                    .map(|it| Ready { _member: member, ..it })
+                let mut ready = Ready::open(&database, Some(&claim), &mut Opening::default())?;
+                ready.meet_peers(&database, &facts).map(|()| Ready { _member: member, ..ready })
             };
             // Without a thread there is no spare, and a claim opens its session itself.
             let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
@@ -211,6 +223,15 @@ impl Ready {
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);
         let statements = Arc::new(Statements::new(database, on_dead, shape.fit()).deleting(deletes));
-        Ok(Self { session, statements, opened: Instant::now(), has_met_peers: false, _member: Weak::new() })
+        Ok(Self {
+            session,
+            statements,
+            opened: Instant::now(),
+            has_met_peers: false,
+            peers: None,
+            ahead: None,
+            begun: None,
+            _member: Weak::new(),
+        })
     }
 }

@@ -35,8 +35,9 @@ pub(super) fn drain<T: Store, B: Broker>(
     let mut drain = engine.connect(cursor, stop)?;
     while drain.watch(stop).is_continue() {
         while drain.claim(stop) {
-            drain.send();
+            drain.settle();
         }
+        drain.send();
         drain.hear(drain.next_patrol(!drain.settling.is_empty()));
         drain.settle();
     }
@@ -84,6 +85,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// may be waiting for them: behind a migration, or for a pooler's connection. Their results are taken in after it.
     fn take(&mut self, wanted: Wanted, stop: &Stop) -> Result<Option<Taken<T::Claim>>> {
         let (mut claiming, stop_at) = (self.leases.begin_claim(wanted)?, clock::after(STOP_MAX));
+        // Only now, so that the last claim's messages are made while this one waits for the database.
+        self.send();
         loop {
             let until = self.next_patrol(true);
             let taken = self.leases.table.claimed(&mut claiming, until);

@@ -212,6 +212,10 @@ impl Cursor for Walk {
             }
             return self.resumed.extend(batch.unasked.iter().cloned());
         }
+        if matches!(area, Area::Walk { fresh: true, .. }) {
+            // The pass's next claim takes a key that this one has only cut, if this one is settled by then.
+            self.few_keys_at = self.few_keys_at.max(clock::after(took));
+        }
         let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();
         self.time_search(took, first.is_some() || batch.more_after.is_none());
         self.shortcut.next =

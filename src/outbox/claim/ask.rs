@@ -24,12 +24,38 @@ const WHAT: &str = "claiming events";
 /// Most due rows that are looked up one by one. More are worth reading the scheduled events between them.
 const AMONG_MAX: i64 = 5000;
 
+/// What a transaction learns in the round trip that opens it.
+#[derive(Clone, Copy)]
+pub(in crate::outbox) struct Hints {
+    may_hold: bool,
+    are_many_scheduled: bool,
+}
+
+impl Hints {
+    /// Opens a claim's transaction. A hint that is not asked for is false.
+    pub(super) fn begin(client: &mut Client, sql: &Statements, held: bool, due: bool) -> Result<Self> {
+        let are_many = (due && sql.fit.has_due_indexes).then_some(sql::scheduled::ARE_MANY);
+        // One round trip for all, as none has parameters.
+        let all = [Some(sql::claim::BEGIN), held.then_some(sql::order::MAY_HOLD), are_many];
+        let all = sql.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
+        let answers = client.simple_query(&all).map_err(|it| failure(WHAT, &it))?;
+        let says = |column: &str| {
+            answers
+                .iter()
+                .any(|it| matches!(it, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))))
+        };
+        Ok(Self { may_hold: says("may_hold"), are_many_scheduled: says("are_many") })
+    }
+}
+
 /// A session's client, with all that a claim's statements need.
 pub(super) struct Asker<'a> {
     client: &'a mut Client,
     statements: &'a Statements,
     config: &'a Settings,
     wanted: &'a Wanted,
+    /// Set if the transaction is open already.
+    pub(super) begun: Option<Hints>,
     /// Where a walk finds due rows: from this id on, and only among these if they are known. Asked once for each claim.
     due: Option<(i64, Option<Vec<i64>>)>,
     /// Rows that were fetched together with their locks.
@@ -42,11 +68,11 @@ pub(super) struct Asker<'a> {
 
 impl Ask for Asker<'_> {
     fn begin(&mut self) -> Result<()> {
-        self.open(None).map(drop)
+        self.open(false).map(drop)
     }
 
     fn begin_walk(&mut self) -> Result<Vec<String>> {
-        if !self.open(Some(sql::order::MAY_HOLD))? {
+        if !self.open(true)? {
             return Ok(Vec::new());
         }
         let values = values![keys_max = integer(BARRED_MAX), drain_age = 0.0];
@@ -60,7 +86,7 @@ impl Ask for Asker<'_> {
     }
 
     fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
-        if matches!(area, Area::Walk { fresh: true, .. } | Area::Newest { .. } | Area::Keys(_)) {
+        if matches!(area, Area::Walk { fresh: true, .. }) {
             return self.lock_within("{lock}", area, rows_max, locked_reader());
         }
         let share = self.config.batch_bytes / rows_max.max(1);
@@ -146,6 +172,7 @@ impl<'a> Asker<'a> {
             statements,
             config,
             wanted,
+            begun: None,
             due: None,
             fetched: Vec::new(),
             failed: None,
@@ -155,25 +182,19 @@ impl<'a> Asker<'a> {
 
     /// Opens the transaction. Beside many scheduled events, also finds the due rows of a walk. Returns whether the keys
     /// that are held back have to be listed.
-    fn open(&mut self, may_hold: Option<&str>) -> Result<bool> {
-        let walk =
-            self.wanted.area.first_id().filter(|_| self.statements.fit.has_due_indexes && self.due.is_none());
+    fn open(&mut self, is_fresh: bool) -> Result<bool> {
+        let walk = self.wanted.area.first_id().filter(|_| self.due.is_none());
         self.due.get_or_insert((i64::MIN, None));
-        // One round trip for all, as none has parameters.
-        let all = [Some(sql::claim::BEGIN), may_hold, walk.map(|_| sql::scheduled::ARE_MANY)];
-        let all = self.statements.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
-        let answers = self.client.simple_query(&all).map_err(|it| failure(WHAT, &it))?;
-        let says = |column: &str| {
-            answers
-                .iter()
-                .any(|it| matches!(it, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))))
+        let hints = match self.begun.take() {
+            Some(hints) => hints,
+            None => Hints::begin(self.client, self.statements, is_fresh, walk.is_some())?,
         };
-        if let Some(first_id) = walk.filter(|_| says("are_many")) {
+        if let Some(first_id) = walk.filter(|_| hints.are_many_scheduled) {
             let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
             self.due =
                 self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = AMONG_MAX], read)?.pop();
         }
-        Ok(says("may_hold") && matches!(self.due, Some((_, None))))
+        Ok(hints.may_hold && matches!(self.due, Some((_, None))))
     }
 
     /// Those of `ids` that several unfinished rows have.
@@ -237,7 +258,7 @@ impl<'a> Asker<'a> {
 
     fn min_age(&self) -> f64 {
         match self.wanted.area {
-            // Stage 1 also takes an event that its application's clock has dated ahead.
+            // Stage 1 also takes an event that its application's clock has dated begun.
             Area::Events(_) if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }

@@ -1,6 +1,7 @@
 //! Claim: lock due rows, keep those whose turn it is, and fetch them. The row locks are the lease.
 
-mod ask;
+mod ahead;
+pub(super) mod ask;
 pub(super) mod batch;
 pub(super) mod fetch;
 pub(super) mod lease;
@@ -29,11 +30,13 @@ impl Outbox {
         let unfinished = identities(self, wanted.passed_over.identities.keys().copied().collect())?;
         let stale = wanted.passed_over.drop_stale(&unfinished);
         let (config, search) = (self.config.clone(), Search::new(&wanted, &self.config, self.rows_fitting));
+        ahead::prepare(&mut self.pool, &wanted.area);
         let (ready, mut batch) = self.take_session(|ready| {
-            let statements = Arc::clone(&ready.statements);
+            let (statements, begun) = (Arc::clone(&ready.statements), ready.begun.take());
             let (config, wanted, search) = (config.clone(), wanted.clone(), search.clone());
             ready.session.call("claiming events", move |client| {
                 let mut asker = Asker::new(client, &statements, &config, &wanted);
+                asker.begun = begun;
                 take(&mut asker, search.clone()).or_else(|error| unreadable::take_again(asker, search, error))
             })
         })?;

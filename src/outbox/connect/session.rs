@@ -172,6 +172,7 @@ pub(crate) struct DatabaseSession {
     begin: Arc<str>,
     /// The name that it was opened with.
     pub(crate) application_name: String,
+    pub(crate) round_trip: Duration,
 }
 
 impl DatabaseSession {
@@ -180,7 +181,8 @@ impl DatabaseSession {
         if probe.has_transaction_timeout {
             begin = format!("{begin};\n{}", sql::session::NO_TRANSACTION_TIMEOUT);
         }
-        Self { calls: Some(calls), begin: begin.into(), application_name: address.application_name().into() }
+        let application_name = address.application_name().into();
+        Self { calls: Some(calls), begin: begin.into(), application_name, round_trip: probe.round_trip }
     }
 
     /// The SQL that opens a transaction with time limits, for [`within_limits`].

@@ -3,6 +3,8 @@
 //! The client's own check takes `default_transaction_read_only` for a standby. Our transactions ask for READ WRITE, so
 //! such a server can still be used when there is no better one.
 
+use std::time::{Duration, Instant};
+
 use postgres::Client;
 
 use crate::outbox::sql::{self, Run, values};
@@ -32,11 +34,14 @@ pub(super) enum Access {
 pub(super) struct Probe {
     pub(super) access: Access,
     pub(super) has_transaction_timeout: bool,
+    pub(super) round_trip: Duration,
 }
 
 impl Probe {
     pub(super) fn run(client: &mut Client) -> Result<Self, postgres::Error> {
+        let asked = Instant::now();
         let row = client.row(sql::session::FACTS, values![])?;
+        let round_trip = asked.elapsed();
         let mut is_fenced = || client.value(sql::session::FENCED, values![]);
         let access = match (row.try_get("is_standby")?, row.try_get("is_read_only")?) {
             (true, _) => Access::Standby,
@@ -45,7 +50,7 @@ impl Probe {
             (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
             (false, true) => Access::ReadOnlyByDefault,
         };
-        Ok(Self { access, has_transaction_timeout: row.try_get("has_transaction_timeout")? })
+        Ok(Self { access, round_trip, has_transaction_timeout: row.try_get("has_transaction_timeout")? })
     }
 }
 

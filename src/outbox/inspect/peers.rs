@@ -2,25 +2,25 @@
 
 use postgres::Client;
 
+use crate::config::Database;
 use crate::error::Result;
+use crate::outbox::Ready;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::outbox::table::Queried;
-use crate::outbox::{Outbox, Ready};
 
 /// Another session in words, and for each of our facts whether it shows the same.
 pub(crate) type Peer = (String, Vec<bool>);
 
-impl Outbox {
-    pub(in crate::outbox) fn meet_peers(&mut self, ready: &mut Ready) -> Result<()> {
-        if self.pool.facts.is_empty() || std::mem::replace(&mut ready.has_met_peers, true) {
+impl Ready {
+    pub(in crate::outbox) fn meet_peers(&mut self, database: &Database, facts: &[String]) -> Result<()> {
+        if facts.is_empty() || std::mem::replace(&mut self.has_met_peers, true) {
             return Ok(());
         }
-        let (table, facts) = (quoted_table(&self.database.table), self.pool.facts.clone());
-        let name = ready.session.application_name.clone();
+        let (table, facts) = (quoted_table(&database.table), facts.to_vec());
+        let name = self.session.application_name.clone();
         // A role that may not do this still relays.
         let look = move |client: &mut Client| Ok(read(client, &table, &facts, Some(&name)).ok());
-        self.pool.peers = ready.session.call("looking for other relays", look)?;
-        Ok(())
+        self.session.call("looking for other relays", look).map(|peers| self.peers = peers)
     }
 }
 

@@ -1,0 +1,59 @@
+//! Claims are taken one after another, so far from the database their round trips limit the rate. While one claim of a
+//! backlog locks its rows, another session therefore opens the transaction of the next.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::bounded;
+
+use crate::outbox::pool::{Pool, Ready};
+
+use super::ask::Hints;
+use super::batch::Area;
+
+/// How long such a transaction waits for its claim, and the claim for it. It holds up a migration, and a pooler's connection.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+
+/// Nearer than this it gains nothing. Further away the waits would run out.
+const ROUND_TRIPS: Range<Duration> = Duration::from_millis(5)..Duration::from_millis(200);
+
+/// Puts the session for a claim of `area` on top, and has another one begin if more claims are likely to follow.
+pub(super) fn prepare(pool: &mut Pool, area: &Area) {
+    pool.has_session();
+    pool.resting.sort_by_key(|it| it.ahead.is_some());
+    let Some((own, others)) = pool.resting.split_last_mut() else { return };
+    take_over(own);
+    let is_backlog = !matches!(area, Area::Walk { fresh: true, .. } | Area::Events(_));
+    let Some(next) =
+        others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip))
+    else {
+        return;
+    };
+    // This claim's transaction comes first: a pooler may have only one connection to give.
+    if own.begun.is_none() {
+        begin(own);
+        take_over(own);
+    }
+    if own.begun.is_some() {
+        begin(next);
+    }
+}
+
+/// Opens a transaction, and rolls it back unless it is taken over. After an error the claim begins anew, and reports its own.
+fn begin(ready: &mut Ready) {
+    let ((offer, ahead), statements) = (bounded(0), Arc::clone(&ready.statements));
+    ready.ahead = Some(ahead);
+    ready.session.start("opening a claim", move |client| {
+        if !Hints::begin(client, &statements, true, true)
+            .is_ok_and(|it| offer.send_timeout(it, WAIT_MAX).is_ok())
+        {
+            let _ = client.batch_execute("rollback");
+        }
+        Ok(())
+    });
+}
+
+fn take_over(ready: &mut Ready) {
+    ready.begun = ready.ahead.take().and_then(|it| it.recv_timeout(WAIT_MAX).ok());
+}
