@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use crate::text::escaped;
+
 /// Which side of the relay an error comes from, and who can fix it. Decides the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -64,7 +66,7 @@ impl Error {
     /// An error of this kind; `what` says in one lower-case line what failed on which object, and why. Where a server's
     /// words are more than a line, or hold what moves a cursor, they are written as escapes.
     pub(crate) fn new(kind: Kind, what: impl Into<String>) -> Self {
-        Self { kind, what: in_one_line(what.into()), remedy: None }
+        Self { kind, what: escaped(&what.into(), char::is_control, char::escape_default), remedy: None }
     }
 
     /// Adds what the operator can do.
@@ -121,20 +123,6 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
-
-fn in_one_line(text: String) -> String {
-    if !text.contains(char::is_control) {
-        return text;
-    }
-    let mut line = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c.is_control() {
-            true => line.extend(c.escape_default()),
-            false => line.push(c),
-        }
-    }
-    line
-}
 
 #[cfg(test)]
 mod tests {

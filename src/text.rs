@@ -1,5 +1,6 @@
 //! Texts for and from people: durations, long texts, quotes. Pure.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 /// A measured time in at most two units: `300us`, `350ms`, `4s 200ms`, `35s`, `3h 20m`.
@@ -23,6 +24,15 @@ pub(crate) fn cut(text: &str, chars_max: usize) -> String {
         Some(beginning) => format!("{beginning}..."),
         None => text.into(),
     }
+}
+
+/// The text with `escape` in place of each character that `is_special`.
+pub(crate) fn escaped<E: Display>(text: &str, is_special: fn(char) -> bool, escape: fn(char) -> E) -> String {
+    let mut all = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_special(c) { all += &escape(c).to_string() } else { all.push(c) }
+    }
+    all
 }
 
 /// The text within quotes, in which a quote is doubled, and what follows it. `None` without the closing quote.

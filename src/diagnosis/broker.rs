@@ -127,14 +127,7 @@ fn permission(url: &str, routes: &[Routed]) -> String {
 
 /// An exchange's name as a pattern.
 fn escaped(name: &str) -> String {
-    let mut pattern = String::new();
-    for c in name.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            pattern.push('\\');
-        }
-        pattern.push(c);
-    }
-    pattern
+    text::escaped(name, |c| r"\.+*?()|[]{}^$".contains(c), |c| format!("\\{c}"))
 }
 
 fn reached(url: &str, took: Duration) -> Finding {

@@ -8,7 +8,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
 
-use crate::text::cut;
+use crate::text::{cut, escaped};
 
 /// Most characters of one value; the rest is cut.
 const TEXT_MAX: usize = 2000;
@@ -115,10 +115,7 @@ fn is_plain(c: char) -> bool {
 
 /// Escapes hidden characters, so that a row's text cannot fake a line or move the cursor.
 pub(crate) fn one_line(text: &str) -> String {
-    if !text.contains(is_hidden) {
-        return text.into();
-    }
-    text.chars().flat_map(|it| if is_hidden(it) { it.escape_default().collect() } else { vec![it] }).collect()
+    escaped(text, is_hidden, char::escape_default)
 }
 
 /// Whether a character controls the terminal, ends a line or changes the direction of writing. All are below U+10000.

@@ -174,7 +174,5 @@ fn for_output(text: &str, escape: fn(char) -> String) -> String {
     if !stdout().is_terminal() {
         return text.into();
     }
-    text.chars()
-        .map(|c| if is_hidden(c) && !matches!(c, '\n' | '\t') { escape(c) } else { c.into() })
-        .collect()
+    text::escaped(text, |c| is_hidden(c) && !matches!(c, '\n' | '\t'), escape)
 }
