@@ -27,41 +27,36 @@ pub(crate) struct Sequence {
 impl Sequence {
     /// `None` if nothing is known to be wrong.
     pub(crate) fn finding(&self, table: &TableName) -> Option<Finding> {
-        let name = &self.name;
-        let (what, remedy) = match (self.falls, self.near_end) {
-            (true, _) => (
+        let (Self { name, cache, .. }, init) = (self, init_command(table));
+        let (what, remedy) = match self {
+            Self { falls: true, .. } => (
                 format!("sequence {name} counts down, so new events overtake older ones of their key"),
-                "give it a positive increment, and restart it above the highest id",
+                "give it a positive increment, and restart it above the highest id".into(),
             ),
-            (_, Some(last)) => (
+            Self { near_end: Some(last), .. } => (
                 format!(
                     "sequence {name} is at {last}, with hardly any ids left: at its end, appends fail or ids repeat"
                 ),
-                "make the column id and the sequence bigint, or raise the sequence's maxvalue",
+                "make the column id and the sequence bigint, or raise the sequence's maxvalue".into(),
             ),
-            _ => return self.catching_up(table).or_else(|| self.cached()),
-        };
-        Some(Finding::warning("sequence", what, remedy))
-    }
-
-    fn cached(&self) -> Option<Finding> {
-        let Self { name, cache, .. } = self;
-        let what = format!(
-            "sequence {name} has a cache of {cache} ids for each session, so new events can overtake older ones of their key"
-        );
-        (*cache > 1).then(|| Finding::warning("sequence", what, format!("alter sequence {name} cache 1")))
-    }
-
-    fn catching_up(&self, table: &TableName) -> Option<Finding> {
-        let (name, id, init) = (&self.name, self.behind?, init_command(table));
-        let what = format!(
-            "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
-        );
-        let remedy = match self.advance {
-            Some(_) => format!("run {init}"),
-            None => format!(
-                "advancing it would leave hardly any ids; renumber or delete that row, or widen the column and the sequence, then run {init}"
+            Self { behind: Some(id), advance, .. } => (
+                format!(
+                    "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
+                ),
+                match advance {
+                    Some(_) => format!("run {init}"),
+                    None => format!(
+                        "advancing it would leave hardly any ids; renumber or delete that row, or widen the column and the sequence, then run {init}"
+                    ),
+                },
             ),
+            Self { cache: 2.., .. } => (
+                format!(
+                    "sequence {name} has a cache of {cache} ids for each session, so new events can overtake older ones of their key"
+                ),
+                format!("alter sequence {name} cache 1"),
+            ),
+            _ => return None,
         };
         Some(Finding::warning("sequence", what, remedy))
     }
