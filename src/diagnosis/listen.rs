@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::error::Result;
 use crate::outbox::Listener;
 use crate::settings::Settings;
 use crate::shell;
@@ -29,35 +30,23 @@ pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Find
             format!("make it with: {}", shell::outboxd("init --notify", &database.table)),
         ),
     };
-    let heard = hear(&mut listener);
+    let heard = hear(&mut listener).unwrap_or_else(|error| Finding::of("notify", &error));
     listener.close();
     vec![trigger, heard]
 }
 
-fn hear(listener: &mut Listener) -> Finding {
-    let began = Instant::now();
-    if let Err(error) = listener.tell(TEST) {
-        return Finding::of("notify", &error);
-    }
+fn hear(listener: &mut Listener) -> Result<Finding> {
+    let (began, message) = (Instant::now(), format!("a message on {}", listener.channel()));
+    listener.tell(TEST)?;
     while let Some(left) = HEARD_WITHIN.checked_sub(began.elapsed()) {
-        match listener.wait(left) {
-            Ok(heard) if heard.iter().any(|it| it == TEST) => {
-                let took = text::duration(began.elapsed());
-                return Finding::ok(
-                    "notify",
-                    format!("a message on {} was heard after {took}", listener.channel()),
-                );
-            }
-            Ok(_) => {}
-            Err(error) => return Finding::of("notify", &error),
+        if listener.wait(left)?.iter().any(|it| it == TEST) {
+            let took = text::duration(began.elapsed());
+            return Ok(Finding::ok("notify", format!("{message} was heard after {took}")));
         }
     }
-    Finding::warning(
+    Ok(Finding::warning(
         "notify",
-        format!(
-            "a message on {} was not heard within {HEARD_WITHIN:?}: events wait for the next poll",
-            listener.channel()
-        ),
+        format!("{message} was not heard within {HEARD_WITHIN:?}: events wait for the next poll"),
         "is a transaction pooler in between? set listen_url to an address that leads to the server directly",
-    )
+    ))
 }
