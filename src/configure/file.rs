@@ -160,14 +160,14 @@ impl<'d> File<'d> {
 
     fn routes(&mut self, value: &Value<'d>) -> Vec<GivenRoute> {
         let DeValue::Array(tables) = value.get_ref() else {
-            self.no_route(&value.span());
+            self.no_table("route", value);
             return Vec::new();
         };
         let mut routes = Vec::new();
         for (table, index) in tables.iter().zip(1..) {
             match table.get_ref() {
                 DeValue::Table(entries) => routes.push(self.route(index, &table.span(), entries)),
-                _ => self.no_route(&table.span()),
+                _ => self.no_table("route", table),
             }
         }
         routes
@@ -201,18 +201,16 @@ impl<'d> File<'d> {
                 entries.filter_map(|(key, value)| self.entry(key, value, true, str::to_owned)).collect();
             Some(Source { entries, origin: self.origin(&table.span()) })
         };
-        value.get_ref().as_array().and_then(|tables| tables.iter().map(source).collect()).unwrap_or_else(
-            || {
-                let subject = self.origin(&value.span()).place("source");
-                self.problems.push(Problem::new(subject, "expected a table, headed [[source]]"));
-                Vec::new()
-            },
-        )
+        let sources = value.get_ref().as_array().and_then(|tables| tables.iter().map(source).collect());
+        sources.unwrap_or_else(|| {
+            self.no_table("source", value);
+            Vec::new()
+        })
     }
 
-    fn no_route(&mut self, span: &Range<usize>) {
-        let subject = self.origin(span).place("route");
-        self.problems.push(Problem::new(subject, "expected a table, headed [[route]]"));
+    fn no_table(&mut self, name: &str, value: &Value<'d>) {
+        let subject = self.origin(&value.span()).place(name);
+        self.problems.push(Problem::new(subject, format!("expected a table, headed [[{name}]]")));
     }
 }
 
