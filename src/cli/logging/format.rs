@@ -2,8 +2,6 @@
 //!
 //! Pure. A record is always one line.
 
-use std::fmt::Write;
-
 use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
@@ -70,22 +68,17 @@ impl Style {
     }
 
     fn pair(&self, key: &str, value: &LogValue) -> String {
-        let mut line = String::new();
-        if self.json {
-            quote(&mut line, key);
-            line.push(':');
-        } else {
-            line.extend(key.chars().map(|c| if is_plain(c) { c } else { '_' }));
-            line.push('=');
-        }
-        match value {
-            LogValue::Bare(text) => line.push_str(text),
+        let value = match value {
+            LogValue::Bare(text) => text.clone(),
             LogValue::Text(text) if !self.json && !text.is_empty() && text.chars().all(is_plain) => {
-                line.push_str(&cut(text, TEXT_MAX));
+                cut(text, TEXT_MAX)
             }
-            LogValue::Text(text) => quote(&mut line, &cut(text, TEXT_MAX)),
+            LogValue::Text(text) => quoted(&cut(text, TEXT_MAX)),
+        };
+        match self.json {
+            true => format!("{}:{value}", quoted(key)),
+            false => format!("{}={value}", key.replace(|c| !is_plain(c), "_")),
         }
-        line
     }
 }
 
@@ -125,23 +118,13 @@ pub(crate) fn is_hidden(c: char) -> bool {
 }
 
 /// In quotes, with JSON's escapes: what a row holds must not look like another line, or move the cursor.
-fn quote(line: &mut String, text: &str) {
-    line.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => line.push_str("\\\""),
-            '\\' => line.push_str("\\\\"),
-            '\n' => line.push_str("\\n"),
-            '\r' => line.push_str("\\r"),
-            '\t' => line.push_str("\\t"),
-            // In the first plane an escape is four digits.
-            c if is_hidden(c) => {
-                let _ = write!(line, "\\u{:04x}", u32::from(c));
-            }
-            c => line.push(c),
-        }
-    }
-    line.push('"');
+fn quoted(text: &str) -> String {
+    let escape = |c: char| match c {
+        '"' | '\\' | '\n' | '\r' | '\t' => c.escape_default().to_string(),
+        // In the first plane an escape is four digits.
+        _ => format!("\\u{:04x}", u32::from(c)),
+    };
+    format!("\"{}\"", escaped(text, |c| is_hidden(c) || matches!(c, '"' | '\\'), escape))
 }
 
 struct Pairs {
