@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io::{ErrorKind, Result, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Most bytes that wait to be read: some thousand lines.
 const BYTES_MAX: usize = 512 * 1024;
@@ -60,19 +60,14 @@ impl Queue {
 
     /// The next line; waits for one.
     pub(super) fn next(&self) -> Vec<u8> {
-        let mut state = self.lock();
-        loop {
-            if let Some(line) = state.lines.pop_front() {
-                state.bytes -= line.len();
-                state.writing = true;
-                return line;
-            }
-            if let count @ 1.. = std::mem::take(&mut state.dropped) {
-                state.writing = true;
-                return (self.dropped)(count);
-            }
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
+        let waited = self.changed.wait_while(self.lock(), |it| it.lines.is_empty() && it.dropped == 0);
+        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        state.writing = true;
+        let Some(line) = state.lines.pop_front() else {
+            return (self.dropped)(std::mem::take(&mut state.dropped));
+        };
+        state.bytes -= line.len();
+        line
     }
 
     /// Marks the line from [`Queue::next`] as written.
@@ -85,16 +80,10 @@ impl Queue {
 
     /// Waits up to `limit` for all lines to be written. Returns at once if the writer is known to be stalled.
     pub(super) fn flush(&self, limit: Duration) {
-        let until = Instant::now() + limit;
-        let mut state = self.lock();
-        while !(state.lines.is_empty() && state.dropped == 0 && !state.writing) {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() || state.stalled {
-                state.stalled = true;
-                return;
-            }
-            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
+        let is_busy = |it: &Waiting| !it.lines.is_empty() || it.dropped > 0 || it.writing;
+        let waited = self.changed.wait_timeout_while(self.lock(), limit, |it| is_busy(it) && !it.stalled);
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        state.stalled |= is_busy(&state);
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -129,6 +118,7 @@ pub(crate) fn write_until_taken(out: &mut dyn Write, mut line: &[u8]) -> Result<
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::time::Instant;
 
     use super::*;
 
