@@ -153,8 +153,16 @@ impl Tally {
 
     /// The counts by their names: `claimed` and `published` always, the others where they are not zero.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
-        let always = [("claimed", self.claimed), ("published", self.published)];
-        let others = [
+        self.all_counts()
+            .into_iter()
+            .filter(|&(name, count)| count > 0 || matches!(name, "claimed" | "published"))
+    }
+
+    /// Every count, named as in the log, the metrics and JSON.
+    pub(crate) fn all_counts(&self) -> [(&'static str, u64); 9] {
+        [
+            ("claimed", self.claimed),
+            ("published", self.published),
             ("failed", self.failed),
             ("dead", self.dead),
             ("expired", self.expired),
@@ -162,8 +170,7 @@ impl Tally {
             ("released", self.released),
             ("gone", self.gone),
             ("unwritten", self.unwritten),
-        ];
-        always.into_iter().chain(others.into_iter().filter(|(_, count)| *count > 0))
+        ]
     }
 }
 

@@ -195,7 +195,7 @@ impl Run {
             "error": error,
             "exit_code": exit.code(),
         });
-        merged(monitoring::outcomes(self.tally).into_iter().collect(), summary)
+        merged(self.tally.all_counts().into_iter().collect(), summary)
     }
 }
 

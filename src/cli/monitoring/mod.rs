@@ -31,7 +31,7 @@ use request::Reply;
 
 pub(crate) use gather::Figures;
 pub(crate) use health::silence_max;
-pub(crate) use text::{LastRun, outcomes};
+pub(crate) use text::LastRun;
 
 /// The numbers, as their writer and their readers share them.
 #[derive(Debug, Clone)]

@@ -83,26 +83,10 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     out.single("outboxd_last_run_duration_seconds", run.took.as_secs_f64());
     out.single("outboxd_last_run_success", run.succeeded.into());
     out.single("outboxd_last_run_exit_code", f64::from(run.exit_code));
-    out.labelled("outboxd_last_run_events", "outcome", outcomes(run.tally));
+    out.labelled("outboxd_last_run_events", "outcome", run.tally.all_counts());
     out.figures(run.figures.as_ref());
     out.sources(run.figures.as_ref(), None);
     out.0
-}
-
-/// A tally's counts, named as in the metrics and in JSON.
-pub(crate) fn outcomes(tally: Tally) -> [(&'static str, u64); 9] {
-    let Tally { claimed, published, failed, dead, expired, unconfirmed, released, gone, unwritten } = tally;
-    [
-        ("claimed", claimed),
-        ("published", published),
-        ("failed", failed),
-        ("dead", dead),
-        ("expired", expired),
-        ("unconfirmed", unconfirmed),
-        ("released", released),
-        ("gone", gone),
-        ("unwritten", unwritten),
-    ]
 }
 
 #[derive(Default)]
