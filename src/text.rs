@@ -35,6 +35,19 @@ pub(crate) fn escaped<E: Display>(text: &str, is_special: fn(char) -> bool, esca
     all
 }
 
+/// The text up to its first unescaped end, and the rest from that end on. A backslash escapes the next character.
+pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {
+    let (mut value, mut chars) = (String::new(), text.char_indices());
+    while let Some((at, c)) = chars.next() {
+        match c {
+            '\\' => value.extend(chars.next().map(|(_, c)| c)),
+            c if is_end(c) => return (value, text.get(at..).unwrap_or_default()),
+            c => value.push(c),
+        }
+    }
+    (value, "")
+}
+
 /// The text within quotes, in which a quote is doubled, and what follows it. `None` without the closing quote.
 pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
     let (mut pieces, mut rest) = (Vec::new(), text);

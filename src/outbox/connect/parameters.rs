@@ -6,7 +6,7 @@ use percent_encoding::percent_decode_str;
 
 use super::keywords::{self, Parameters, keyword};
 use crate::connection_string::{has_login, has_stray_password, is_among, names_password};
-use crate::text::unquoted;
+use crate::text::{unescaped, unquoted};
 
 /// The form that errors show.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
@@ -172,18 +172,9 @@ fn semicolon_value(text: &str) -> Result<(String, &str), String> {
 
 /// A value up to a space or in single quotes, and what follows it. A backslash escapes the next character.
 fn libpq_value(text: &str) -> Result<(String, &str), String> {
-    let mut value = String::new();
-    let (quoted, text) = text.strip_prefix('\'').map_or((false, text), |text| (true, text));
-    let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
-        match c {
-            '\\' => value.extend(chars.next().map(|(_, c)| c)),
-            '\'' if quoted => return Ok((value, text.get(at + 1..).unwrap_or_default())),
-            c if c.is_whitespace() && !quoted => return Ok((value, text.get(at..).unwrap_or_default())),
-            c => value.push(c),
-        }
-    }
-    if quoted { Err("has a value without its closing quote".into()) } else { Ok((value, "")) }
+    let Some(inside) = text.strip_prefix('\'') else { return Ok(unescaped(text, char::is_whitespace)) };
+    let (value, rest) = unescaped(inside, |c| c == '\'');
+    Ok((value, rest.strip_prefix('\'').ok_or("has a value without its closing quote")?))
 }
 
 #[cfg(test)]

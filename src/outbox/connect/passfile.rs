@@ -6,6 +6,8 @@ use std::io::{ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use crate::text::unescaped;
+
 /// Far more than a password file has.
 const FILE_MAX: u64 = 1024 * 1024;
 
@@ -84,16 +86,8 @@ fn find_host(text: &str, host: &str, login: &PasswordKey<'_>) -> Option<String> 
 
 /// A field up to its colon; what follows the colon, if there is one; whether the field is a bare `*`.
 fn field(text: &str) -> (String, Option<&str>, bool) {
-    let mut value = String::new();
-    let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
-        match c {
-            '\\' => value.extend(chars.next().map(|(_, c)| c)),
-            ':' => return (value, text.get(at + 1..), text.get(..at) == Some("*")),
-            c => value.push(c),
-        }
-    }
-    (value, None, text == "*")
+    let (value, rest) = unescaped(text, |c| c == ':');
+    (value, rest.strip_prefix(':'), text.strip_suffix(rest) == Some("*"))
 }
 
 #[cfg(test)]
