@@ -12,7 +12,7 @@ use super::Inspector;
 use super::peers::{self, Peer};
 use crate::outbox::connect::session::Opening;
 use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
-use crate::outbox::sql::{self, Run, limits_begin, quoted_table, values};
+use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
 /// How often the clock is read. The fastest answer is the most exact.
 const CLOCK_LOOKS: usize = 3;
@@ -43,14 +43,8 @@ impl Inspector {
         self.ask("asking the database about itself", |client| {
             let row = client.row(sql::inspect::SERVER, values![])?;
             let (round_trip, clock_ahead_s) = clock(client)?;
-            Ok(ServerFacts {
-                version: row.try_get("version")?,
-                major: row.try_get::<_, i32>("version_number")? / 10_000,
-                role: row.try_get("role")?,
-                is_standby: row.try_get("is_standby")?,
-                round_trip,
-                clock_ahead_s,
-            })
+            let major = row.try_get::<_, i32>("version_number")? / 10_000;
+            Ok(from_row!(row => ServerFacts { version, role, is_standby; major, round_trip, clock_ahead_s }))
         })
     }
 

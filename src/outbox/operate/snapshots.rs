@@ -9,7 +9,7 @@ use super::blocked::age;
 use crate::error::Result;
 use crate::finding::Finding;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, bigint, seconds, values};
+use crate::outbox::sql::{self, Run, bigint, from_row, seconds, values};
 
 /// Something that keeps vacuum from removing dead rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,12 +96,7 @@ impl fmt::Display for OldSnapshot {
 }
 
 fn old_snapshot(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> {
-    Ok(OldSnapshot {
-        kind: row.try_get("kind")?,
-        name: row.try_get("name")?,
-        application: row.try_get("application")?,
-        age: age(row.try_get("seconds")?),
-        transactions: u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0),
-        state: row.try_get("state")?,
-    })
+    let age = age(row.try_get("seconds")?);
+    let transactions = u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0);
+    Ok(from_row!(row => OldSnapshot { kind, name, application, state; age, transactions }))
 }
