@@ -1,7 +1,5 @@
 //! The exit codes: sysexits' numbers, so that cron and systemd can act on them.
 
-use std::process::ExitCode;
-
 use crate::error::Kind;
 
 /// How a command ended.
@@ -42,11 +40,5 @@ impl From<Kind> for Exit {
             // `Internal`, and what a later version may add.
             _ => Self::Internal,
         }
-    }
-}
-
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
-        Self::from(exit.code())
     }
 }

@@ -42,7 +42,7 @@ pub fn command() -> clap::Command {
 
 /// Runs the command that the process's arguments name.
 pub fn main() -> std::process::ExitCode {
-    run(&Vec::from_iter(std::env::vars_os())).into()
+    run(&Vec::from_iter(std::env::vars_os())).code().into()
 }
 
 fn run(environment: &Environment) -> Exit {
