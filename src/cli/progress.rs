@@ -35,17 +35,14 @@ pub(crate) enum Total {
 /// Shows the line until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
-    count: Count,
+    count: Arc<Count>,
     end: Option<SyncSender<()>>,
     ended: Receiver<()>,
 }
 
 /// The numbers in the line. Any thread may update them.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Count(Arc<SharedCount>);
-
 #[derive(Debug, Default)]
-struct SharedCount {
+pub(crate) struct Count {
     done: AtomicU64,
     total: Mutex<Option<Total>>,
 }
@@ -61,7 +58,7 @@ impl Progress {
         if !is_wanted() {
             return None;
         }
-        let count = Count::default();
+        let count = Arc::new(Count::default());
         let (shown, (end, ending), (over, ended)) = (count.clone(), sync_channel(1), sync_channel(1));
         let drawing = thread::Builder::new().name("outboxd-progress".into()).spawn(move || {
             let began = Instant::now();
@@ -75,7 +72,7 @@ impl Progress {
     }
 
     /// A handle for updating the numbers.
-    pub(crate) fn count(&self) -> Count {
+    pub(crate) fn count(&self) -> Arc<Count> {
         self.count.clone()
     }
 }
@@ -90,26 +87,26 @@ impl Drop for Progress {
 impl Count {
     /// Sets how much is done.
     pub(crate) fn set(&self, done: u64) {
-        self.0.done.store(done, Ordering::Relaxed);
+        self.done.store(done, Ordering::Relaxed);
     }
 
     /// Adds to what is done.
     pub(crate) fn add(&self, done: u64) {
-        self.0.done.fetch_add(done, Ordering::Relaxed);
+        self.done.fetch_add(done, Ordering::Relaxed);
     }
 
     /// How much was done so far.
     pub(crate) fn done(&self) -> u64 {
-        self.0.done.load(Ordering::Relaxed)
+        self.done.load(Ordering::Relaxed)
     }
 
     /// Sets the total.
     pub(crate) fn is_of(&self, total: Total) {
-        *self.0.total.lock().unwrap_or_else(PoisonError::into_inner) = Some(total);
+        *self.total.lock().unwrap_or_else(PoisonError::into_inner) = Some(total);
     }
 
     fn total(&self) -> Option<Total> {
-        *self.0.total.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.total.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) fn run(
     asked: &Once,
     stop: Stop,
     mut grace_is_over: Receiver<()>,
-    count: Option<Count>,
+    count: Option<Arc<Count>>,
 ) -> std::io::Result<Option<Run>> {
     let began = Instant::now();
     let until = asked.max_duration.and_then(|limit| began.checked_add(limit.saturating_add(config.grace)));
@@ -86,7 +86,7 @@ fn lock(run: &Mutex<Run>) -> MutexGuard<'_, Run> {
     run.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Count>, run: &Arc<Mutex<Run>>) {
+fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Arc<Count>>, run: &Arc<Mutex<Run>>) {
     let (wants_figures, observed) = (config.metrics_file.is_some(), Arc::clone(run));
     let (early, advice) = bounded(1);
     let mut adviser = Some((Outbox::with(&config), early));
