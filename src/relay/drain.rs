@@ -34,7 +34,7 @@ pub(super) fn drain<T: Store, B: Broker>(
     // Broker first: nothing is claimed that could not be sent, so an outage costs no attempt.
     let mut drain = engine.connect(cursor, stop)?;
     while drain.watch(stop).is_continue() {
-        while drain.claim(stop) {
+        while drain.claim(stop) && drain.watch(stop).is_continue() {
             drain.settle();
         }
         drain.send();

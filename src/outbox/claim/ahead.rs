@@ -23,19 +23,14 @@ pub(super) fn prepare(pool: &mut Pool, area: &Area) {
     pool.has_session();
     pool.resting.sort_by_key(|it| it.ahead.is_some());
     let Some((own, others)) = pool.resting.split_last_mut() else { return };
-    take_over(own);
     let is_backlog = !matches!(area, Area::Walk { fresh: true, .. } | Area::Events(_));
-    let Some(next) =
-        others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip))
-    else {
-        return;
-    };
+    let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
     // This claim's transaction comes first: a pooler may have only one connection to give.
-    if own.begun.is_none() {
+    if next.is_some() && own.ahead.is_none() {
         begin(own);
-        take_over(own);
     }
-    if own.begun.is_some() {
+    own.begun = own.ahead.take().and_then(|it| it.recv_timeout(WAIT_MAX).ok());
+    if let (Some(next), Some(_)) = (next, own.begun) {
         begin(next);
     }
 }
@@ -52,8 +47,4 @@ fn begin(ready: &mut Ready) {
         }
         Ok(())
     });
-}
-
-fn take_over(ready: &mut Ready) {
-    ready.begun = ready.ahead.take().and_then(|it| it.recv_timeout(WAIT_MAX).ok());
 }

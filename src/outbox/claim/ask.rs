@@ -258,7 +258,7 @@ impl<'a> Asker<'a> {
 
     fn min_age(&self) -> f64 {
         match self.wanted.area {
-            // Stage 1 also takes an event that its application's clock has dated begun.
+            // Stage 1 also takes an event that its application's clock has dated ahead.
             Area::Events(_) if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }

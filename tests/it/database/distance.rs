@@ -71,12 +71,10 @@ fn far_from_the_database_a_transaction_is_opened_ahead_and_ends_if_no_claim_take
     let (mut world, proxy) = behind_a_proxy();
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
     let queue = world.queue();
-    world.insert_many(&queue, 400);
-    world.client.batch_execute("update event_outbox set ordering_key = id").unwrap();
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     (config.claim.batch_rows, config.database.claim_max_idle) = (20, DEADLINE * 2);
     let mut relay = Relay::new(config);
-    let mut sessions = |condition: &str| -> i64 {
+    let sessions = |world: &mut World, condition: &str| -> i64 {
         let sql = format!(
             "select count(*) from pg_stat_activity
              where datname = current_database() and application_name = 'outboxd' and {condition}"
@@ -84,15 +82,16 @@ fn far_from_the_database_a_transaction_is_opened_ahead_and_ends_if_no_claim_take
         world.client.query_one(&sql, &[]).unwrap().get(0)
     };
     // It takes a session that rests, and those are opened in the background. No claim is empty, so none rolls back.
-    let mut published = 0;
-    while sessions("query = 'rollback'") == 0 {
+    wait_until("a transaction is opened ahead", DEADLINE * 2, || {
+        world.insert_many(&queue, 40);
         assert_eq!(relay.tick_within(&Stop::new(), None, Some(40)).tally.published, 40);
-        published += 40;
-        wait_until("no transaction is open", DEADLINE, || (sessions("state <> 'idle'") == 0).then_some(()));
-    }
+        wait_until("it ends", DEADLINE, || (sessions(&mut world, "state <> 'idle'") == 0).then_some(()));
+        (sessions(&mut world, "query = 'rollback'") > 0).then_some(())
+    });
+    world.insert_many(&queue, 200);
     let tick = relay.tick(&Stop::new());
-    assert!(tick.trouble.is_none() && published + tick.tally.published == 400, "{tick:?}");
-    assert_eq!(world.arrivals(&queue).len(), 400);
+    assert!(tick.trouble.is_none() && tick.tally.published == 200, "{tick:?}");
+    assert_eq!(world.arrivals(&queue).len() as i64, world.count("PUBLISHED"));
 }
 
 #[test]
