@@ -114,10 +114,10 @@ fn locked(client: &mut Client) -> i64 {
     client.query_one(&sql, &[]).unwrap().get(0)
 }
 
-/// The relay's sessions in this state, as process ids.
+/// The relay's sessions in this state, as process ids; the oldest transaction first.
 fn backends(client: &mut Client, state: &str) -> Vec<i32> {
     let sql = "select pid from pg_stat_activity \
-        where datname = current_database() and application_name = 'outboxd' and state = $1";
+        where datname = current_database() and application_name = 'outboxd' and state = $1 order by xact_start";
     client.query(sql, &[&state]).unwrap().iter().map(|row| row.get(0)).collect()
 }
 

@@ -67,7 +67,8 @@ fn a_twin_that_comes_after_the_claim_is_not_marked() {
             insert into event_outbox (id, event_id, status) values (1, 'b', 'WAITING'); return null; end $$;
         create trigger twin after update on event_outbox for each row when (new.id = 2) execute function twin()";
     world.client.batch_execute(sql).unwrap();
-    let output = world.once(&[], 75);
+    // A further claim would end both as DEAD.
+    let output = world.once(&["--max-events", "2"], 75);
     assert_eq!(states(&mut world), "aW bW cP", "{output:?}");
 }
 
