@@ -33,6 +33,7 @@ mod store;
 mod table;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::config::{self, Database, Fallback, TableName};
 use crate::settings::Settings;
@@ -87,6 +88,8 @@ pub struct Outbox {
     pool: Pool,
     /// How many rows are likely to fit into `batch_bytes`, by the last claims.
     rows_fitting: usize,
+    /// Claims do not ask for scheduled events until then.
+    few_scheduled_until: Instant,
 }
 
 impl std::fmt::Debug for Outbox {
@@ -103,7 +106,13 @@ impl Outbox {
 
     pub(crate) fn with(config: &Settings) -> Self {
         let (database, config) = (config.database.clone(), Arc::new(config.clone()));
-        Self { database, config, pool: Pool::default(), rows_fitting: usize::MAX }
+        Self {
+            database,
+            config,
+            pool: Pool::default(),
+            rows_fitting: usize::MAX,
+            few_scheduled_until: Instant::now(),
+        }
     }
 
     /// The table's name.

@@ -14,6 +14,7 @@ use crate::settings::Settings;
 
 use super::Stop;
 use super::broker::{Broker, Connection};
+use super::budget::FIRST_ROWS;
 use super::cursor::Cursor;
 use super::engine::Engine;
 use super::flight::Flight;
@@ -35,7 +36,7 @@ pub(super) fn drain<T: Store, B: Broker>(
     let mut drain = engine.connect(cursor, stop)?;
     while drain.watch(stop).is_continue() {
         while drain.claim(stop) && drain.watch(stop).is_continue() {
-            drain.settle();
+            drain.settle(); // frees a session for the next claim
         }
         drain.send();
         drain.hear(drain.next_patrol(!drain.settling.is_empty()));
@@ -72,7 +73,11 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 let (claim, batch) = self.leases.hold(taken, &area, began);
                 self.cursor.saw(&area, &batch, clock::since(began));
                 self.report.claimed(batch.events.len(), began);
+                let is_small = batch.events.len() <= FIRST_ROWS;
                 self.flights.extend(claim.map(|claim| Flight::new(claim, batch)));
+                if is_small {
+                    self.send();
+                }
                 return claim.is_some();
             }
             Ok(None) => self.cursor.missed(area),
@@ -85,7 +90,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// may be waiting for them: behind a migration, or for a pooler's connection. Their results are taken in after it.
     fn take(&mut self, wanted: Wanted, stop: &Stop) -> Result<Option<Taken<T::Claim>>> {
         let (mut claiming, stop_at) = (self.leases.begin_claim(wanted)?, clock::after(STOP_MAX));
-        // Only now, so that the last claim's messages are made while this one waits for the database.
+        // A large claim is sent only now: its messages are made while this one waits for the database.
         self.send();
         loop {
             let until = self.next_patrol(true);

@@ -1,6 +1,7 @@
 //! The statements of a claim on PostgreSQL: their parameters, and how their rows are read. Decides nothing.
 
 use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
 use postgres::fallible_iterator::FallibleIterator;
 use postgres::{Client, SimpleQueryMessage as Answer};
@@ -23,6 +24,9 @@ const WHAT: &str = "claiming events";
 
 /// Most due rows that are looked up one by one. More are worth reading the scheduled events between them.
 const AMONG_MAX: i64 = 5000;
+
+/// How long the answer holds that few events are scheduled. Asking would make a small claim a quarter slower.
+const FEW_SCHEDULED: Duration = Duration::from_secs(1);
 
 /// What a transaction learns in the round trip that opens it.
 #[derive(Clone, Copy)]
@@ -56,6 +60,8 @@ pub(super) struct Asker<'a> {
     wanted: &'a Wanted,
     /// Set if the transaction is open already.
     pub(super) begun: Option<Hints>,
+    /// Until when it is taken for granted that few events are scheduled.
+    pub(super) few_scheduled_until: Instant,
     /// Where a walk finds due rows: from this id on, and only among these if they are known. Asked once for each claim.
     due: Option<(i64, Option<Vec<i64>>)>,
     /// Rows that were fetched together with their locks.
@@ -173,6 +179,7 @@ impl<'a> Asker<'a> {
             config,
             wanted,
             begun: None,
+            few_scheduled_until: Instant::now(),
             due: None,
             fetched: Vec::new(),
             failed: None,
@@ -183,7 +190,11 @@ impl<'a> Asker<'a> {
     /// Opens the transaction. Beside many scheduled events, also finds the due rows of a walk. Returns whether the keys
     /// that are held back have to be listed.
     fn open(&mut self, is_fresh: bool) -> Result<bool> {
-        let walk = self.wanted.area.first_id().filter(|_| self.due.is_none());
+        let walk = self
+            .wanted
+            .area
+            .first_id()
+            .filter(|_| self.due.is_none() && Instant::now() >= self.few_scheduled_until);
         self.due.get_or_insert((i64::MIN, None));
         let hints = match self.begun.take() {
             Some(hints) => hints,
@@ -193,6 +204,8 @@ impl<'a> Asker<'a> {
             let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
             self.due =
                 self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = AMONG_MAX], read)?.pop();
+        } else if walk.is_some() {
+            self.few_scheduled_until = Instant::now() + FEW_SCHEDULED;
         }
         Ok(hints.may_hold && matches!(self.due, Some((_, None))))
     }

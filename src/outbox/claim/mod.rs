@@ -31,15 +31,18 @@ impl Outbox {
         let stale = wanted.passed_over.drop_stale(&unfinished);
         let (config, search) = (self.config.clone(), Search::new(&wanted, &self.config, self.rows_fitting));
         ahead::prepare(&mut self.pool, &wanted.area);
-        let (ready, mut batch) = self.take_session(|ready| {
+        let few_scheduled_until = self.few_scheduled_until;
+        let (ready, (mut batch, few_scheduled_until)) = self.take_session(|ready| {
             let (statements, begun) = (Arc::clone(&ready.statements), ready.begun.take());
             let (config, wanted, search) = (config.clone(), wanted.clone(), search.clone());
             ready.session.call("claiming events", move |client| {
                 let mut asker = Asker::new(client, &statements, &config, &wanted);
-                asker.begun = begun;
-                take(&mut asker, search.clone()).or_else(|error| unreadable::take_again(asker, search, error))
+                (asker.begun, asker.few_scheduled_until) = (begun, few_scheduled_until);
+                let (taken, until) = (take(&mut asker, search.clone()), asker.few_scheduled_until);
+                Ok((taken.or_else(|error| unreadable::take_again(asker, search, error))?, until))
             })
         })?;
+        self.few_scheduled_until = few_scheduled_until;
         (self.rows_fitting, batch.stale) = (batch.rows_fitting, stale);
         if batch.events.is_empty() {
             self.pool.resting.push(ready);

@@ -1,5 +1,8 @@
 //! Polls beside many events that are scheduled or back off: they read few pages, and miss nothing.
 
+use outboxd::config::Config;
+use outboxd::relay::{Relay, Stop};
+
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
@@ -15,6 +18,10 @@ pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, val
 
 /// Runs `once`, and returns its summary and the share of the table's pages that it read.
 fn once(world: &mut World, options: &[&str], code: i32) -> (String, f64) {
+    share_read(world, |world| world.once(&[&["--min-age", "0s"], options].concat(), code).stdout)
+}
+
+fn share_read<T>(world: &mut World, work: impl FnOnce(&mut World) -> T) -> (T, f64) {
     let read = |world: &mut World| -> f64 {
         // A session may keep its counts to itself until it ends.
         let sessions = "select count(*) = 1, pg_stat_force_next_flush() from pg_stat_activity where datname = current_database()";
@@ -26,10 +33,10 @@ fn once(world: &mut World, options: &[&str], code: i32) -> (String, f64) {
         world.client.query_one(sql, &[]).unwrap().get(0)
     };
     let before = read(world);
-    let summary = world.once(&[&["--min-age", "0s"], options].concat(), code).stdout;
+    let result = work(world);
     let pages =
         world.client.query_one("select pg_relation_size('event_outbox')::float8 / 8192", &[]).unwrap();
-    (summary, (read(world) - before) / pages.get::<_, f64>(0))
+    (result, (read(world) - before) / pages.get::<_, f64>(0))
 }
 
 /// An outbox whose statistics say that nothing is unfinished, as they do while a relay keeps up; and a queue.
@@ -76,6 +83,23 @@ fn a_poll_reads_few_pages_whatever_the_statistics_say() {
     }
     let summary: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
     assert_eq!([&summary["not_due"]["scheduled"], &summary["not_due"]["backing_off"]], [24_994; 2]);
+}
+
+#[test]
+fn a_running_relay_notices_that_many_events_are_scheduled_now() {
+    let (mut world, queue) = analysed();
+    schedule(&mut world, &queue, 20_000, "status", "'SKIPPED'");
+    let ((), share) = share_read(&mut world, |world| {
+        let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
+        assert!(relay.tick(&Stop::new()).trouble.is_none());
+        // The pages of this statement stay out of the count.
+        let sql =
+            "set track_counts = off; update event_outbox set status = 'WAITING' where status = 'SKIPPED';
+            reset track_counts; select pg_sleep(1)";
+        world.client.batch_execute(sql).unwrap();
+        assert!(relay.tick(&Stop::new()).trouble.is_none());
+    });
+    assert!(share < 0.2, "{share}");
 }
 
 #[test]
