@@ -29,6 +29,9 @@ fn what_becomes_of_events_is_counted_by_outcome_and_reason() {
         &world,
         &["--max-failures", "2", "--payload-max", "1KiB", "--backoff-base", "1h", "--backoff-max", "1h"],
     );
+    wait_until("a tick has ended", DEADLINE, || {
+        (metrics(addr)["outboxd_ticks_total{result=\"ok\"}"] >= 1.0).then_some(())
+    });
     let samples = wait_for_samples(
         addr,
         &[
@@ -45,11 +48,11 @@ fn what_becomes_of_events_is_counted_by_outcome_and_reason() {
             ("outboxd_up{server=\"broker\"}", 1.0),
             ("outboxd_broker_blocked", 0.0),
             ("outboxd_reconnects_total{server=\"broker\"}", 0.0),
-            // The missing exchange, the payload, the headers and the expired one were never sent.
-            ("outboxd_confirm_duration_seconds_count", 8.0),
         ],
     );
-    assert!(samples["outboxd_ticks_total{result=\"ok\"}"] >= 1.0, "{samples:?}");
+    // The missing exchange, the payload, the headers and the expired one were never sent. The nacked one goes twice, unless
+    // an ack follows its nack on the same channel.
+    assert!([8.0, 9.0].contains(&samples["outboxd_confirm_duration_seconds_count"]), "{samples:?}");
     assert_eq!(samples["outboxd_batch_events_sum"], 12.0);
     for name in ["claim", "publish", "settle", "confirm"] {
         let sum = samples[&format!("outboxd_{name}_duration_seconds_sum")];
