@@ -19,12 +19,12 @@ use super::keywords::Parameters;
 use super::late_tls::LateTls;
 use super::parameters::{self, FORM};
 use super::passfile::{self, PasswordKey};
+use super::socket::SocketOptions;
 use super::target::Target;
 use super::tls::{Mode, Tls};
 
-/// These apply unless the URL says otherwise; times are in seconds. A vanished server is noticed by keepalives while we
-/// wait for an answer, and by the user timeout while we send.
-const DEFAULTS: &str = "application_name=outboxd keepalives_idle=10 keepalives_interval=5 keepalives_retries=3 tcp_user_timeout=10";
+/// This applies unless the URL says otherwise.
+const DEFAULTS: &str = "application_name=outboxd";
 
 const PORT: u16 = 5432;
 
@@ -139,6 +139,7 @@ impl Address {
             return Err("load_balance_hosts: hosts are tried in their order; expected disable".into());
         }
         let target = Target::parse(parameters.remove("target_session_attrs").as_deref(), places.len())?;
+        let socket = SocketOptions::take(&mut parameters)?;
         let mut options = postgres::Config::from_str(&text(&parameters)).map_err(|error| {
             // The source names the parameter, and never its value.
             error.source().map_or_else(|| FORM.into(), ToString::to_string)
@@ -150,10 +151,10 @@ impl Address {
         });
         // A trigger's RAISE NOTICE may hold a payload, and the client would log it.
         options.notice_callback(drop);
-        let connect_timeout = options.get_connect_timeout().copied();
+        socket.apply(&mut options);
         Ok(Self {
             places,
-            connect_timeout,
+            connect_timeout: socket.connect_timeout,
             target,
             options,
             tls,
@@ -380,6 +381,40 @@ mod tests {
         ] {
             let reason = parse(bad).map(|_| ()).unwrap_err();
             assert!(!reason.contains("secret"), "{bad}: {reason}");
+        }
+    }
+
+    #[test]
+    fn socket_options_have_the_units_of_libpq() {
+        let ms = |duration: Duration| duration.as_millis();
+        for (query, expected) in [
+            ("", (None, 10_000, Some(5_000), Some(3), Some(10_000))),
+            ("tcp_user_timeout=5000", (None, 10_000, Some(5_000), Some(3), Some(5_000))),
+            ("tcp_user_timeout=1&tcp_user_timeout=%20250", (None, 10_000, Some(5_000), Some(3), Some(250))),
+            ("tcp_user_timeout=0&connect_timeout=0", (None, 10_000, Some(5_000), Some(3), Some(0))),
+            ("tcp_user_timeout=-1&connect_timeout=-1", (None, 10_000, Some(5_000), Some(3), Some(0))),
+            (
+                "connect_timeout=3&keepalives_idle=7&keepalives_interval=2&keepalives_count=9",
+                (Some(3_000), 7_000, Some(2_000), Some(9), Some(10_000)),
+            ),
+            (
+                "keepalives_idle=0&keepalives_interval=0&keepalives_count=0",
+                (None, 7_200_000, None, None, Some(10_000)),
+            ),
+        ] {
+            let Address { connect_timeout, options, .. } = parse(&format!("postgres://h/d?{query}")).unwrap();
+            let found = (
+                connect_timeout.map(ms),
+                ms(options.get_keepalives_idle()),
+                options.get_keepalives_interval().map(ms),
+                options.get_keepalives_retries(),
+                options.get_tcp_user_timeout().copied().map(ms),
+            );
+            assert_eq!(found, expected, "{query}");
+        }
+        for value in ["10s", "1.5", "2147483648"] {
+            let reason = parse(&format!("host=h tcp_user_timeout={value}")).map(|_| ()).unwrap_err();
+            assert_eq!(reason, "tcp_user_timeout: expected a whole number of milliseconds");
         }
     }
 

@@ -8,6 +8,7 @@ mod late_tls;
 mod parameters;
 mod passfile;
 pub(super) mod session;
+mod socket;
 mod target;
 mod tls;
 pub(super) mod words;

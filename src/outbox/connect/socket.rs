@@ -1,0 +1,65 @@
+//! The time limits of a session's socket, in libpq's units. Pure.
+//!
+//! The client gets them through its typed setters and never as text, because its releases read the text in different units.
+
+use std::time::Duration;
+
+use super::keywords::Parameters;
+
+// These apply unless the URL says otherwise. A vanished server is noticed by keepalives while we wait for an answer, and by
+// the user timeout while we send.
+const KEEPALIVE_IDLE_S: u32 = 10;
+const KEEPALIVE_INTERVAL_S: u32 = 5;
+const KEEPALIVE_RETRIES: u32 = 3;
+const USER_TIMEOUT_MS: u32 = 10_000;
+
+/// Each limit is `None` where the system's default applies, for which libpq has the value 0.
+pub(super) struct SocketOptions {
+    pub(super) connect_timeout: Option<Duration>,
+    keepalive_idle: Option<Duration>,
+    keepalive_interval: Option<Duration>,
+    keepalive_retries: Option<u32>,
+    user_timeout: Option<Duration>,
+}
+
+impl SocketOptions {
+    /// Takes the limits out of the parameters.
+    ///
+    /// # Errors
+    /// Names the parameter, and never its value.
+    pub(super) fn take(parameters: &mut Parameters) -> Result<Self, String> {
+        let mut number = |keyword: &str, unit: &str, default: u32| {
+            let number = match parameters.remove(keyword).map(|text| text.trim().parse::<i32>()) {
+                None => default,
+                // libpq reads a negative number as 0.
+                Some(Ok(number)) => u32::try_from(number).unwrap_or(0),
+                Some(Err(_)) => return Err(format!("{keyword}: expected a whole number of {unit}")),
+            };
+            Ok((number > 0).then_some(number))
+        };
+        let seconds = |count: u32| Duration::from_secs(count.into());
+        let milliseconds = |count: u32| Duration::from_millis(count.into());
+        Ok(Self {
+            connect_timeout: number("connect_timeout", "seconds", 0)?.map(seconds),
+            keepalive_idle: number("keepalives_idle", "seconds", KEEPALIVE_IDLE_S)?.map(seconds),
+            keepalive_interval: number("keepalives_interval", "seconds", KEEPALIVE_INTERVAL_S)?.map(seconds),
+            keepalive_retries: number("keepalives_retries", "probes", KEEPALIVE_RETRIES)?,
+            user_timeout: number("tcp_user_timeout", "milliseconds", USER_TIMEOUT_MS)?.map(milliseconds),
+        })
+    }
+
+    /// Sets all but `connect_timeout`, which each attempt to connect sets for itself.
+    pub(super) fn apply(&self, options: &mut postgres::Config) {
+        // Without a value, the client sets two hours, which is also Linux's default.
+        if let Some(idle) = self.keepalive_idle {
+            options.keepalives_idle(idle);
+        }
+        if let Some(interval) = self.keepalive_interval {
+            options.keepalives_interval(interval);
+        }
+        if let Some(retries) = self.keepalive_retries {
+            options.keepalives_retries(retries);
+        }
+        options.tcp_user_timeout(self.user_timeout.unwrap_or(Duration::ZERO));
+    }
+}
