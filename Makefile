@@ -101,13 +101,19 @@ bench: ## measure the relay and write benches/FIGURES.md; ONLY="versus order" fo
 	@sh tests/prerequisites.sh bench
 	$(CARGO) bench --bench relay --locked -- $(ONLY)
 
-newest: ## build with every toolchain at hand, to learn early when one refuses a dependency
+# A host that embeds the library does not get our Cargo.lock. The tests run in a copy, so that the file stays as it is.
+newest: ## build with every toolchain at hand, then run `make test` with the newest dependencies
 	@for toolchain in $$(rustup toolchain list 2>/dev/null | cut -d' ' -f1); do \
 		echo "$$toolchain: $$($(CARGO) +$$toolchain --version)"; \
 		$(CARGO) +$$toolchain check --locked --all-features --target-dir target/newest || exit 1; \
 	done
 	@echo "what a later compiler will refuse, as far as this one knows:"
 	@$(CARGO) check --locked --all-features --target-dir target/newest --config 'future-incompat-report.frequency="always"' 2>&1 | grep -A1 'future version' || echo "nothing"
+	rm -rf target/newest/copy
+	mkdir -p target/newest/copy
+	tar -cf - --exclude=./.git --exclude=./target --exclude=./fuzz/target . | tar -xf - -C target/newest/copy
+	cd target/newest/copy && CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow $(CARGO) update
+	CARGO_TARGET_DIR="$$PWD/target/newest/build" $(MAKE) -C target/newest/copy test
 
 install: build ## install the binary; PREFIX and DESTDIR say where
 	install -d "$(DESTDIR)$(PREFIX)/bin"
