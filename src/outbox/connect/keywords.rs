@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use crate::connection_string::{is_among, names_password, parameter};
 use crate::outbox::sql::quoted;
 
-/// Each keyword's value; the last one given counts.
+/// Each keyword's value. The last one given counts, except for the servers that a URL's query lists.
 pub(crate) type Parameters = BTreeMap<&'static str, String>;
 
 /// The keywords, each with its other names. All are libpq's but for the last three.

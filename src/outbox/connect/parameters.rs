@@ -2,6 +2,8 @@
 //! semicolons. Knows the form only; `keywords.rs` has the names, and `address.rs` the values. Errors never repeat a
 //! value, nor a name that may be one.
 
+use std::borrow::Borrow;
+
 use percent_encoding::percent_decode_str;
 
 use super::keywords::{self, Parameters, keyword};
@@ -84,8 +86,40 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
             pair.split_once('=').ok_or_else(|| format!("has a parameter without a value: {ENCODE}"))?;
         pairs.push((name, decoded(&value.replace('+', if is_jdbc { " " } else { "+" }))?));
     }
+    let [hosts, addresses, ports] = ["host", "hostaddr", "port"].map(|name| values_of(name, &pairs));
     keywords::add(&mut found, pairs, is_suspect)?;
+    insert_repeated(&mut found, &hosts, &addresses, &ports);
     Ok(found)
+}
+
+/// Every value that a keyword is given, in order.
+fn values_of(wanted: &str, pairs: &[(&str, String)]) -> Vec<String> {
+    let given = pairs.iter().filter(|(name, value)| keyword(name) == Some(wanted) && !value.is_empty());
+    given.map(|(_, value)| value.clone()).collect()
+}
+
+/// Reads `?host=a:1&host=b:2` as a list of servers, as SQLAlchemy does. libpq would silently keep only the last host.
+fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String], ports: &[String]) {
+    if !hosts.is_empty() {
+        found.insert("host", hosts.join(","));
+    }
+    // A single server has one address and one port, so there the last value counts, as for any other parameter.
+    let has_several =
+        found.get("host").map_or_else(|| addresses.join(",").contains(','), |it| it.contains(','));
+    for (keyword, values) in [("hostaddr", addresses), ("port", ports)] {
+        if has_several && !values.is_empty() {
+            found.insert(keyword, values.join(","));
+        }
+    }
+    // For libpq, a colon in the path of a socket's folder is a part of its name.
+    if matches!(hosts, [only] if only.starts_with('/')) {
+        return;
+    }
+    let listed = hosts.iter().flat_map(|list| list.split(','));
+    // What is no `host:port` may be an IPv6 address, and is checked as a host.
+    let (names, own_ports): (Vec<_>, Vec<_>) =
+        listed.map(|host| host_and_port(host).unwrap_or((host, ""))).unzip();
+    insert_servers(found, &names, &own_ports);
 }
 
 /// Reads `host:port,host:port`.
@@ -94,21 +128,26 @@ fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
     for host in hosts.split(',').filter(|_| !hosts.is_empty()) {
         let (name, port) = host_and_port(host)?;
         names.push(decoded(name)?);
-        ports.push(decoded(port)?);
+        ports.push(port);
     }
     // A comma would be taken for the next host.
     if names.iter().any(|name| name.contains(['@', ','])) {
         return Err(ENCODE.into());
     }
+    insert_servers(found, &names, &ports);
+    Ok(())
+}
+
+/// Sets `host` and `port`. A host with an empty port gets the one that was found before.
+fn insert_servers(found: &mut Parameters, names: &[impl Borrow<str>], ports: &[&str]) {
     if !names.is_empty() {
         found.insert("host", names.join(","));
     }
     if ports.iter().any(|port| !port.is_empty()) {
         let default = found.get("port").map_or("5432", String::as_str);
-        let ports: Vec<_> = ports.iter().map(|port| if port.is_empty() { default } else { port }).collect();
+        let ports: Vec<_> = ports.iter().map(|&port| if port.is_empty() { default } else { port }).collect();
         found.insert("port", ports.join(","));
     }
-    Ok(())
 }
 
 /// The parts of `host`, `host:port` or `[address]:port`.
@@ -236,6 +275,37 @@ mod tests {
             assert_eq!(parse(theirs).unwrap(), parse(libpq).unwrap(), "{theirs}");
         }
         assert_eq!(parse("password=a;port=1 host=h").unwrap()["password"], "a;port=1");
+    }
+
+    #[test]
+    fn hosts_that_a_url_repeats_are_a_list() {
+        for (url, libpq) in [
+            ("postgresql+psycopg://?host=a&host=/run/pg&port=7", "host=a,/run/pg port=7"),
+            ("postgresql://?host=a:1&host=b:2&host=c", "host=a,b,c port=1,2,5432"),
+            ("postgresql://?host=a:1&port=7&host=b", "host=a,b port=1,7"),
+            ("postgresql://?host=a&port=1&host=b&port=2", "host=a,b port=1,2"),
+            ("postgresql://?host=a,b&host=&host=c", "host=a,b,c"),
+            ("postgresql://?host=/run/pg:1&host=[::1]:2&host=::1", "host=/run/pg,::1,::1 port=1,2,5432"),
+            ("postgresql://?host=a:1", "host=a port=1"),
+            ("postgresql://a,b?port=1&port=2", "host=a,b port=1,2"),
+            ("postgresql://?hostaddr=::1&hostaddr=::2&port=1&port=2", "hostaddr=::1,::2 port=1,2"),
+            ("postgresql://?host=a&hostaddr=::1&host=b&hostaddr=::2", "host=a,b hostaddr=::1,::2"),
+        ] {
+            assert_eq!(parse(url).unwrap(), parse(libpq).unwrap(), "{url}");
+        }
+    }
+
+    #[test]
+    fn of_any_other_repeated_parameter_the_last_value_counts() {
+        for (text, libpq) in [
+            ("postgres://h?sslmode=disable&sslmode=require", "host=h sslmode=require"),
+            ("postgres://u@h/d?user=v&dbname=e&options=a&options=b", "host=h user=v dbname=e options=b"),
+            ("postgres://h:1?port=2&port=3&hostaddr=::1&hostaddr=::2", "host=h port=3 hostaddr=::2"),
+            ("postgres://localhost:1?host=/run/pg:2", "host=/run/pg:2 port=1"),
+            ("host=a port=1 host=b port=2", "host=b port=2"),
+        ] {
+            assert_eq!(parse(text).unwrap(), parse(libpq).unwrap(), "{text}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod pooler;
 mod probe;
 mod refusing;
 mod refusing_bounds;
+mod repeated_hosts;
 mod restarts;
 mod settling;
 mod silence;

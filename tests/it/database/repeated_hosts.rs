@@ -1,0 +1,26 @@
+//! A URL that repeats `host`: each of its servers is tried.
+
+use url::Url;
+
+use crate::harness::Proc;
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+#[test]
+fn the_host_that_is_up_is_found_in_any_place_of_the_query() {
+    let world = World::new();
+    let url = Url::parse(&world.database.url).unwrap();
+    let (up, port) = (url.host_str().unwrap(), url.port().unwrap_or(5432));
+    let folder = tempfile::tempdir().unwrap();
+    let down = folder.path().display();
+    let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+    for query in [
+        format!("host={up}&host={down}&port={port}"),
+        format!("host={down}&host={up}&port={port}"),
+        format!("host={up}:{port}&host={down}:1"),
+        format!("host={up}&port={port}&host={down}&port=1"),
+    ] {
+        let url = format!("postgresql+psycopg://{login}@/{}?{query}", world.database.name);
+        let output = Proc::run(OUTBOXD, &["list"], &[("DATABASE_URL", &url)], DEADLINE);
+        assert_eq!((output.code, output.stdout.as_str()), (Some(0), "no events\n"), "{query}: {output:?}");
+    }
+}
