@@ -13,7 +13,11 @@
 -- $drain_age float8: how long this drain has run, in seconds
 case
     when expired_at <= statement_timestamp() then 'expired'
-    when status = 'WAITING' and created_at < statement_timestamp() - make_interval(secs => $max_age) then 'over_max_age'
+    -- A scheduled event ages from its due time. A back-off does not make an event younger.
+    when status = 'WAITING'
+        and created_at < statement_timestamp() - make_interval(secs => $max_age)
+        and ({keeps_schedule} and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
+        then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     -- The last attempt is dated in the future. If the clock was set back since, the back-off is void. But a column
     -- without a zone also reads an hour ahead before summer time ends, and there the back-off must hold. Local
@@ -42,6 +46,11 @@ case
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end
+
+-- part: keeps_schedule
+-- Whether available_at is still the time that the event was scheduled for. The first attempts without a confirm leave it as
+-- it is. A back-off replaces it with a time after the attempt.
+(coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at))
 
 -- part: due
 -- Whether an unfinished event is to be claimed now.

@@ -57,7 +57,8 @@ with due as materialized (
     )
 ),
 -- No index finds the other events that are claimed before their due time, so the likeliest are looked at. The longest
--- back-offs show that the clock was set back or max_failures lowered. The first events are the first to reach max_age.
+-- back-offs show that the clock was set back or max_failures lowered. The first events are the first to reach max_age
+-- during a back-off. A scheduled event does not reach it before it is due.
 sample as (
     (
         select {state} as state

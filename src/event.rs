@@ -32,7 +32,7 @@ pub struct Event {
     pub created_at: Option<u64>,
     /// What is left of its life at the claim, by the database's clock; zero when it is over.
     pub expires_in: Option<Duration>,
-    /// Whether it is WAITING and older than `max_age`.
+    /// Whether it is WAITING and older than `max_age`. The age of a scheduled event counts from its due time.
     pub over_max_age: bool,
     /// Whether its status is FAILED.
     pub failed: bool,

@@ -85,7 +85,8 @@ pub struct Claim {
     pub batch_bytes: usize,
     /// A WAITING event is due at this age.
     pub min_age: Duration,
-    /// A WAITING event older than this expires. It must be more than `min_age`.
+    /// A WAITING event older than this expires; the age of a scheduled one counts from its due time. It must be more than
+    /// `min_age`.
     pub max_age: Option<Duration>,
     /// A copy of [`Retry::max_failures`]. Set that one: this one counts only while that one is at its default.
     pub max_failures: u32,

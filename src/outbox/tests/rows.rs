@@ -59,11 +59,18 @@ impl Row {
         self.is_unfinished() || (self.status == Status::Dead && on_dead == OnDead::Block)
     }
 
+    /// The state `over_max_age`. The age of a scheduled event counts from its due time, until a back-off replaces that.
+    fn is_over_max_age(&self, config: &Settings, now: u64) -> bool {
+        let is_schedule =
+            |at: &u64| self.fail_count == 0 && self.last_retried_at.is_none_or(|tried| *at < tried);
+        let since = self.available_at.filter(is_schedule).unwrap_or(0).max(self.created_at);
+        self.status == Status::Waiting && config.max_age.is_some_and(|max_age| since + micros(max_age) < now)
+    }
+
     /// Whether it is over `max_age` or past its time.
     fn is_over(&self, config: &Settings, now: u64) -> bool {
-        let too_old = |it: u64| self.created_at + it < now;
         self.expired_at.is_some_and(|at| at <= now)
-            || (self.status == Status::Waiting && config.max_age.map(micros).is_some_and(too_old))
+            || self.is_over_max_age(config, now)
             || (self.status == Status::Failed && self.fail_count >= config.max_failures)
     }
 
@@ -88,7 +95,6 @@ impl Row {
     }
 
     pub(super) fn event(&self, config: &Settings, now: u64) -> Event {
-        let max_age = config.max_age.map(micros);
         let left = |at: u64| std::time::Duration::from_millis(at.saturating_sub(now) / 1000);
         Event {
             ordering_key: self.key.map(Into::into),
@@ -96,8 +102,7 @@ impl Row {
             headers: Headers::None,
             created_at: Some(self.created_at / 1_000_000),
             expires_in: self.expired_at.map(left),
-            over_max_age: self.status == Status::Waiting
-                && max_age.is_some_and(|it| self.created_at + it < now),
+            over_max_age: self.is_over_max_age(config, now),
             failed: self.status == Status::Failed,
             fail_count: self.fail_count,
             last_backoff: self.last_backoff(),

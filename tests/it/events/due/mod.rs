@@ -1,6 +1,7 @@
 //! Which rows a run takes: every due rule at its borders, by the database's clock.
 
 mod ids;
+mod max_age;
 mod scheduled;
 
 use crate::world::World;
@@ -150,7 +151,7 @@ fn a_deadline_ahead_or_at_infinity_does_not_keep_an_event_back() {
 fn max_age_ends_waiting_events_only() {
     let cases = [
         unsent("over", "'WAITING', 0, clock_timestamp() - interval '1 hour', null, null", "EXPIRED"),
-        unsent("over but scheduled", "'WAITING', 0, '2020-01-01', 'infinity', null", "EXPIRED"),
+        unsent("old but scheduled", "'WAITING', 0, '2020-01-01', 'infinity', null", "WAITING"),
         unsent("since ever", "'WAITING', 0, '-infinity', null, null", "EXPIRED"),
         sent("within", "'WAITING', 0, clock_timestamp() - interval '57 minutes', null, null"),
         sent("failed, however old", "'FAILED', 1, '2020-01-01', null, null"),
