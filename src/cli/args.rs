@@ -25,6 +25,13 @@ pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String,
         .ok_or_else(|| command().error(ErrorKind::MissingSubcommand, "a command is required"))
 }
 
+/// A usage error in one line, without the tips and the usage that follow it.
+pub(super) fn reason(error: &clap::Error) -> String {
+    let text = error.render().to_string();
+    let lines = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
+    Vec::from_iter(lines.map(str::trim)).join(" ")
+}
+
 /// clap quotes the arguments that it does not understand. An address among the arguments may hold a password.
 fn without_addresses(mut error: clap::Error) -> clap::Error {
     let holds_address =

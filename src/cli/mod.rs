@@ -4,6 +4,7 @@ mod adopt;
 mod args;
 mod check;
 mod config;
+mod document;
 mod enqueue;
 mod environment;
 mod exit;
@@ -46,7 +47,10 @@ pub fn main() -> std::process::ExitCode {
 }
 
 fn run(environment: &Environment) -> Exit {
-    let (name, matches) = match args::parse(std::env::args_os()) {
+    let line = Vec::from_iter(std::env::args_os());
+    let parsed = args::parse(line.clone());
+    document::expect(&line, parsed.as_ref().map(|(name, _)| name.as_str()));
+    let (name, matches) = match parsed {
         Ok(args) => args,
         Err(error) => {
             if !error.use_stderr() {
@@ -60,13 +64,17 @@ fn run(environment: &Environment) -> Exit {
                 LogFormat::Json => logging::say(text.trim_end()),
                 LogFormat::Text => logging::say_all(&text),
             }
+            document::fail(args::reason(&error), Exit::Usage);
             return Exit::Usage;
         }
     };
     logging::start(matches.get_count("verbose"));
     // The panic hook has logged it. Exit with the code for a bug.
     let exit =
-        catch_unwind(AssertUnwindSafe(|| perform(&name, &matches, environment))).unwrap_or(Exit::Internal);
+        catch_unwind(AssertUnwindSafe(|| perform(&name, &matches, environment))).unwrap_or_else(|_| {
+            document::fail("a bug: panic", Exit::Internal);
+            Exit::Internal
+        });
     let exit = print::end(exit);
     logging::flush();
     exit
@@ -100,8 +108,9 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         "status" => config().map(|it| status::status(it, has("json"))),
         _ => operate::perform(name, matches, environment),
     };
-    done.unwrap_or_else(|Problems(problems)| {
-        problems.iter().for_each(print::error);
+    done.unwrap_or_else(|problems: Problems| {
+        problems.0.iter().for_each(print::error);
+        document::fail(problems, Exit::Configuration);
         Exit::Configuration
     })
 }

@@ -19,10 +19,15 @@ pub(crate) use logging::one_line;
 static LOST: OnceLock<io::Error> = OnceLock::new();
 
 /// Prints a line of results.
-pub(crate) fn line(text: impl Display) {
+pub(crate) fn line(line: impl Display) {
+    text(&format!("{line}\n"));
+}
+
+/// Prints results without ending the line.
+pub(crate) fn text(text: &str) {
     // `Stdout` itself reports success on a descriptor that is not open for writing.
     let out = stdout().as_fd().try_clone_to_owned().map(File::from);
-    match out.and_then(|mut out| logging::write_until_taken(&mut out, format!("{text}\n").as_bytes())) {
+    match out.and_then(|mut out| logging::write_until_taken(&mut out, text.as_bytes())) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => drop(LOST.set(error)),
         _ => {}
     }

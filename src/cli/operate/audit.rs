@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::filter;
 use super::report::{events, fields, merged};
+use crate::cli::document;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, valued};
@@ -78,11 +79,14 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     Ok(super::ended(result?.map(|it| if it.missing + it.new_keys == 0 { done } else { Exit::Incomplete })))
 }
 
-/// After a failure the JSON document stays open, so that no reader takes it for the whole result.
+/// After a failure the JSON document is still open, for [`document::fail`] to end it.
 fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Audited> {
+    if as_json {
+        document::open();
+    }
     filter::warn_of_unknown_types(outbox, &audit.filter)?;
-    let head = match as_json {
-        true => r#"{"command":"audit","events":["#.into(),
+    let head = || match as_json {
+        true => document::begin_events(),
         false => columns(["ID", "EVENT ID", "PUBLISHED", "TYPE", "KEY"]),
     };
     let (progress, mut has_head, mut reached) = (Progress::start("checked"), false, None);
@@ -90,7 +94,7 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
         let mut lines = Vec::new();
         for event in missing {
             let comma = if has_head { ',' } else { ' ' };
-            lines.extend((!has_head).then(|| head.clone()));
+            lines.extend((!has_head).then(head));
             lines.push(if as_json { format!("{comma}{}", event_json(event)) } else { event_text(event) });
             has_head = true;
         }
@@ -108,10 +112,11 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     let audited = result?;
     print::line(if as_json {
         let counts = counts_json(audit, &audited).to_string();
-        format!("{}],{}", if has_head { "" } else { &head }, counts.trim_start_matches('{'))
+        format!("{}],{}", if has_head { String::new() } else { head() }, counts.trim_start_matches('{'))
     } else {
         format!("{}{}", if has_head { "\n" } else { "" }, summary(audit, &audited).join("\n"))
     });
+    document::finished();
     warn(audit, &audited);
     Ok(audited)
 }

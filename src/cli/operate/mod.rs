@@ -14,7 +14,7 @@ mod skip;
 use clap::{ArgMatches, Command};
 
 use super::exit::Exit;
-use super::{print, settings};
+use super::{document, print, settings};
 use crate::cli::environment::Environment;
 use crate::config::Problems;
 use crate::configure::Input;
@@ -59,10 +59,12 @@ pub(super) fn perform(name: &str, asked: &ArgMatches, environment: &Environment)
 fn ended(result: Result<Exit, Error>) -> Exit {
     result.unwrap_or_else(|error| {
         print::error(&error);
-        match error.kind() {
+        let exit = match error.kind() {
             // A name that was typed is not valid, or fits two events.
             Kind::Invalid => Exit::Usage,
             kind => kind.into(),
-        }
+        };
+        document::fail(&error, exit);
+        exit
     })
 }

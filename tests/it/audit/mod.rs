@@ -1,6 +1,7 @@
 //! The consumer's inbox: each event is handled once, however often it is received.
 
 mod evidence;
+mod failed;
 mod missing;
 mod odd;
 mod replay;

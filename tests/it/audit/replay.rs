@@ -87,7 +87,7 @@ fn deadlines_hold_unless_they_are_dropped() {
 #[test]
 fn ids_mean_exactly_their_events_and_a_broken_pipe_sends_nothing() {
     let mut shop = Shop::with(5);
-    shop.says(64, &pipe(), &["has no row of consumer", "the input is empty"]);
+    shop.says(64, &pipe(), &["has no row of consumer", "a command that failed"]);
     shop.handled("id = 1");
     shop.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
     shop.set("event_id = case id when 2 then '1' else 'twin' end where id between 2 and 4");

@@ -72,7 +72,7 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
             each(Entry { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
         }
     }
-    header.map(drop).ok_or_else(|| refusal("the input is empty, as after an audit that failed"))
+    header.map(drop).ok_or_else(|| refusal("the input is empty, as after a command that failed"))
 }
 
 fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
@@ -82,7 +82,7 @@ fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Err
     let read = json.deserialize_map(&mut document).and_then(|selection| json.end().map(|()| selection));
     read.map_err(|error| match document.failed {
         Some(error) => error,
-        None if error.is_eof() => refusal("the input is cut off, as after an audit that failed"),
+        None if error.is_eof() => refusal("the input is cut off, as after an audit that was killed"),
         None => refusal(format!("this is not the output of audit --json: {:.200}", error.to_string())),
     })
 }
@@ -106,7 +106,7 @@ impl<R: Read> Read for Limited<'_, R> {
 struct Document<'a> {
     each: Each<'a>,
     gap: &'a Cell<usize>,
-    /// The error of `each`, which the parser cannot carry.
+    /// The error of `each`, or the one that the document reports. The parser cannot carry it.
     failed: Option<Error>,
 }
 
@@ -131,6 +131,12 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
             match name.as_str() {
                 "events" => events = Some(fields.next_value_seed(&mut *self)?),
                 "selection" => selection = fields.next_value()?,
+                "error" => {
+                    if let Some(error) = fields.next_value::<Option<String>>()? {
+                        let why = format!("the input is the error of a command that failed: {error:.200}");
+                        return Err(de::Error::custom(self.failed.insert(refusal(why))));
+                    }
+                }
                 "next_after" => {
                     if let Some(after) = fields.next_value::<Option<i64>>()? {
                         print::error(format_args!(
@@ -191,6 +197,8 @@ mod tests {
             ("1\n2", "line 2: it has no line end"),
             ("a\0\n", "line 1: expected an id"),
             ("{}", "missing field `events`"),
+            (r#"{"error":"no inbox"}"#, "a command that failed: no inbox"),
+            (r#"{"events":[{"id":1,"event_id":"a"}],"error":"lost"}"#, "a command that failed: lost"),
             ("[1]", "expected an object"),
             (r#"{"events":[7]}"#, "needs id and event_id"),
             (r#"{"events":[]}{"events":[]}"#, "trailing characters"),
