@@ -156,7 +156,10 @@ order by head.status = 'WAITING', head.since, head.id
 -- $seconds float8: the least age
 -- $transactions int8: the least age of those whose time is not visible
 -- A snapshot is as old as the oldest transaction that was open when it was taken. So while that one is open, it is named,
--- even in another database, and not the queries that merely run beside it.
+-- even in another database, and not the queries that merely run beside it. Where a session's time and state are hidden, such a
+-- query looks like an idle repeatable read, so both are returned:
+--   is_certain   false if all that is known of a session is the age of its snapshot
+--   is_own       false if another open transaction accounts for that age
 with here as (
     select pid, backend_xmin
     from pg_stat_activity
@@ -176,7 +179,8 @@ with here as (
             when backend_xmin in (select xid from writing) then coalesce(age(backend_xid), 0)
             else greatest(age(backend_xid), age(backend_xmin))
         end as own_transactions,
-        state
+        state,
+        xact_start is null and state is null and coalesce(age(backend_xid) < $transactions, true) as is_uncertain
     from pg_stat_activity
     where coalesce(backend_xid, backend_xmin) is not null
         and (pid in (select pid from here) or backend_xid in (select backend_xmin from here))
@@ -191,18 +195,23 @@ with here as (
         extract(epoch from clock_timestamp() - prepared)::float8,
         age(transaction)::bigint,
         age(transaction),
-        null
+        null,
+        false
     from pg_prepared_xacts
     where database = current_database() or transaction in (select backend_xmin from here)
     union all
     select 'replication slot', slot_name::text, null, null, age(xmin)::bigint,
-        case when xmin in (select xid from writing) then 0 else age(xmin) end, null
+        case when xmin in (select xid from writing) then 0 else age(xmin) end, null, false
     from pg_replication_slots
     where xmin is not null
 )
-select kind, name, nullif(application, '') as application, seconds, transactions, state
+select
+    kind, name, nullif(application, '') as application, seconds, transactions, state,
+    not is_uncertain as is_certain,
+    seconds is not null or own_transactions >= $transactions as is_own
 from held
-where seconds >= $seconds or (seconds is null and own_transactions >= $transactions)
+where seconds >= $seconds
+    or (seconds is null and case when is_uncertain then transactions else own_transactions end >= $transactions)
 order by own_transactions desc, seconds desc nulls last
 limit 20
 

@@ -12,7 +12,7 @@ use crate::diagnosis::{self, events};
 use crate::error::{Error, Result};
 use crate::finding::Finding;
 use crate::outbox::source::Survey;
-use crate::outbox::{self, Backlog, BlockedKeys, OldSnapshot, Outbox, ServerInfo, StatusCount};
+use crate::outbox::{self, Backlog, BlockedKeys, Outbox, ServerInfo, StatusCount, Suspect};
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::settings::Settings;
 use crate::shell;
@@ -41,7 +41,7 @@ struct DatabaseView {
     counts: Result<Vec<StatusCount>>,
     backlog: Backlog,
     blocked: Result<BlockedKeys>,
-    snapshots: Result<Vec<OldSnapshot>>,
+    snapshots: Result<Vec<Suspect>>,
     findings: Result<Vec<Finding>>,
     sources: Result<Vec<Survey>>,
 }
@@ -89,7 +89,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
         findings
             .extend(events::unattended(&backlog, config).filter(|_| is_broker_usable && !server.read_only));
     }
-    let snapshots = outbox.old_snapshots(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
+    let snapshots = outbox.suspects(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
     let sources = diagnosis::sources::survey(&mut outbox);
     Ok(DatabaseView { server, counts, backlog, blocked, snapshots, findings, sources })
 }
@@ -236,7 +236,8 @@ fn ordered(counts: &[StatusCount]) -> Vec<(String, u64)> {
         .collect()
 }
 
-fn snapshot(it: &OldSnapshot) -> Value {
+fn snapshot(suspect: &Suspect) -> Value {
+    let it = &suspect.snapshot;
     json!({
         "kind": it.kind,
         "name": it.name,
@@ -244,5 +245,6 @@ fn snapshot(it: &OldSnapshot) -> Value {
         "age_seconds": it.age.map(|age| age.as_secs_f64()),
         "transactions": it.transactions,
         "state": it.state,
+        "certain": suspect.is_certain,
     })
 }

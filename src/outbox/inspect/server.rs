@@ -11,7 +11,7 @@ use crate::outbox::table::Queried;
 use super::Inspector;
 use super::peers::{self, Peer};
 use crate::outbox::connect::session::Opening;
-use crate::outbox::operate::{OldSnapshot, read_old_snapshots};
+use crate::outbox::operate::{OldSnapshot, Suspect, read_suspects};
 use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
 /// How often the clock is read. The fastest answer is the most exact.
@@ -102,7 +102,12 @@ impl Inspector {
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.ask("looking for old snapshots", move |client| read_old_snapshots(client, age, transactions))
+        self.suspects(age, transactions).map(Suspect::own)
+    }
+
+    /// The same, with the sessions that are only a possible cause.
+    pub(crate) fn suspects(&mut self, age: Duration, transactions: u64) -> Result<Vec<Suspect>> {
+        self.ask("looking for old snapshots", move |client| read_suspects(client, age, transactions))
     }
 }
 

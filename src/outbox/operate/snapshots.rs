@@ -28,25 +28,55 @@ pub struct OldSnapshot {
     pub state: Option<String>,
 }
 
-pub(super) fn old_snapshots(
-    outbox: &mut Outbox,
-    age: Duration,
-    transactions: u64,
-) -> Result<Vec<OldSnapshot>> {
-    outbox.with_session(|ready| {
-        ready.session.within_limits("looking for old snapshots", move |client| {
-            read_old_snapshots(client, age, transactions)
-        })
-    })
+/// An old snapshot, and how sure it is that it holds vacuum back.
+pub(crate) struct Suspect {
+    pub(crate) snapshot: OldSnapshot,
+    /// False for a session whose time is hidden and that has no old transaction id. It may have only just begun.
+    pub(crate) is_certain: bool,
+    /// False if the snapshot may be old only because of another open transaction.
+    is_own: bool,
 }
 
-pub(in crate::outbox) fn read_old_snapshots(
+impl Suspect {
+    /// The snapshots that the library reports. It leaves out those that another open transaction accounts for, because
+    /// an [`OldSnapshot`] cannot say that it may be harmless.
+    pub(in crate::outbox) fn own(suspects: Vec<Self>) -> Vec<OldSnapshot> {
+        suspects.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
+    }
+
+    pub(crate) fn finding(&self) -> Finding {
+        let Self { snapshot, is_certain, .. } = self;
+        if *is_certain {
+            return Finding::warning("snapshots", snapshot.to_string(), snapshot.remedy());
+        }
+        let text = format!(
+            "{} is a possible cause of dead rows that vacuum cannot remove: its snapshot is {} transactions old, but it may \
+             have only just begun",
+            snapshot.owner(),
+            snapshot.transactions
+        );
+        Finding::warning("snapshots", text, "grant pg_read_all_stats to the role, to see the session's age")
+    }
+}
+
+impl Outbox {
+    /// As [`Outbox::old_snapshots`], with the sessions that are only a possible cause.
+    pub(crate) fn suspects(&mut self, age: Duration, transactions: u64) -> Result<Vec<Suspect>> {
+        self.with_session(|ready| {
+            ready.session.within_limits("looking for old snapshots", move |client| {
+                read_suspects(client, age, transactions)
+            })
+        })
+    }
+}
+
+pub(in crate::outbox) fn read_suspects(
     client: &mut Client,
     age: Duration,
     transactions: u64,
-) -> std::result::Result<Vec<OldSnapshot>, postgres::Error> {
+) -> std::result::Result<Vec<Suspect>, postgres::Error> {
     let least = values![seconds = seconds(age), transactions = bigint(transactions)];
-    client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(old_snapshot).collect()
+    client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(suspect).collect()
 }
 
 /// A snapshot is old when vacuum had to wait for it for this long.
@@ -59,8 +89,10 @@ pub const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
 const SESSION: &str = "session";
 
 impl OldSnapshot {
-    pub(crate) fn finding(&self) -> Finding {
-        Finding::warning("snapshots", self.to_string(), self.remedy())
+    /// Such as `session 4711 (psql)`.
+    fn owner(&self) -> String {
+        let application = self.application.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+        format!("{} {}{application}", self.kind, self.name)
     }
 
     /// What ends it.
@@ -77,8 +109,8 @@ impl OldSnapshot {
 impl fmt::Display for OldSnapshot {
     /// What it does, and whose it is.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, name, transactions, .. } = self;
-        let application = self.application.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+        let Self { kind, transactions, .. } = self;
+        let owner = self.owner();
         let state = self.state.as_ref().map(|state| format!(", {state}")).unwrap_or_default();
         let age = match self.age {
             Some(age) => {
@@ -89,14 +121,15 @@ impl fmt::Display for OldSnapshot {
         };
         write!(
             f,
-            "an old snapshot keeps vacuum from removing dead rows, and the relay slows down: {kind} \
-             {name}{application}{state}, {age}, {transactions} transactions"
+            "an old snapshot keeps vacuum from removing dead rows, and the relay slows down: \
+             {owner}{state}, {age}, {transactions} transactions"
         )
     }
 }
 
-fn old_snapshot(row: &Row) -> std::result::Result<OldSnapshot, postgres::Error> {
+fn suspect(row: &Row) -> std::result::Result<Suspect, postgres::Error> {
     let age = age(row.try_get("seconds")?);
     let transactions = u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0);
-    Ok(from_row!(row => OldSnapshot { kind, name, application, state; age, transactions }))
+    let snapshot = from_row!(row => OldSnapshot { kind, name, application, state; age, transactions });
+    Ok(from_row!(row => Suspect { is_certain, is_own; snapshot }))
 }

@@ -12,6 +12,7 @@ mod retention;
 mod retry;
 mod show;
 mod skip;
+mod snapshots;
 mod underway;
 mod warnings;
 

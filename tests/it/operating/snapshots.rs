@@ -1,0 +1,61 @@
+//! What a role without `pg_read_all_stats` is told of sessions that hold vacuum back.
+
+use outboxd::outbox::SNAPSHOT_TRANSACTIONS;
+use postgres::Client;
+use serde_json::Value;
+
+use crate::harness::{Postgres, Proc, Servers};
+use crate::world::{DEADLINE, OUTBOXD, init};
+
+#[test]
+fn a_session_with_only_a_snapshot_is_a_possible_cause_and_a_writer_is_certain() {
+    // Snapshots depend on the transactions of all databases.
+    let server = Postgres::start(&Default::default());
+    let database = server.database_from("outbox", init);
+    let session = |sql: &str| -> (Client, String) {
+        let mut client = database.connect();
+        let pid = client.query_one("select pg_backend_pid()::text", &[]).unwrap().get(0);
+        client.batch_execute(sql).unwrap();
+        (client, pid)
+    };
+    session("create role watcher login; grant select, update on event_outbox to watcher");
+    let (mut writing, writer) = session("begin; select outbox_append('t', '{}')");
+    let (_repeating, repeater) = session("begin isolation level repeatable read; select 1");
+    let (_reading, reader) = session("begin; select 1");
+    session(&format!(
+        "do $$ begin for n in 0..{SNAPSHOT_TRANSACTIONS} loop perform pg_current_xact_id(); rollback; end loop; end $$"
+    ));
+    let run = |role: &str, arguments: &[&str]| {
+        let url = database.url.replace("postgres@", &format!("{role}@"));
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", Servers::shared().amqp_url())];
+        Proc::run(OUTBOXD, arguments, &environment, DEADLINE).stdout
+    };
+    let line_of = |text: &str, pid: &str| {
+        let names = |line: &&str| line.replace(',', " ").contains(&format!("session {pid} "));
+        text.lines().find(names).unwrap_or_default().to_owned()
+    };
+    let advises_to_end = |text: &str, pid: &str| text.contains(&format!("pg_terminate_backend({pid})"));
+
+    for command in ["status", "check"] {
+        let text = run("watcher", &[command]);
+        assert!(line_of(&text, &repeater).contains("is a possible cause"), "{text}");
+        assert!(advises_to_end(&text, &writer) && !advises_to_end(&text, &repeater), "{text}");
+        assert_eq!(line_of(&text, &reader), "");
+    }
+    let status: Value = serde_json::from_str(&run("watcher", &["status", "--json"])).unwrap();
+    let certain = |pid: &str| {
+        let found = status["old_snapshots"].as_array().unwrap().iter().find(|it| it["name"] == pid);
+        found.and_then(|it| it["certain"].as_bool())
+    };
+    assert_eq!([certain(&writer), certain(&repeater), certain(&reader)], [Some(true), Some(false), None]);
+    // A role that sees the times knows that all of them are young.
+    assert!(!run("postgres", &["status"]).contains("snapshot"));
+
+    // A query that began just before the writer's end looks the same.
+    writing.batch_execute("rollback").unwrap();
+    let text = run("watcher", &["status"]);
+    assert!(
+        line_of(&text, &repeater).contains("is a possible cause") && !text.contains("terminate"),
+        "{text}"
+    );
+}
