@@ -154,6 +154,7 @@ fn looks_secret(word: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Barrier;
     use std::thread;
 
     use super::*;
@@ -209,10 +210,15 @@ mod tests {
 
     #[test]
     fn sessions_that_open_together_share_one_run() {
-        let command = PasswordCommand::new("sleep 1; echo $$".into(), String::new());
+        let command = PasswordCommand::new("sleep 3; echo $$".into(), String::new());
+        let together = Barrier::new(2);
+        let open = || {
+            together.wait();
+            ask(&command, Server::Database, None)
+        };
         thread::scope(|scope| {
-            let other = scope.spawn(|| ask(&command, Server::Database, None));
-            assert_eq!(ask(&command, Server::Database, None), other.join().unwrap());
+            let other = scope.spawn(open);
+            assert_eq!(open(), other.join().unwrap());
         });
     }
 }

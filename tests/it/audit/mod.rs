@@ -144,8 +144,13 @@ fn each_batch_of_a_purge_is_a_transaction_of_its_own() {
     let mut client = database.connect();
     let fill = "insert into event_inbox select 'b', n::text, '2020-01-01' from generate_series(1, 2500) as n";
     client.execute(fill, &[]).unwrap();
-    let before: i64 = client.query_one("select txid_current()", &[]).unwrap().get(0);
+    // Transaction ids alone would count the other tests' transactions too.
+    let note = "create table noted (id bigint);
+        create function note() returns trigger language plpgsql as
+            'begin insert into noted values (txid_current()); return null; end';
+        create trigger note after delete on event_inbox for each row execute function note()";
+    client.batch_execute(note).unwrap();
     assert_eq!(purge(&mut client, Duration::ZERO, 2_500), Ok(2_500));
-    let after: i64 = client.query_one("select txid_current()", &[]).unwrap().get(0);
-    assert!(after - before > 3, "{before} {after}");
+    let transactions: i64 = client.query_one("select count(distinct id) from noted", &[]).unwrap().get(0);
+    assert_eq!(transactions, 3);
 }

@@ -131,10 +131,13 @@ fn a_new_consumer_gets_its_history_and_then_live_events_without_a_gap() {
     let mut shop = Shop::new();
     let ((exchange, _), live) = (fan_out(&shop), shop.world.queue());
     let write = |shop: &mut Shop, first: i64| {
+        // The replay must not see these rows as PUBLISHED before they are.
+        shop.sql("begin");
         shop.add(first, first + 29);
         shop.set(&format!(
             "status = 'WAITING', published_at = null, ordering_key = id % 3 where id >= {first}"
         ));
+        shop.sql("commit");
         shop.world.once(&[], 0);
     };
     write(&mut shop, 1);

@@ -88,7 +88,7 @@ fn a_full_queue_slows_it_down_and_reorders_no_key() {
     shop.world.broker.delete_queue(&shop.queue);
     let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
     shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(5)), overflow]);
-    shop.json(75, &format!("{REPLAY} --publish-timeout 2s"), json!({ "sent": 5, "stopped": "queue_full" }));
+    shop.json(75, &format!("{REPLAY} --publish-timeout 5s"), json!({ "sent": 5, "stopped": "queue_full" }));
     let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
     let channel = connection.open_channel(None).unwrap();
     channel.qos(0, 1, false).unwrap();
@@ -173,7 +173,7 @@ fn a_run_that_sent_nothing_leaves_no_checkpoint() {
     let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
     shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(2)), overflow]);
     shop.run(0, REPLAY);
-    let forced = format!("{REPLAY} --allow-nonempty --publish-timeout 2s");
+    let forced = format!("{REPLAY} --allow-nonempty --publish-timeout 5s");
     shop.json(75, &forced, json!({ "sent": 0, "stopped": "queue_full" }));
     shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty", "resumed": false }));
 }

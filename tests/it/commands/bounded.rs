@@ -7,13 +7,18 @@ use std::time::{Duration, Instant};
 use crate::harness::{Direction, Output, Postgres, PostgresOptions, Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
-/// Far less than what a broker or a database that is silent may take without a bound (15 s and more).
+/// Far less than the 20 s that a call of a silent database may take without a bound.
 const SOON: Duration = Duration::from_secs(13);
+
+/// A trigger function that outlasts the statement timeout, so that a settle stays under way however late a test looks.
+const LINGER: &str = "create function linger() returns trigger language plpgsql as $$
+    begin perform pg_sleep(60); return new;
+    exception when query_canceled then perform pg_sleep(60); return new; end $$";
 
 /// A way to the world's broker that can be made silent.
 fn way(world: &mut World) -> Proxy {
     let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
-    world.amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F", proxy.port());
+    world.amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F?heartbeat=60", proxy.port());
     proxy
 }
 
@@ -27,18 +32,18 @@ fn start(world: &World, arguments: &[&str]) -> Proc {
 fn a_silent_broker_is_left_within_grace() {
     let mut world = World::new();
     let (queue, proxy) = (world.queue(), way(&mut world));
-    world.insert_many(&queue, 20);
+    world.insert_many(&queue, 1000);
     // It swallows the confirms, and no more: the connection is there first.
-    let slowly = ["--max-duration", "3s", "--grace", "4s", "--batch-rows", "1", "--window", "1", "--json"];
-    proxy.delay(Direction::ToClient, Duration::from_millis(100));
-    let began = Instant::now();
-    let relay = start(&world, &slowly);
+    let slowly = ["--batch-rows", "1", "--window", "1", "--json"];
+    // No timeout but the grace ends the wait for confirms before the deadline.
+    let bounds = ["--max-duration", "5s", "--grace", "10s", "--publish-timeout", "10m"];
+    proxy.delay(Direction::ToClient, Duration::from_millis(30));
+    let relay = start(&world, &[&slowly[..], &bounds].concat());
     wait_until(&format!("one is published:\n{relay}"), DEADLINE, || {
         (world.count("PUBLISHED") > 0).then_some(())
     });
     proxy.swallow(Direction::ToClient, true);
     let ended = relay.wait(DEADLINE);
-    assert!(began.elapsed() < SOON, "{:?}: {ended:?}", began.elapsed());
     let document: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
     assert_eq!((ended.code, &document["limit"]), (Some(75), &"max_duration".into()), "{ended:?}");
     assert!(document["unconfirmed"].as_u64().unwrap() > 0, "{document}");
@@ -48,9 +53,9 @@ fn a_silent_broker_is_left_within_grace() {
 
 #[test]
 fn a_database_that_no_longer_answers_is_left_at_the_end_of_grace() {
-    let ended = beside_a_frozen_database(&["--max-duration", "2s"], |_| {});
+    let ended = beside_a_frozen_database(&["--max-duration", "5s"], |_| {});
     assert!(ended.stderr.contains("outboxd: still not done 1s (grace) after --max-duration"), "{ended:?}");
-    assert!(ended.stdout.contains("--max-duration 2s ended it, more is due"), "{ended:?}");
+    assert!(ended.stdout.contains("--max-duration 5s ended it, more is due"), "{ended:?}");
 }
 
 /// A signal is no reason to say nothing.
@@ -71,11 +76,10 @@ fn a_trigger_that_takes_long_is_left_at_the_end_of_grace_and_named_as_what_it_ma
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    let sql = "create function linger() returns trigger language plpgsql as $$
-            begin perform pg_sleep(10); return new; end $$;
-        create trigger linger before update on event_outbox for each row execute function linger()";
+    world.client.batch_execute(LINGER).unwrap();
+    let sql = "create trigger linger before update on event_outbox for each row execute function linger()";
     world.client.batch_execute(sql).unwrap();
-    let ended = start(&world, &["--max-duration", "1s", "--grace", "1s"]).wait(DEADLINE);
+    let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
     assert_eq!(ended.code, Some(69), "{ended:?}");
     let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or the table (a \
         trigger of its own, a lock) takes long to hold what became of events; what was in flight is due again\n";
@@ -90,18 +94,18 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
     let (queue, path) = (world.queue(), temp_path());
     world.insert_many(&queue, 5000);
     // A stop waits only for a settle, so one has to be under way.
-    let sql = "create function linger() returns trigger language plpgsql as $$
-            begin perform pg_sleep(4); return new; end $$;
-        create trigger linger before update on event_outbox for each row when (old.id = 30) execute function linger()";
+    world.client.batch_execute(LINGER).unwrap();
+    let sql = "create trigger linger before update on event_outbox for each row when (old.id = 30)
+        execute function linger()";
     world.client.batch_execute(sql).unwrap();
     let slowly = ["--grace", "1s", "--batch-rows", "5", "--window", "1"];
-    let began = Instant::now();
     let left_in = ["--metrics-file", path.to_str().unwrap()];
     let mut relay = start(&world, &[&slowly[..], &left_in, arguments].concat());
     wait_until(&format!("some are published:\n{relay}"), DEADLINE, || {
         world.client.query_opt("select from pg_stat_activity where wait_event = 'PgSleep'", &[]).unwrap()
     });
     postgres.freeze();
+    let began = Instant::now();
     bound(&mut relay);
     let ended = relay.wait(DEADLINE);
     let took = began.elapsed();

@@ -1,6 +1,6 @@
 //! Where settings come from, which of them wins, and how a bad one is told.
 
-use super::{PASSWORD, ends, no_broker, no_database};
+use super::{Folder, PASSWORD, ends, no_broker, no_database};
 use crate::harness::Output;
 use crate::world::World;
 
@@ -8,9 +8,8 @@ const URLS: [(&str, &str); 2] = [("DATABASE_URL", "postgres://db"), ("AMQP_URL",
 
 /// What is told about this configuration file, a line each.
 fn problems_of(toml: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Vec<String> {
-    let world = World::new();
-    world.configure(toml);
-    let file = world.config_path();
+    let folder = Folder::new();
+    let file = &folder.write("o.toml", toml);
     let output = ends(78, &[&["once", "--config", file], arguments].concat(), &[&URLS, variables].concat());
     assert_eq!(output.stdout, "");
     output.stderr.lines().map(|line| line.replace(file, "FILE")).collect()
@@ -119,9 +118,9 @@ fn no_problem_with_a_secret_tells_it() {
         format!("amqp_url = \"http://app:{PASSWORD}@host/\""),
     ];
     for toml in files {
-        let world = World::new();
-        world.configure(&toml);
-        let output = ends(78, &["once", "-vv", "--config", world.config_path()], &[]);
+        let folder = Folder::new();
+        let file = folder.write("o.toml", &toml);
+        let output = ends(78, &["once", "-vv", "--config", &file], &[]);
         assert!(output.stderr.starts_with("outboxd: "), "{toml}: {output:?}");
     }
     for (name, value) in [
@@ -160,9 +159,9 @@ fn a_secret_in_the_place_of_any_other_setting_is_refused_and_hidden() {
         keys.retain(|(name, _)| *name != key);
         keys.push((key, &secret));
         let keys: Vec<_> = keys.iter().map(|(name, value)| format!("{name} = \"{value}\"")).collect();
-        let world = World::new();
-        world.configure(&format!("[[route]]\n{}", keys.join("\n")));
-        let output = ends(78, &["check", "--config", world.config_path()], &urls);
+        let folder = Folder::new();
+        let file = folder.write("o.toml", &format!("[[route]]\n{}", keys.join("\n")));
+        let output = ends(78, &["check", "--config", &file], &urls);
         assert!(output.stdout.contains("(hidden)"), "{key}: {output:?}");
     }
 }

@@ -115,6 +115,7 @@ fn overlapping_runs_send_each_event_once() {
     let queue = world.queue();
     world.insert_many(&queue, 3_000);
     let mut other = world.start(&["--interval", "10ms"]);
+    other.wait_for_line("msg=started", DEADLINE);
     for _ in 0..5 {
         world.once(&[], 0);
     }

@@ -72,11 +72,15 @@ fn events_that_are_handed_back_do_not_count() {
 
 #[test]
 fn nothing_is_claimed_once_the_time_is_over() {
-    const MANY: i64 = 20_000;
+    const MANY: i64 = 2_000;
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, MANY);
-    let slowly = ["--max-duration", "1s", "--workers", "1", "--window", "1", "--batch-rows", "100"];
+    // The pause in each settle keeps even the fastest machine from finishing in time.
+    let sql = "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.1); return null; end';
+        create trigger slowly after update on event_outbox execute function slowly()";
+    world.client.batch_execute(sql).unwrap();
+    let slowly = ["--max-duration", "4s", "--workers", "1", "--window", "1", "--batch-rows", "5"];
     let document = summary(&world, &slowly, 75);
     let found = fields(&document, ["limit", "leaves_work", "stopped", "error", "not_due", "failed"]);
     assert_eq!(found, [json!("max_duration"), json!(true), json!(false), Value::Null, Value::Null, json!(0)]);
@@ -85,7 +89,7 @@ fn nothing_is_claimed_once_the_time_is_over() {
     assert_eq!(fields(&document, ["claimed", "published"]), [json!(published), json!(published)]);
     // What was in flight is finished, and none is held any more.
     assert_eq!(i64::from(world.broker.queue_len(&queue)), published);
-    assert!(document["seconds"].as_f64().is_some_and(|it| (1.0..30.0).contains(&it)), "{document}");
+    assert!(document["seconds"].as_f64().is_some_and(|it| (4.0..30.0).contains(&it)), "{document}");
 }
 
 #[test]

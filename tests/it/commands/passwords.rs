@@ -51,7 +51,7 @@ fn a_command_that_hangs_is_killed_with_its_children() {
     let (folder, database) = (Folder::new(), no_database());
     let command = with_child(&folder, "wait");
     let environment = [("DATABASE_URL", database.as_str()), ("DATABASE_PASSWORD_COMMAND", &command)];
-    let told = ends(69, &["list", "--open-timeout", "1s"], &environment).stderr;
+    let told = ends(69, &["list", "--open-timeout", "4s"], &environment).stderr;
     assert!(told.contains("did not end within open_timeout"), "{told}");
     wait_until("the child's end", DEADLINE, || (!child_runs(&folder)).then_some(()));
 

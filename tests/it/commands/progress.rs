@@ -2,15 +2,22 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Proc, unique};
+use crate::harness::{Direction, Proc, Proxy, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// What a command writes to standard error when that is a terminal, and how long it took.
-fn on_a_terminal(world: &World, arguments: &str, code: i32) -> (String, Duration) {
+fn on_a_terminal(
+    world: &World,
+    arguments: &str,
+    code: i32,
+    meanwhile: impl FnOnce(&Proc),
+) -> (String, Duration) {
     let command = format!("{OUTBOXD} {arguments} >/dev/null");
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
     let began = Instant::now();
-    let output = Proc::run("script", &["-qec", &command, "/dev/null"], &environment, DEADLINE);
+    let terminal = Proc::spawn("script", &["-qec", &command, "/dev/null"], &environment);
+    meanwhile(&terminal);
+    let output = terminal.wait(DEADLINE);
     assert_eq!(output.code, Some(code), "{output:?}");
     // No line is continued on the next one, however narrow the terminal is; and what comes after it is.
     let (no_wrap, wrap) = ("\x1b[?7l\r", "\x1b[?7h");
@@ -26,30 +33,41 @@ fn drawn(told: &str, what: &str) -> Vec<String> {
     told.split(['\r', '\n']).filter(|it| it.starts_with(what)).map(|it| it.trim_end().to_owned()).collect()
 }
 
-/// Has every change of a row take some time, so that there is something to be seen.
+/// Has every statement that changes rows take longer than the pause between two drawings.
 fn slow_down(world: &mut World, of: &str) {
     let sql = format!(
-        "create function slowly() returns trigger language plpgsql as \
-             'begin perform pg_sleep(0.0005); return coalesce(new, old); end'; \
-         create trigger slowly before {of} on event_outbox for each row execute function slowly()"
+        "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.3); return null; end';
+         create trigger slowly after {of} on event_outbox execute function slowly()"
     );
     world.client.batch_execute(&sql).unwrap();
+}
+
+/// Waits until the terminal has shown this text.
+fn wait_for_drawing(terminal: &Proc, text: &str) {
+    wait_until(&format!("{text:?} is drawn"), DEADLINE, || terminal.output().0.contains(text).then_some(()));
 }
 
 #[test]
 fn a_run_shows_its_progress_and_leaves_nothing_of_it() {
     let mut world = World::new();
     let queue = world.queue();
-    world.insert_many(&queue, 1_500);
+    world.insert_many(&queue, 30);
     world.insert(&unique("nobody"), "{}");
-    world.insert_many(&queue, 1_500);
+    world.insert_many(&queue, 30);
     slow_down(&mut world, "update");
-    let (told, took) = on_a_terminal(&world, "once --batch-rows 200", 75);
+    // The broker is silent until the total is drawn: an event that is settled during the count may be counted twice.
+    let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
+    world.amqp_url = super::changed(&world.amqp_url, |url| url.set_port(Some(proxy.port())).unwrap());
+    proxy.stall(Direction::ToClient);
+    let (told, took) = on_a_terminal(&world, "once --batch-rows 5 --open-timeout 1m", 75, |terminal| {
+        wait_for_drawing(terminal, " of about 61, ");
+        proxy.heal();
+    });
     let lines = drawn(&told, "relayed ");
     assert!(lines.len() > 2, "{told:?}");
     assert!(lines.len() as f64 <= took.as_secs_f64() * 4.0 + 1.0, "{} in {took:?}: {told:?}", lines.len());
     let full = lines.iter().find(|it| it.ends_with(" left")).unwrap_or_else(|| panic!("{told:?}"));
-    assert!(full.contains(" of about 3001, ") && full.contains("/s, "), "{full}");
+    assert!(full.contains(" of about 61, ") && full.contains("/s, "), "{full}");
     // Each line of the log begins where a line begins, and in the end there is nothing but blanks.
     let logged: Vec<&str> = told.split("\r\n").filter(|it| it.contains("level=")).collect();
     assert!(!logged.is_empty(), "{told:?}");
@@ -62,15 +80,25 @@ fn a_run_shows_its_progress_and_leaves_nothing_of_it() {
 #[test]
 fn changes_by_hand_show_theirs() {
     let mut world = World::new();
-    world.insert_many("x", 5_000);
+    world.insert_many("x", 1_100);
     world.client.batch_execute("update event_outbox set status = 'DEAD'").unwrap();
-    slow_down(&mut world, "update or delete");
+    // The second batch waits while the test holds the lock. It polls, because a command has a short lock_timeout.
+    let sql = "create function gate() returns trigger language plpgsql as $$ begin
+            while not pg_try_advisory_xact_lock(1) loop perform pg_sleep(0.02); end loop; return null; end $$;
+        create trigger gate after update or delete on event_outbox for each row when (old.id = 1100)
+            execute function gate()";
+    world.client.batch_execute(sql).unwrap();
+    let mut gate = world.database.connect();
     for (command, what) in
         [("retry --status dead", "retried"), ("purge --older-than 1s --status dead", "purged")]
     {
-        let (told, _) = on_a_terminal(&world, command, 0);
+        gate.batch_execute("select pg_advisory_lock(1)").unwrap();
+        let (told, _) = on_a_terminal(&world, command, 0, |terminal| {
+            wait_for_drawing(terminal, &format!("{what} 1000 of "));
+            gate.batch_execute("select pg_advisory_unlock(1)").unwrap();
+        });
         let lines = drawn(&told, what);
-        assert!(lines.iter().any(|it| it.starts_with(&format!("{what} 1000 of 5000, "))), "{told:?}");
+        assert!(lines.iter().any(|it| it.starts_with(&format!("{what} 1000 of 1100, "))), "{told:?}");
         assert!(lines.iter().any(|it| it.ends_with(" left")), "{told:?}");
         assert!(told.ends_with('\r') && drawn(&told, "outboxd").is_empty(), "{told:?}");
         world.client.batch_execute("update event_outbox set status = 'DEAD', available_at = null").unwrap();
@@ -82,10 +110,10 @@ fn changes_by_hand_show_theirs() {
 fn without_a_terminal_there_is_nothing_of_it() {
     let mut world = World::new();
     let queue = world.queue();
-    world.insert_many(&queue, 1_000);
+    world.insert_many(&queue, 10);
     slow_down(&mut world, "update or delete");
-    let output = world.once(&["--batch-rows", "100"], 0);
-    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("claimed 1000: published 1000\n", ""));
+    let output = world.once(&[], 0);
+    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("claimed 10: published 10\n", ""));
     let output = world.outboxd(&["purge", "--older-than", "0s"]);
-    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("purged 1000 events\n", ""));
+    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("purged 10 events\n", ""));
 }

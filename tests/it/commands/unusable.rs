@@ -59,7 +59,8 @@ fn a_server_that_accepts_and_says_nothing_is_given_up_after_open_timeout() {
         [(database.as_str(), world.amqp_url.as_str(), "database"), (&world.database.url, &broker, "broker")]
     {
         let environment = [("DATABASE_URL", database), ("AMQP_URL", broker)];
-        let output = ends(69, &["once", "--open-timeout", "1s"], &environment);
+        // The healthy server has to answer within the same time.
+        let output = ends(69, &["once", "--open-timeout", "4s"], &environment);
         assert!(output.stderr.contains(&format!("{side} {address}")), "{output:?}");
     }
 }

@@ -11,9 +11,8 @@ use super::{exchange, get, response, shown, wait_for_status};
 use crate::harness::{Proc, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// How long an answer may take beside hostile clients. Generous for a machine that is busy with other tests; without
-/// bounds on those clients it would be for ever.
-const SOON: Duration = Duration::from_secs(4);
+/// How long an answer may take beside hostile clients. Waiting for their timeouts would take 15 s or more.
+const SOON: Duration = Duration::from_secs(10);
 
 /// Whether the relay still publishes, and others still get an answer soon.
 fn is_well(world: &mut World, addr: SocketAddr, queue: &str, relay: &Proc) {
@@ -111,8 +110,11 @@ fn slow_and_endless_requests_keep_nobody_waiting() {
     }
     // As much as it takes, and never an end.
     clients.push(busy(|stream| stream.write_all(&[b'x'; 65536])));
-    // Connections without a word.
-    clients.push(busy(|_| Err(std::io::ErrorKind::Other.into())));
+    // Connections without a word. The pause leaves local ports for the other tests.
+    clients.push(busy(|_| {
+        thread::sleep(Duration::from_millis(1));
+        Err(std::io::ErrorKind::Other.into())
+    }));
     for _ in 0..3 {
         is_well(&mut world, addr, &queue, &relay);
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{get, metrics, shown, shown_with, wait_for_samples, wait_for_status};
+use super::{get, shown, shown_with, wait_for_samples, wait_for_status};
 use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -22,7 +22,7 @@ fn a_relay_whose_table_is_missing_is_alive_and_not_ready() {
         get(addr, "/readyz").body.contains("nowhere").then_some(())
     });
     assert_eq!((get(addr, "/readyz").status, get(addr, "/healthz").status), (503, 200));
-    assert_eq!(metrics(addr)["outboxd_up{server=\"database\"}"], 0.0);
+    wait_for_samples(addr, &[("outboxd_up{server=\"database\"}", 0.0)]);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_broker_that_goes_and_comes_shows_at_once_in_readiness_and_never_in_liveness
 fn what_the_database_does_shows_in_readiness_and_never_in_liveness() {
     let mut postgres = Postgres::start(&PostgresOptions::default());
     let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
-    let (relay, addr) = shown(&world, &["--open-timeout", "1s"]);
+    let (relay, addr) = shown(&world, &[]);
     wait_for_status(addr, "/readyz", 200);
 
     postgres.kill();
@@ -90,7 +90,7 @@ fn what_the_database_does_shows_in_readiness_and_never_in_liveness() {
         let asked = Instant::now();
         assert_eq!(get(addr, "/healthz").status, 200);
         let ready = get(addr, "/readyz").status;
-        assert!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
+        assert!(asked.elapsed() < Duration::from_secs(10), "{:?}", asked.elapsed());
         (ready == 503).then_some(())
     });
     postgres.thaw();

@@ -154,16 +154,20 @@ fn figures_are_right_while_twenty_thousand_events_are_drained() {
     let mut world = World::new();
     let queue = world.queue();
     let count = 20_000.0;
-    world.insert_many(&queue, 20_000);
     let (_relay, addr) = shown(&world, &[]);
-    let (mut before, mut looks) = (0.0, 0);
+    let (mut before, mut written) = (0.0, 0);
     wait_until("everything is published", DEADLINE, || {
+        // The events come in parts, so that there are looks during the drain however fast it is.
+        if written < 20_000 {
+            world.insert_many(&queue, 2_000);
+            written += 2_000;
+        }
         let samples = metrics(addr);
         assert_eq!(get(addr, "/healthz").status, 200);
         let published = samples["outboxd_events_published_total"];
         assert!(published >= before && published <= count, "{before} {published}");
         assert!(samples["outboxd_events_claimed_total"] >= published);
-        (before, looks) = (published, looks + 1);
+        before = published;
         (published == count).then_some(())
     });
     let samples = wait_for_samples(
@@ -175,7 +179,6 @@ fn figures_are_right_while_twenty_thousand_events_are_drained() {
             ("outboxd_batch_events_sum", count),
         ],
     );
-    assert!(looks > 3, "{looks}");
     assert!(samples["outboxd_batch_events_count"] >= 10.0, "{samples:?}");
     assert_eq!(world.count("PUBLISHED"), 20_000);
 }

@@ -96,9 +96,8 @@ fn a_confirm_that_the_table_refuses_is_said_until_it_is_written() {
     world.client.batch_execute(trigger).unwrap();
     let (_relay, addr) = shown(&world, &[]);
     wait_for_samples(addr, &[("outboxd_unmarked_events", 1.0)]);
-    let page = get(addr, "/").body;
     for text in ["The table refuses to mark 1 confirmed event", "closed for today"] {
-        assert!(page.contains(text), "{text:?} is not in {page}");
+        wait_until(text, DEADLINE, || get(addr, "/").body.contains(text).then_some(()));
     }
     world.client.batch_execute("drop trigger refuse on event_outbox").unwrap();
     wait_for_samples(addr, &[("outboxd_unmarked_events", 0.0)]);

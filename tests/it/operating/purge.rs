@@ -142,7 +142,8 @@ fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many("old", 20_000);
-    let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - interval '2 days'";
+    // Retention leaves every other row, so the commands find some however late they start.
+    let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - (1 + id % 2 * 47) * interval '1 hour'";
     world.client.execute(sql, &[]).unwrap();
     let mut relay = world.start(&["--interval", "50ms", "--min-age", "0s", "--retention", "1d"]);
 
@@ -168,8 +169,10 @@ fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
             written
         });
         let purges: Vec<_> = (0..3).map(|_| scope.spawn(|| (0..6).map(|_| purge()).sum::<u64>())).collect();
-        let purged: u64 = purges.into_iter().map(|it| it.join().unwrap()).sum();
+        // The writer is stopped even if a purge has failed; otherwise the scope would never end.
+        let purges: Vec<_> = purges.into_iter().map(|it| it.join()).collect();
         stop.store(true, Ordering::Relaxed);
+        let purged: u64 = purges.into_iter().map(Result::unwrap).sum();
         (writer.join().unwrap(), purged)
     });
     assert!(purged > 0);
@@ -180,7 +183,7 @@ fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
     relay.signal("TERM");
     let output = relay.wait(DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
-    for word in ["deadlock", "WARN", "ERROR"] {
+    for word in ["deadlock", "level=warn", "level=error"] {
         assert!(!output.stderr.contains(word), "{output:?}");
     }
     assert_eq!(i64::try_from(world.arrivals(&queue).len()).unwrap(), written);

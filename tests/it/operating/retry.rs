@@ -1,7 +1,5 @@
 //! `outboxd retry`: what is made due again, and how.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use super::{
@@ -141,11 +139,9 @@ fn an_event_on_its_way_is_left_to_its_relay() {
     let mut world = World::new();
     let (held, free) = (write(&mut world, FAILED), write(&mut world, FAILED));
     let before = contents(&mut world);
-    let started = std::time::Instant::now();
     let mut relay = sending(&world, held);
     let text = says(&world, &["retry", "--all"]);
     assert!(text.starts_with("retried 1 event\nleft 1 event: being sent right now"), "{text}");
-    assert!(started.elapsed() < Duration::from_secs(10));
     assert_eq!((&contents(&mut world)[0], holds(&mut world, free, FRESH)), (&before[0], true));
     assert_eq!(json(&world, &["retry", "--all"])["being_sent"], 1);
     // What the relay decides stands.

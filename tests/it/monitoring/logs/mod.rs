@@ -4,7 +4,6 @@
 mod stalled;
 
 use std::process::Stdio;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -221,7 +220,7 @@ fn the_journal_gets_priorities_and_keeps_the_time_itself() {
         let ended =
             Proc::spawn_onto(Stdio::from(stderr), OUTBOXD, arguments, &urls.and(&stream)).wait(DEADLINE);
         assert_eq!(ended.code, Some(code), "{ended:?}");
-        journal.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        journal.set_read_timeout(Some(DEADLINE)).unwrap();
         let mut told = String::new();
         journal.read_to_string(&mut told).unwrap();
         assert!(told.starts_with(expected) && told.lines().count() == 1, "{told}");
