@@ -219,52 +219,57 @@ fn ids_are_read_as_people_have_them_or_nothing_is_sent() {
     assert!(shop.take().is_empty());
 }
 
-#[test]
-fn a_list_on_standard_input_without_ids_sends_nothing() {
-    let shop = Shop::with(2);
-    for line in [
-        format!("echo 2 | {REPLAY}"),
-        format!("echo 2 | {REPLAY} --type 'order.*'"),
-        format!("{REPLAY} < Cargo.toml"),
-        format!("(sleep 5; echo 2) | {REPLAY}"),
-    ] {
-        shop.says(64, &line, &["add --ids -"]);
-    }
-    shop.run(0, &format!("seq 2 | while read id; do {REPLAY} --allow-nonempty --id $id; done"));
-    assert_eq!(shop.arrivals(), named([1, 2]));
-    shop.json(0, &format!("true | {REPLAY}"), json!({ "sent": 2 }));
-}
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
 
-#[test]
-fn a_queue_that_drops_its_head_or_is_replaced_is_no_success() {
-    let shop = Shop::with(10);
-    let replace = |arguments: &[_]| {
-        shop.world.broker.delete_queue(&shop.queue);
-        shop.world.broker.declare_queue(&shop.queue, arguments);
-    };
-    replace(&[("x-queue-type", AmqpValue::LongString("stream".into()))]);
-    shop.json(0, REPLAY, json!({ "sent": 10, "dropped": 0 }));
-    for kind in ["quorum", "classic"] {
-        replace(&[
-            ("x-queue-type", AmqpValue::LongString(kind.into())),
-            ("x-max-length", AmqpValue::LongInt(13)),
-        ]);
-        shop.run(0, &format!("{REPLAY} --window 3"));
-        shop.says(75, &format!("{REPLAY} --allow-nonempty"), &["dropped messages (7)"]);
+    #[test]
+    fn a_list_on_standard_input_without_ids_sends_nothing() {
+        let shop = Shop::with(2);
+        for line in [
+            format!("echo 2 | {REPLAY}"),
+            format!("echo 2 | {REPLAY} --type 'order.*'"),
+            format!("{REPLAY} < Cargo.toml"),
+            format!("(sleep 5; echo 2) | {REPLAY}"),
+        ] {
+            shop.says(64, &line, &["add --ids -"]);
+        }
+        shop.run(0, &format!("seq 2 | while read id; do {REPLAY} --allow-nonempty --id $id; done"));
+        assert_eq!(shop.arrivals(), named([1, 2]));
+        shop.json(0, &format!("true | {REPLAY}"), json!({ "sent": 2 }));
     }
-    let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
-    let channel = connection.open_channel(None).unwrap();
-    channel.qos(0, 1, false).unwrap();
-    let stuck = channel.basic_consume(&shop.queue, Default::default()).unwrap();
-    shop.says(0, &format!("{REPLAY} --allow-nonempty"), &["may have dropped"]);
-    drop(stuck);
 
-    replace(&[]);
-    let mut config = shop.config();
-    config.broker.window = 5;
-    let replayed = outboxd::replay::Replay::to(&shop.queue).run(&config, |_| {
+    #[test]
+    fn a_queue_that_drops_its_head_or_is_replaced_is_no_success() {
+        let shop = Shop::with(10);
+        let replace = |arguments: &[_]| {
+            shop.world.broker.delete_queue(&shop.queue);
+            shop.world.broker.declare_queue(&shop.queue, arguments);
+        };
+        replace(&[("x-queue-type", AmqpValue::LongString("stream".into()))]);
+        shop.json(0, REPLAY, json!({ "sent": 10, "dropped": 0 }));
+        for kind in ["quorum", "classic"] {
+            replace(&[
+                ("x-queue-type", AmqpValue::LongString(kind.into())),
+                ("x-max-length", AmqpValue::LongInt(13)),
+            ]);
+            shop.run(0, &format!("{REPLAY} --window 3"));
+            shop.says(75, &format!("{REPLAY} --allow-nonempty"), &["dropped messages (7)"]);
+        }
+        let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
+        let channel = connection.open_channel(None).unwrap();
+        channel.qos(0, 1, false).unwrap();
+        let stuck = channel.basic_consume(&shop.queue, Default::default()).unwrap();
+        shop.says(0, &format!("{REPLAY} --allow-nonempty"), &["may have dropped"]);
+        drop(stuck);
+
         replace(&[]);
-        true
-    });
-    assert_eq!(replayed.map(|it| (it.dropped, it.is_complete())), Ok((5, false)));
+        let mut config = shop.config();
+        config.broker.window = 5;
+        let replayed = outboxd::replay::Replay::to(&shop.queue).run(&config, |_| {
+            replace(&[]);
+            true
+        });
+        assert_eq!(replayed.map(|it| (it.dropped, it.is_complete())), Ok((5, false)));
+    }
 }

@@ -82,33 +82,6 @@ fn a_window_is_bounded_in_bytes() {
 }
 
 #[test]
-fn a_full_queue_slows_it_down_and_reorders_no_key() {
-    let mut shop = Shop::with(20);
-    shop.set("ordering_key = 'k'");
-    shop.world.broker.delete_queue(&shop.queue);
-    let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
-    shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(5)), overflow]);
-    shop.json(75, &format!("{REPLAY} --publish-timeout 5s"), json!({ "sent": 5, "stopped": "queue_full" }));
-    let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
-    let channel = connection.open_channel(None).unwrap();
-    channel.qos(0, 1, false).unwrap();
-    let (consumer, replay) =
-        (channel.basic_consume(&shop.queue, Default::default()).unwrap(), shop.start(REPLAY));
-    wait_until("the queue to be full again", DEADLINE, || {
-        let ready = channel.queue_declare_passive(&shop.queue).unwrap().declared_message_count();
-        (ready == Some(5)).then_some(())
-    });
-    for id in named(1..=20) {
-        let Ok(amiquip::ConsumerMessage::Delivery(it)) = consumer.receiver().recv_timeout(DEADLINE) else {
-            panic!("no {id}")
-        };
-        assert_eq!(it.properties.message_id(), &Some(id));
-        consumer.ack(it).unwrap();
-    }
-    assert_eq!(replay.wait(DEADLINE).code, Some(0));
-}
-
-#[test]
 fn a_lost_broker_queue_or_lock_ends_it_and_skips_nothing() {
     let mut shop = Shop::with(10);
     let ((proxy, url), mut config) = (proxied(&shop), with_window(&shop, 2));
@@ -167,18 +140,6 @@ fn a_missing_queue_loses_all_its_checkpoints() {
 }
 
 #[test]
-fn a_run_that_sent_nothing_leaves_no_checkpoint() {
-    let shop = Shop::with(2);
-    shop.world.broker.delete_queue(&shop.queue);
-    let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
-    shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(2)), overflow]);
-    shop.run(0, REPLAY);
-    let forced = format!("{REPLAY} --allow-nonempty --publish-timeout 5s");
-    shop.json(75, &forced, json!({ "sent": 0, "stopped": "queue_full" }));
-    shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty", "resumed": false }));
-}
-
-#[test]
 fn a_resumed_run_says_so_sends_later_events_and_distrusts_an_old_checkpoint() {
     let mut shop = Shop::with(10);
     interrupt(&shop, None);
@@ -232,4 +193,53 @@ fn a_lost_node_is_tried_last() {
         true
     });
     assert_eq!(replayed.unwrap().sent, 12);
+}
+
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_full_queue_slows_it_down_and_reorders_no_key() {
+        let mut shop = Shop::with(20);
+        shop.set("ordering_key = 'k'");
+        shop.world.broker.delete_queue(&shop.queue);
+        let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
+        shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(5)), overflow]);
+        shop.json(
+            75,
+            &format!("{REPLAY} --publish-timeout 5s"),
+            json!({ "sent": 5, "stopped": "queue_full" }),
+        );
+        let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
+        let channel = connection.open_channel(None).unwrap();
+        channel.qos(0, 1, false).unwrap();
+        let (consumer, replay) =
+            (channel.basic_consume(&shop.queue, Default::default()).unwrap(), shop.start(REPLAY));
+        wait_until("the queue to be full again", DEADLINE, || {
+            let ready = channel.queue_declare_passive(&shop.queue).unwrap().declared_message_count();
+            (ready == Some(5)).then_some(())
+        });
+        for id in named(1..=20) {
+            let Ok(amiquip::ConsumerMessage::Delivery(it)) = consumer.receiver().recv_timeout(DEADLINE)
+            else {
+                panic!("no {id}")
+            };
+            assert_eq!(it.properties.message_id(), &Some(id));
+            consumer.ack(it).unwrap();
+        }
+        assert_eq!(replay.wait(DEADLINE).code, Some(0));
+    }
+
+    #[test]
+    fn a_run_that_sent_nothing_leaves_no_checkpoint() {
+        let shop = Shop::with(2);
+        shop.world.broker.delete_queue(&shop.queue);
+        let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
+        shop.world.broker.declare_queue(&shop.queue, &[("x-max-length", AmqpValue::LongInt(2)), overflow]);
+        shop.run(0, REPLAY);
+        let forced = format!("{REPLAY} --allow-nonempty --publish-timeout 5s");
+        shop.json(75, &forced, json!({ "sent": 0, "stopped": "queue_full" }));
+        shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty", "resumed": false }));
+    }
 }

@@ -9,71 +9,6 @@ fn told(world: &World, amqp_url: &str) -> Told {
 }
 
 #[test]
-fn a_refused_login_and_an_unknown_virtual_host_end_with_77() {
-    let world = World::new();
-    let url = world.amqp_url.replace("guest:guest@", &format!("guest:{PASSWORD}@"));
-    told(&world, &url).ends(77).is(
-        "broker",
-        "error",
-        &["login refused", "check user and password in AMQP_URL"],
-    );
-    told(&world, &url.replace("%2F", "")).ends(77).is("broker", "error", &["virtual host is \"/\""]);
-    let url = world.amqp_url.replace("%2F", "nowhere");
-    told(&world, &url).ends(77).is("broker", "error", &["nowhere", "check the virtual host"]);
-}
-
-#[test]
-fn an_alarm_ends_with_69_and_what_the_user_may_not_do_is_told() {
-    let rabbit = breakable();
-    let mut world = World::with_broker(&rabbit.url());
-    told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);
-    world.insert_with("x", "{}", "exchange", "'amq.topic'");
-    rabbit.memory_alarm(true);
-    // It takes the broker a moment to tell its connections.
-    let seen = wait_until("the alarm is told", DEADLINE, || {
-        let seen = told(&world, &rabbit.url());
-        (seen.output.code == Some(69)).then_some(seen)
-    });
-    seen.is("alarms", "error", &["blocks publishers", "free its memory"]).is("indexes", "ok", &[]);
-    // It is the only one: what there is was looked at before.
-    seen.is("exchange", "ok", &["amq.topic"]);
-    assert_eq!(seen.document["errors"], 1);
-    rabbit.memory_alarm(false);
-    wait_until("the alarm is over", DEADLINE, || {
-        (told(&world, &rabbit.url()).output.code == Some(0)).then_some(())
-    });
-
-    rabbit.add_user("app", PASSWORD);
-    rabbit.set_permissions("/", "app", ["^$", "^orders$", "^$"]);
-    let url = rabbit.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
-    // All known events go elsewhere; then there is none, and all that come would go to the default exchange.
-    told(&world, &url).ends(0).is(
-        "alarms",
-        "warning",
-        &["not publish to the default exchange", "no route names"],
-    );
-    world.client.batch_execute("delete from event_outbox").unwrap();
-    let seen = told(&world, &url);
-    seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events go there"]);
-    // What it says is enough.
-    let remedy = seen.about("alarms").remove(0).2;
-    let (_, command) = remedy.split_once("rabbitmqctl ").unwrap();
-    assert_eq!(command, r"set_permissions -p / app '^$' '^(amq\.default)$' '^$'");
-    let words: Vec<&str> = command.split(' ').map(|word| word.trim_matches('\'')).collect();
-    rabbit.ctl(&words);
-    told(&world, &url).ends(0).is("alarms", "ok", &["takes messages"]);
-
-    // What is missing never passes for being there, although newer brokers do not let this user ask.
-    world.insert("nobody", "{}");
-    let version: Vec<u32> = world.broker.version().split('.').map_while(|it| it.parse().ok()).collect();
-    let (state, words) =
-        if version < vec![4, 2, 6] { ("error", "does not exist") } else { ("warning", "not known") };
-    told(&world, &url).is("route", state, &["nobody", words]);
-    world.insert_with("x", "{}", "exchange", "'missing'");
-    told(&world, &url).is("exchange", state, &["missing"]);
-}
-
-#[test]
 fn a_claim_that_is_shorter_than_the_brokers_patience_is_a_warning() {
     let world = World::new();
     Told::of(&world, &["--claim-max-idle", "10s"]).ends(0).is(
@@ -83,4 +18,74 @@ fn a_claim_that_is_shorter_than_the_brokers_patience_is_a_warning() {
     );
     let url = format!("{}?heartbeat=0", world.amqp_url);
     told(&world, &url).ends(0).is("claim_max_idle", "warning", &["heartbeat=0"]);
+}
+
+/// These tests start a broker, or wait for the pause before it refuses a login.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_refused_login_and_an_unknown_virtual_host_end_with_77() {
+        let world = World::new();
+        let url = world.amqp_url.replace("guest:guest@", &format!("guest:{PASSWORD}@"));
+        told(&world, &url).ends(77).is(
+            "broker",
+            "error",
+            &["login refused", "check user and password in AMQP_URL"],
+        );
+        told(&world, &url.replace("%2F", "")).ends(77).is("broker", "error", &["virtual host is \"/\""]);
+        let url = world.amqp_url.replace("%2F", "nowhere");
+        told(&world, &url).ends(77).is("broker", "error", &["nowhere", "check the virtual host"]);
+    }
+
+    #[test]
+    fn an_alarm_ends_with_69_and_what_the_user_may_not_do_is_told() {
+        let rabbit = breakable();
+        let mut world = World::with_broker(&rabbit.url());
+        told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);
+        world.insert_with("x", "{}", "exchange", "'amq.topic'");
+        rabbit.memory_alarm(true);
+        // It takes the broker a moment to tell its connections.
+        let seen = wait_until("the alarm is told", DEADLINE, || {
+            let seen = told(&world, &rabbit.url());
+            (seen.output.code == Some(69)).then_some(seen)
+        });
+        seen.is("alarms", "error", &["blocks publishers", "free its memory"]).is("indexes", "ok", &[]);
+        // It is the only one: what there is was looked at before.
+        seen.is("exchange", "ok", &["amq.topic"]);
+        assert_eq!(seen.document["errors"], 1);
+        rabbit.memory_alarm(false);
+        wait_until("the alarm is over", DEADLINE, || {
+            (told(&world, &rabbit.url()).output.code == Some(0)).then_some(())
+        });
+
+        rabbit.add_user("app", PASSWORD);
+        rabbit.set_permissions("/", "app", ["^$", "^orders$", "^$"]);
+        let url = rabbit.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
+        // All known events go elsewhere; then there is none, and all that come would go to the default exchange.
+        told(&world, &url).ends(0).is(
+            "alarms",
+            "warning",
+            &["not publish to the default exchange", "no route names"],
+        );
+        world.client.batch_execute("delete from event_outbox").unwrap();
+        let seen = told(&world, &url);
+        seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events go there"]);
+        // What it says is enough.
+        let remedy = seen.about("alarms").remove(0).2;
+        let (_, command) = remedy.split_once("rabbitmqctl ").unwrap();
+        assert_eq!(command, r"set_permissions -p / app '^$' '^(amq\.default)$' '^$'");
+        let words: Vec<&str> = command.split(' ').map(|word| word.trim_matches('\'')).collect();
+        rabbit.ctl(&words);
+        told(&world, &url).ends(0).is("alarms", "ok", &["takes messages"]);
+
+        // What is missing never passes for being there, although newer brokers do not let this user ask.
+        world.insert("nobody", "{}");
+        let version: Vec<u32> = world.broker.version().split('.').map_while(|it| it.parse().ok()).collect();
+        let (state, words) =
+            if version < vec![4, 2, 6] { ("error", "does not exist") } else { ("warning", "not known") };
+        told(&world, &url).is("route", state, &["nobody", words]);
+        world.insert_with("x", "{}", "exchange", "'missing'");
+        told(&world, &url).is("exchange", state, &["missing"]);
+    }
 }

@@ -1,58 +1,11 @@
 //! The database's server, and what stands before it.
 
-use super::Told;
+use super::{PASSWORD, Told};
 use crate::harness::{Pooler, Postgres, PostgresOptions, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
 fn port(url: &str) -> u16 {
     url::Url::parse(url).unwrap().port().unwrap()
-}
-
-#[test]
-fn a_wrong_password_and_a_missing_database_are_told_apart() {
-    let hba = ["host all app 127.0.0.1/32 scram-sha-256".to_owned()];
-    let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
-    let database = server.database_from("outbox", init);
-    database.connect().batch_execute("create role app login password 'right'").unwrap();
-    let amqp_url = Servers::shared().amqp_url();
-    let wrong = database.url.replace("postgres@", &format!("app:{}@", super::PASSWORD));
-    let told = Told::by(&[], &[("DATABASE_URL", &wrong), ("AMQP_URL", amqp_url)]);
-    told.ends(77).is("database", "error", &["password authentication failed", "check user and password"]);
-    let missing = server.url("nowhere");
-    let told = Told::by(&[], &[("DATABASE_URL", &missing), ("AMQP_URL", amqp_url)]);
-    told.ends(78).is("database", "error", &["\"nowhere\" does not exist", "check the database's name"]);
-}
-
-#[test]
-fn a_role_that_may_not_connect_is_told_with_the_grant() {
-    let server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    let name = world.database.name.clone();
-    let sql = format!(
-        "create role app login; grant select, update on event_outbox to app;
-         revoke connect on database {name} from public"
-    );
-    world.client.batch_execute(&sql).unwrap();
-    let url = world.database.url.replace("postgres@", "app@");
-    let amqp_url = world.amqp_url.clone();
-    let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
-    let fix = format!("grant connect on database \"{name}\" to \"app\"");
-    told().ends(77).is("database", "error", &["42501", &fix]);
-    world.client.batch_execute(&fix).unwrap();
-    told().ends(0).is("database", "ok", &["as app"]);
-    world.client.batch_execute("alter role app connection limit 0").unwrap();
-    told().ends(69).is("database", "error", &["too many connections", "allow more"]);
-}
-
-#[test]
-fn a_standby_takes_no_writes_and_is_looked_at_all_the_same() {
-    let server = Postgres::start(&PostgresOptions::default());
-    let database = server.database_from("outbox", init);
-    let standby = server.standby();
-    let (url, amqp_url) = (standby.url(&database.name), Servers::shared().amqp_url());
-    let told = Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", amqp_url)]);
-    told.ends(69).is("database", "ok", &["a standby"]).is("writable", "error", &["is it a standby?"]);
-    told.is("indexes", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
 }
 
 #[test]
@@ -105,30 +58,6 @@ fn a_pooler_is_noticed_and_is_no_trouble_by_itself() {
     Told::of(&world, &[]).ends(0).is("pooler", "ok", &["one is in between"]);
 }
 
-/// A role that sees no times of others' sessions goes by transactions, of which there can be many without waiting.
-#[test]
-fn an_old_snapshot_is_told_with_what_ends_it() {
-    let server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    let sql =
-        "create role app login; grant select, update on event_outbox to app; create table t (n integer)";
-    world.client.batch_execute(sql).unwrap();
-    let url = world.database.url.replace("postgres@", "app@");
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
-    let mut holder = world.database.connect();
-    holder.batch_execute("begin isolation level repeatable read; select count(*) from event_outbox").unwrap();
-    let pid: i32 = holder.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
-    let sql = "do $$ begin for n in 1..100001 loop
-        begin insert into t values (n); exception when others then raise; end;
-    end loop; end $$";
-    world.client.batch_execute(sql).unwrap();
-    let told = Told::by(&[], &environment);
-    let remedy = format!("select pg_terminate_backend({pid})");
-    told.ends(0).is("snapshots", "warning", &["old snapshot", &format!("session {pid}"), &remedy]);
-    holder.batch_execute("rollback").unwrap();
-    Told::by(&[], &environment).ends(0).is("snapshots", "ok", &["none"]);
-}
-
 #[test]
 fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
     let world = World::new();
@@ -141,16 +70,94 @@ fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
     Told::of(&world, &[]).lacks("trigger").lacks("notify");
 }
 
-#[test]
-fn a_notify_that_a_pooler_swallows_is_a_warning_and_listen_url_mends_it() {
-    let mut world = World::new();
-    let direct = world.database.url.clone();
-    let pooler = Pooler::to(port(&direct), &[]);
-    world.database.url = pooler.url(&world.database.name);
-    let told = Told::of(&world, &["--listen"]);
-    told.ends(0).is("notify", "warning", &["was not heard within 5s", "set listen_url"]);
-    Told::of(&world, &["--listen", "--listen-url", &direct]).ends(0).is("notify", "ok", &["was heard"]);
-    let nowhere = format!("postgres://app:{}@127.0.0.1:1/app", super::PASSWORD);
-    let told = Told::of(&world, &["--listen", "--listen-url", &nowhere]);
-    told.ends(69).is("notify", "error", &["127.0.0.1:1"]).is("alarms", "ok", &[]);
+/// These tests start servers of their own or wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_standby_takes_no_writes_and_is_looked_at_all_the_same() {
+        let server = Postgres::start(&PostgresOptions::default());
+        let database = server.database_from("outbox", init);
+        let standby = server.standby();
+        let (url, amqp_url) = (standby.url(&database.name), Servers::shared().amqp_url());
+        let told = Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", amqp_url)]);
+        told.ends(69).is("database", "ok", &["a standby"]).is("writable", "error", &["is it a standby?"]);
+        told.is("indexes", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
+    }
+
+    /// A role that sees no times of others' sessions goes by transactions, of which there can be many without waiting.
+    #[test]
+    fn an_old_snapshot_is_told_with_what_ends_it() {
+        let server = Postgres::start(&PostgresOptions::default());
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let sql =
+            "create role app login; grant select, update on event_outbox to app; create table t (n integer)";
+        world.client.batch_execute(sql).unwrap();
+        let url = world.database.url.replace("postgres@", "app@");
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
+        let mut holder = world.database.connect();
+        holder
+            .batch_execute("begin isolation level repeatable read; select count(*) from event_outbox")
+            .unwrap();
+        let pid: i32 = holder.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
+        let sql = "do $$ begin for n in 1..100001 loop
+            begin insert into t values (n); exception when others then raise; end;
+        end loop; end $$";
+        world.client.batch_execute(sql).unwrap();
+        let told = Told::by(&[], &environment);
+        let remedy = format!("select pg_terminate_backend({pid})");
+        told.ends(0).is("snapshots", "warning", &["old snapshot", &format!("session {pid}"), &remedy]);
+        holder.batch_execute("rollback").unwrap();
+        Told::by(&[], &environment).ends(0).is("snapshots", "ok", &["none"]);
+    }
+
+    #[test]
+    fn a_notify_that_a_pooler_swallows_is_a_warning_and_listen_url_mends_it() {
+        let mut world = World::new();
+        let direct = world.database.url.clone();
+        let pooler = Pooler::to(port(&direct), &[]);
+        world.database.url = pooler.url(&world.database.name);
+        let told = Told::of(&world, &["--listen"]);
+        told.ends(0).is("notify", "warning", &["was not heard within 5s", "set listen_url"]);
+        Told::of(&world, &["--listen", "--listen-url", &direct]).ends(0).is("notify", "ok", &["was heard"]);
+        let nowhere = format!("postgres://app:{}@127.0.0.1:1/app", PASSWORD);
+        let told = Told::of(&world, &["--listen", "--listen-url", &nowhere]);
+        told.ends(69).is("notify", "error", &["127.0.0.1:1"]).is("alarms", "ok", &[]);
+    }
+
+    #[test]
+    fn a_wrong_password_and_a_missing_database_are_told_apart() {
+        let hba = ["host all app 127.0.0.1/32 scram-sha-256".to_owned()];
+        let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
+        let database = server.database_from("outbox", init);
+        database.connect().batch_execute("create role app login password 'right'").unwrap();
+        let amqp_url = Servers::shared().amqp_url();
+        let wrong = database.url.replace("postgres@", &format!("app:{}@", PASSWORD));
+        let told = Told::by(&[], &[("DATABASE_URL", &wrong), ("AMQP_URL", amqp_url)]);
+        told.ends(77).is("database", "error", &["password authentication failed", "check user and password"]);
+        let missing = server.url("nowhere");
+        let told = Told::by(&[], &[("DATABASE_URL", &missing), ("AMQP_URL", amqp_url)]);
+        told.ends(78).is("database", "error", &["\"nowhere\" does not exist", "check the database's name"]);
+    }
+
+    #[test]
+    fn a_role_that_may_not_connect_is_told_with_the_grant() {
+        let server = Postgres::start(&PostgresOptions::default());
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let name = world.database.name.clone();
+        let sql = format!(
+            "create role app login; grant select, update on event_outbox to app;
+             revoke connect on database {name} from public"
+        );
+        world.client.batch_execute(&sql).unwrap();
+        let url = world.database.url.replace("postgres@", "app@");
+        let amqp_url = world.amqp_url.clone();
+        let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
+        let fix = format!("grant connect on database \"{name}\" to \"app\"");
+        told().ends(77).is("database", "error", &["42501", &fix]);
+        world.client.batch_execute(&fix).unwrap();
+        told().ends(0).is("database", "ok", &["as app"]);
+        world.client.batch_execute("alter role app connection limit 0").unwrap();
+        told().ends(69).is("database", "error", &["too many connections", "allow more"]);
+    }
 }

@@ -21,41 +21,6 @@ fn secured(world: &mut World) -> String {
 }
 
 #[test]
-fn an_outbox_that_row_security_hides_does_not_pass_for_empty() {
-    let mut world = World::new();
-    let (url, amqp_url) = (secured(&mut world), world.amqp_url.clone());
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &amqp_url)];
-    let names_it = |command: &[&str]| {
-        let output = run(command, &environment);
-        assert!(format!("{output:?}").contains("row security"), "{output:?}");
-        output.code
-    };
-    for command in ["once", "status", "check"] {
-        assert_eq!(names_it(&[command]), Some(77), "{command}");
-    }
-    names_it(&["once", "--dry-run"]);
-    let flags = ["run", "--interval", "200ms", "--metrics-addr", "127.0.0.1:0"];
-    let mut relay = Proc::spawn(OUTBOXD, &flags, &environment);
-    let addr = address(&mut relay);
-    relay.wait_for_line("row security hides", DEADLINE);
-    wait_until("not ready", DEADLINE, || get(addr, "/readyz").body.contains("row security").then_some(()));
-    assert!(get(addr, "/").body.contains("ow security hides"));
-    assert!(get(addr, "/metrics").body.contains("outboxd_up{server=\"database\"} 0"));
-
-    // This one fails every statement, with an error that says nothing of policies.
-    let failing = "alter policy own on event_outbox using (tenant = current_setting('app.tenant'))";
-    world.client.batch_execute(failing).unwrap();
-    assert!(names_it(&["once"]) != Some(0) && names_it(&["status"]) != Some(0));
-
-    let fix = Told::by(&[], &environment).about("grants").pop().unwrap().2;
-    world.client.batch_execute(&fix).unwrap();
-    wait_until("ready", DEADLINE, || (get(addr, "/readyz").status == 200).then_some(()));
-    wait_until("published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
-    assert_eq!(run(&["once"], &environment).stderr, "");
-    assert_eq!(Told::by(&[], &environment).ends(0).document["warnings"], 0);
-}
-
-#[test]
 fn only_policies_that_pass_every_row_are_not_warned_of() {
     let mut world = World::new();
     let url = secured(&mut world);
@@ -78,17 +43,6 @@ fn only_policies_that_pass_every_row_are_not_warned_of() {
 }
 
 #[test]
-fn run_logs_a_dropped_index_once_also_if_it_is_dropped_later() {
-    let mut world = World::new();
-    world.client.batch_execute("drop index event_outbox_held").unwrap();
-    let mut relay = world.start(&["--interval", "100ms"]);
-    assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_held"));
-    world.client.batch_execute("drop index event_outbox_refused").unwrap();
-    relay.wait_for_line("event_outbox_refused", DEADLINE);
-    assert_eq!(relay.output().1.matches("lacks the index").count(), 2, "{relay}");
-}
-
-#[test]
 fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
     let mut world = World::new();
     let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
@@ -108,5 +62,58 @@ fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
     for sql in ["", shut_out] {
         world.client.batch_execute(sql).unwrap();
         assert_eq!(Told::of(&world, &[]).document["warnings"], 0);
+    }
+}
+
+/// These tests wait for the relay's next look at its table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_outbox_that_row_security_hides_does_not_pass_for_empty() {
+        let mut world = World::new();
+        let (url, amqp_url) = (secured(&mut world), world.amqp_url.clone());
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &amqp_url)];
+        let names_it = |command: &[&str]| {
+            let output = run(command, &environment);
+            assert!(format!("{output:?}").contains("row security"), "{output:?}");
+            output.code
+        };
+        for command in ["once", "status", "check"] {
+            assert_eq!(names_it(&[command]), Some(77), "{command}");
+        }
+        names_it(&["once", "--dry-run"]);
+        let flags = ["run", "--interval", "200ms", "--metrics-addr", "127.0.0.1:0"];
+        let mut relay = Proc::spawn(OUTBOXD, &flags, &environment);
+        let addr = address(&mut relay);
+        relay.wait_for_line("row security hides", DEADLINE);
+        wait_until("not ready", DEADLINE, || {
+            get(addr, "/readyz").body.contains("row security").then_some(())
+        });
+        assert!(get(addr, "/").body.contains("ow security hides"));
+        assert!(get(addr, "/metrics").body.contains("outboxd_up{server=\"database\"} 0"));
+
+        // This one fails every statement, with an error that says nothing of policies.
+        let failing = "alter policy own on event_outbox using (tenant = current_setting('app.tenant'))";
+        world.client.batch_execute(failing).unwrap();
+        assert!(names_it(&["once"]) != Some(0) && names_it(&["status"]) != Some(0));
+
+        let fix = Told::by(&[], &environment).about("grants").pop().unwrap().2;
+        world.client.batch_execute(&fix).unwrap();
+        wait_until("ready", DEADLINE, || (get(addr, "/readyz").status == 200).then_some(()));
+        wait_until("published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        assert_eq!(run(&["once"], &environment).stderr, "");
+        assert_eq!(Told::by(&[], &environment).ends(0).document["warnings"], 0);
+    }
+
+    #[test]
+    fn run_logs_a_dropped_index_once_also_if_it_is_dropped_later() {
+        let mut world = World::new();
+        world.client.batch_execute("drop index event_outbox_held").unwrap();
+        let mut relay = world.start(&["--interval", "100ms"]);
+        assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_held"));
+        world.client.batch_execute("drop index event_outbox_refused").unwrap();
+        relay.wait_for_line("event_outbox_refused", DEADLINE);
+        assert_eq!(relay.output().1.matches("lacks the index").count(), 2, "{relay}");
     }
 }

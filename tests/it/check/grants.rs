@@ -112,52 +112,57 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     assert_eq!(refused(&mut consumer, "insert into event_outbox default values"), "42501");
 }
 
-#[test]
-fn the_relays_user_of_the_broker_may_publish_where_it_has_to_and_nothing_else() {
-    let rabbit = rabbit();
-    for line in block("broker grants").lines().filter(|line| !line.trim().is_empty()) {
-        let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
-        assert_eq!(words[0], "rabbitmqctl", "{line}");
-        rabbit.ctl(&words[1..]);
-    }
-    rabbit.set_permissions("shop", "guest", [".*", ".*", ".*"]);
-    let admin = Broker::open(&rabbit.url().replace("%2F", "shop"));
-    let url = rabbit.url().replace("guest:guest@", "outboxd:change-me@").replace("%2F", "shop");
-    for exchange in ["orders", "prices", "secrets"] {
-        admin.declare_exchange(exchange, ExchangeType::Fanout);
-        admin.declare_queue(exchange, &[]);
-        admin.bind(exchange, exchange, "");
-    }
-    let mut world = World::with_broker(&rabbit.url());
-    world.amqp_url = url.clone();
-    let to = |exchange: &str| format!("now() - interval '1 hour', '{exchange}'");
-    for exchange in ["orders", "prices"] {
-        world.insert_with("x", "{}", "created_at, exchange", &to(exchange));
-    }
-    world.insert("orders", "{}");
-    let output = world.once(&[], 0);
-    assert_eq!(output.stdout, "claimed 3: published 3\n", "{output:?}");
-    world.insert_with("x", "{}", "created_at, exchange", &to("secrets"));
-    let output = world.once(&[], 75);
-    assert_eq!(output.stdout, "claimed 1: failed 1\n", "{output:?}");
-    let arrived = ["orders", "prices", "secrets"].map(|queue| admin.queue_len(queue));
-    assert_eq!(arrived, [2, 1, 0]);
-    world.client.batch_execute("delete from event_outbox where status = 'FAILED'").unwrap();
-    Told::of(&world, &[]).ends(0).is("broker", "ok", &["as outboxd"]).is("alarms", "ok", &["none"]);
+/// These tests run `rabbitmqctl`, which takes seconds to start.
+mod slow {
+    use super::*;
 
-    // It declares, binds and reads nothing.
-    let mut connection = amiquip::Connection::insecure_open(&url).unwrap();
-    let mut is_refused = |what: &str, ask: &dyn Fn(&amiquip::Channel) -> amiquip::Result<()>| {
-        let channel = connection.open_channel(None).unwrap();
-        let answer = ask(&channel);
-        assert!(
-            matches!(answer, Err(amiquip::Error::ServerClosedChannel { code: 403, .. })),
-            "{what}: {answer:?}"
-        );
-    };
-    is_refused("declaring", &|it| {
-        it.queue_declare("mine", amiquip::QueueDeclareOptions::default()).map(drop)
-    });
-    is_refused("binding", &|it| it.queue_bind("orders", "prices", "", amiquip::FieldTable::new()));
-    is_refused("reading", &|it| it.basic_get("orders", true).map(drop));
+    #[test]
+    fn the_relays_user_of_the_broker_may_publish_where_it_has_to_and_nothing_else() {
+        let rabbit = rabbit();
+        for line in block("broker grants").lines().filter(|line| !line.trim().is_empty()) {
+            let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
+            assert_eq!(words[0], "rabbitmqctl", "{line}");
+            rabbit.ctl(&words[1..]);
+        }
+        rabbit.set_permissions("shop", "guest", [".*", ".*", ".*"]);
+        let admin = Broker::open(&rabbit.url().replace("%2F", "shop"));
+        let url = rabbit.url().replace("guest:guest@", "outboxd:change-me@").replace("%2F", "shop");
+        for exchange in ["orders", "prices", "secrets"] {
+            admin.declare_exchange(exchange, ExchangeType::Fanout);
+            admin.declare_queue(exchange, &[]);
+            admin.bind(exchange, exchange, "");
+        }
+        let mut world = World::with_broker(&rabbit.url());
+        world.amqp_url = url.clone();
+        let to = |exchange: &str| format!("now() - interval '1 hour', '{exchange}'");
+        for exchange in ["orders", "prices"] {
+            world.insert_with("x", "{}", "created_at, exchange", &to(exchange));
+        }
+        world.insert("orders", "{}");
+        let output = world.once(&[], 0);
+        assert_eq!(output.stdout, "claimed 3: published 3\n", "{output:?}");
+        world.insert_with("x", "{}", "created_at, exchange", &to("secrets"));
+        let output = world.once(&[], 75);
+        assert_eq!(output.stdout, "claimed 1: failed 1\n", "{output:?}");
+        let arrived = ["orders", "prices", "secrets"].map(|queue| admin.queue_len(queue));
+        assert_eq!(arrived, [2, 1, 0]);
+        world.client.batch_execute("delete from event_outbox where status = 'FAILED'").unwrap();
+        Told::of(&world, &[]).ends(0).is("broker", "ok", &["as outboxd"]).is("alarms", "ok", &["none"]);
+
+        // It declares, binds and reads nothing.
+        let mut connection = amiquip::Connection::insecure_open(&url).unwrap();
+        let mut is_refused = |what: &str, ask: &dyn Fn(&amiquip::Channel) -> amiquip::Result<()>| {
+            let channel = connection.open_channel(None).unwrap();
+            let answer = ask(&channel);
+            assert!(
+                matches!(answer, Err(amiquip::Error::ServerClosedChannel { code: 403, .. })),
+                "{what}: {answer:?}"
+            );
+        };
+        is_refused("declaring", &|it| {
+            it.queue_declare("mine", amiquip::QueueDeclareOptions::default()).map(drop)
+        });
+        is_refused("binding", &|it| it.queue_bind("orders", "prices", "", amiquip::FieldTable::new()));
+        is_refused("reading", &|it| it.basic_get("orders", true).map(drop));
+    }
 }

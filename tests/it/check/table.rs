@@ -43,51 +43,6 @@ fn each_right_that_is_missing_is_named_with_the_grant_that_gives_it() {
 }
 
 #[test]
-fn a_schema_that_the_role_may_not_use_is_named() {
-    let (_server, mut world) = world_of_app();
-    let sql = "create role app login; create schema shop; alter table event_outbox set schema shop";
-    world.client.batch_execute(sql).unwrap();
-    let url = as_app(&world.database);
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
-    let told = Told::by(&["--table", "shop.event_outbox"], &environment);
-    told.ends(77).lacks("table");
-    let found = told.about("grants");
-    assert!(found.iter().any(|it| it.2 == "grant usage on schema \"shop\" to \"app\""), "{found:?}");
-    assert!(found.iter().any(|it| it.1 == "role app lacks usage on the table's schema"), "{found:?}");
-    // A name that leads elsewhere is told from a table that is not there.
-    let told = Told::by(&[], &environment);
-    told.ends(78).is("table", "error", &["one is in shop", "--table shop.event_outbox", "grant usage"]);
-    let grants = "grant usage on schema shop to app; grant select, update on shop.event_outbox to app";
-    world.client.batch_execute(grants).unwrap();
-    Told::by(&["--table", "shop.event_outbox"], &environment).is("grants", "ok", &[]).ends(0);
-}
-
-#[test]
-fn row_security_that_hides_all_events_is_an_error_and_else_a_warning() {
-    let (_server, mut world) = world_of_app();
-    let sql = "create role app login; grant select, update on event_outbox to app;
-        alter table event_outbox enable row level security";
-    world.client.batch_execute(sql).unwrap();
-    let url = as_app(&world.database);
-    let amqp_url = world.amqp_url.clone();
-    let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
-    let secured = |state: &str, code: i32| {
-        let mut found = told().ends(code).about("grants");
-        found.retain(|it| it.0 == state && it.1.contains("row security"));
-        assert_eq!(found.len(), 1, "{state}: {found:?}");
-        found.remove(0).2
-    };
-    let fix = secured("error", 77);
-    // Who may change rows and not see them finds none either.
-    world.client.batch_execute("create policy own on event_outbox for update using (true)").unwrap();
-    assert_eq!(secured("error", 77), fix);
-    world.client.batch_execute("create policy some_rows on event_outbox for select using (id > 0)").unwrap();
-    secured("warning", 0);
-    world.client.batch_execute(&fix).unwrap();
-    assert_eq!(told().ends(0).document["warnings"], 0);
-}
-
-#[test]
 fn a_table_that_is_missing_incomplete_or_foreign_names_what_mends_it() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     let told = Told::of(&world, &[]);
@@ -260,36 +215,89 @@ fn a_trigger_of_a_partitioned_table_is_named_once_and_one_of_a_partition_too() {
     );
 }
 
-#[test]
-fn policies_that_are_in_force_for_the_role_and_may_refuse_are_warnings() {
-    let (_server, mut world) = world_of_app();
-    let sql = "create role app login; create role other; grant select, update on event_outbox to app;
-        create policy see on event_outbox for select using (true);
-        create policy own on event_outbox for update using (id > 0)";
-    world.client.batch_execute(sql).unwrap();
-    let url = as_app(&world.database);
-    let amqp_url = world.amqp_url.clone();
-    let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
-    told().ends(0).is("settle", "ok", &[UNSEEN]);
-    world.client.batch_execute("alter table event_outbox enable row level security").unwrap();
-    told().ends(0).is("settle", "warning", &["policy own decides about each settle; if it refuses one"]);
-    // Those who own the table, and superusers, pass it by.
-    Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
-    let sql = "alter policy own on event_outbox using (true);
-        create policy theirs on event_outbox for update to other using (id > 0);
-        create policy gone on event_outbox for delete using (id > 0)";
-    world.client.batch_execute(sql).unwrap();
-    told().ends(0).is("settle", "ok", &[UNSEEN]);
-    // What may not be read may not be written either, by an update that reads.
-    world
-        .client
-        .batch_execute("create policy read on event_outbox as restrictive for select using (id > 0)")
-        .unwrap();
-    told().ends(0).is("settle", "warning", &["policy read"]);
-    world.client.batch_execute("drop policy read on event_outbox").unwrap();
-    world
-        .client
-        .batch_execute("alter policy own on event_outbox with check (status <> 'PUBLISHED')")
-        .unwrap();
-    told().ends(0).is("settle", "warning", &["policy own"]);
+/// These tests start a server of their own.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_schema_that_the_role_may_not_use_is_named() {
+        let (_server, mut world) = world_of_app();
+        let sql = "create role app login; create schema shop; alter table event_outbox set schema shop";
+        world.client.batch_execute(sql).unwrap();
+        let url = as_app(&world.database);
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
+        let told = Told::by(&["--table", "shop.event_outbox"], &environment);
+        told.ends(77).lacks("table");
+        let found = told.about("grants");
+        assert!(found.iter().any(|it| it.2 == "grant usage on schema \"shop\" to \"app\""), "{found:?}");
+        assert!(found.iter().any(|it| it.1 == "role app lacks usage on the table's schema"), "{found:?}");
+        // A name that leads elsewhere is told from a table that is not there.
+        let told = Told::by(&[], &environment);
+        told.ends(78).is("table", "error", &["one is in shop", "--table shop.event_outbox", "grant usage"]);
+        let grants = "grant usage on schema shop to app; grant select, update on shop.event_outbox to app";
+        world.client.batch_execute(grants).unwrap();
+        Told::by(&["--table", "shop.event_outbox"], &environment).is("grants", "ok", &[]).ends(0);
+    }
+
+    #[test]
+    fn row_security_that_hides_all_events_is_an_error_and_else_a_warning() {
+        let (_server, mut world) = world_of_app();
+        let sql = "create role app login; grant select, update on event_outbox to app;
+            alter table event_outbox enable row level security";
+        world.client.batch_execute(sql).unwrap();
+        let url = as_app(&world.database);
+        let amqp_url = world.amqp_url.clone();
+        let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
+        let secured = |state: &str, code: i32| {
+            let mut found = told().ends(code).about("grants");
+            found.retain(|it| it.0 == state && it.1.contains("row security"));
+            assert_eq!(found.len(), 1, "{state}: {found:?}");
+            found.remove(0).2
+        };
+        let fix = secured("error", 77);
+        // Who may change rows and not see them finds none either.
+        world.client.batch_execute("create policy own on event_outbox for update using (true)").unwrap();
+        assert_eq!(secured("error", 77), fix);
+        world
+            .client
+            .batch_execute("create policy some_rows on event_outbox for select using (id > 0)")
+            .unwrap();
+        secured("warning", 0);
+        world.client.batch_execute(&fix).unwrap();
+        assert_eq!(told().ends(0).document["warnings"], 0);
+    }
+
+    #[test]
+    fn policies_that_are_in_force_for_the_role_and_may_refuse_are_warnings() {
+        let (_server, mut world) = world_of_app();
+        let sql = "create role app login; create role other; grant select, update on event_outbox to app;
+            create policy see on event_outbox for select using (true);
+            create policy own on event_outbox for update using (id > 0)";
+        world.client.batch_execute(sql).unwrap();
+        let url = as_app(&world.database);
+        let amqp_url = world.amqp_url.clone();
+        let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
+        told().ends(0).is("settle", "ok", &[UNSEEN]);
+        world.client.batch_execute("alter table event_outbox enable row level security").unwrap();
+        told().ends(0).is("settle", "warning", &["policy own decides about each settle; if it refuses one"]);
+        // Those who own the table, and superusers, pass it by.
+        Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
+        let sql = "alter policy own on event_outbox using (true);
+            create policy theirs on event_outbox for update to other using (id > 0);
+            create policy gone on event_outbox for delete using (id > 0)";
+        world.client.batch_execute(sql).unwrap();
+        told().ends(0).is("settle", "ok", &[UNSEEN]);
+        // What may not be read may not be written either, by an update that reads.
+        world
+            .client
+            .batch_execute("create policy read on event_outbox as restrictive for select using (id > 0)")
+            .unwrap();
+        told().ends(0).is("settle", "warning", &["policy read"]);
+        world.client.batch_execute("drop policy read on event_outbox").unwrap();
+        world
+            .client
+            .batch_execute("alter policy own on event_outbox with check (status <> 'PUBLISHED')")
+            .unwrap();
+        told().ends(0).is("settle", "warning", &["policy own"]);
+    }
 }

@@ -27,65 +27,6 @@ fn start(world: &World, arguments: &[&str]) -> Proc {
     Proc::spawn(OUTBOXD, &[&["once"], arguments].concat(), &environment)
 }
 
-/// No confirm comes: what was sent is marked, and nothing is held any more.
-#[test]
-fn a_silent_broker_is_left_within_grace() {
-    let mut world = World::new();
-    let (queue, proxy) = (world.queue(), way(&mut world));
-    world.insert_many(&queue, 1000);
-    // It swallows the confirms, and no more: the connection is there first.
-    let slowly = ["--batch-rows", "1", "--window", "1", "--json"];
-    // No timeout but the grace ends the wait for confirms before the deadline.
-    let bounds = ["--max-duration", "5s", "--grace", "10s", "--publish-timeout", "10m"];
-    proxy.delay(Direction::ToClient, Duration::from_millis(30));
-    let relay = start(&world, &[&slowly[..], &bounds].concat());
-    wait_until(&format!("one is published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") > 0).then_some(())
-    });
-    proxy.swallow(Direction::ToClient, true);
-    let ended = relay.wait(DEADLINE);
-    let document: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
-    assert_eq!((ended.code, &document["limit"]), (Some(75), &"max_duration".into()), "{ended:?}");
-    assert!(document["unconfirmed"].as_u64().unwrap() > 0, "{document}");
-    let marked = "select count(*) from event_outbox where last_error like 'unconfirmed%'";
-    assert!(world.client.query_one(marked, &[]).unwrap().get::<_, i64>(0) > 0);
-}
-
-#[test]
-fn a_database_that_no_longer_answers_is_left_at_the_end_of_grace() {
-    let ended = beside_a_frozen_database(&["--max-duration", "5s"], |_| {});
-    assert!(ended.stderr.contains("outboxd: still not done 1s (grace) after --max-duration"), "{ended:?}");
-    assert!(ended.stdout.contains("--max-duration 5s ended it, more is due"), "{ended:?}");
-}
-
-/// A signal is no reason to say nothing.
-#[test]
-fn a_signal_beside_a_database_that_no_longer_answers_ends_it_with_its_summary() {
-    let ended = beside_a_frozen_database(&[], |relay| relay.signal("TERM"));
-    assert!(ended.stderr.contains("outboxd: still not done 1s (grace) after the signal"), "{ended:?}");
-    assert!(ended.stdout.starts_with("claimed ") && ended.stdout.lines().count() == 1, "{ended:?}");
-    let ended = beside_a_frozen_database(&["--json"], |relay| relay.signal("INT"));
-    let document: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
-    let found = (&document["stopped"], &document["limit"], &document["exit_code"], &document["leaves_work"]);
-    assert_eq!(found, (&true.into(), &serde_json::Value::Null, &69.into(), &true.into()), "{document}");
-}
-
-/// Both servers are healthy.
-#[test]
-fn a_trigger_that_takes_long_is_left_at_the_end_of_grace_and_named_as_what_it_may_be() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert(&queue, "{}");
-    world.client.batch_execute(LINGER).unwrap();
-    let sql = "create trigger linger before update on event_outbox for each row execute function linger()";
-    world.client.batch_execute(sql).unwrap();
-    let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
-    assert_eq!(ended.code, Some(69), "{ended:?}");
-    let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or the table (a \
-        trigger of its own, a lock) takes long to hold what became of events; what was in flight is due again\n";
-    assert!(ended.stderr.ends_with(expected), "{ended:?}");
-}
-
 /// A run that is in the middle of it when the database freezes, and is ended by that which bounds it then; it must have told
 /// on all ways what it knows.
 fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -> Output {
@@ -144,5 +85,74 @@ fn the_backlog_is_read_once_for_the_summary_and_the_file() {
         assert!(matches!(ended.code, Some(0 | 75)), "{ended:?}");
         assert!(fs::read_to_string(&path).unwrap().contains("\noutboxd_oldest_due_age_seconds "));
         assert_eq!(reads(), expected, "{arguments:?}");
+    }
+}
+
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    /// No confirm comes: what was sent is marked, and nothing is held any more.
+    #[test]
+    fn a_silent_broker_is_left_within_grace() {
+        let mut world = World::new();
+        let (queue, proxy) = (world.queue(), way(&mut world));
+        world.insert_many(&queue, 1000);
+        // It swallows the confirms, and no more: the connection is there first.
+        let slowly = ["--batch-rows", "1", "--window", "1", "--json"];
+        // No timeout but the grace ends the wait for confirms before the deadline.
+        let bounds = ["--max-duration", "5s", "--grace", "10s", "--publish-timeout", "10m"];
+        proxy.delay(Direction::ToClient, Duration::from_millis(30));
+        let relay = start(&world, &[&slowly[..], &bounds].concat());
+        wait_until(&format!("one is published:\n{relay}"), DEADLINE, || {
+            (world.count("PUBLISHED") > 0).then_some(())
+        });
+        proxy.swallow(Direction::ToClient, true);
+        let ended = relay.wait(DEADLINE);
+        let document: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
+        assert_eq!((ended.code, &document["limit"]), (Some(75), &"max_duration".into()), "{ended:?}");
+        assert!(document["unconfirmed"].as_u64().unwrap() > 0, "{document}");
+        let marked = "select count(*) from event_outbox where last_error like 'unconfirmed%'";
+        assert!(world.client.query_one(marked, &[]).unwrap().get::<_, i64>(0) > 0);
+    }
+
+    #[test]
+    fn a_database_that_no_longer_answers_is_left_at_the_end_of_grace() {
+        let ended = beside_a_frozen_database(&["--max-duration", "5s"], |_| {});
+        assert!(
+            ended.stderr.contains("outboxd: still not done 1s (grace) after --max-duration"),
+            "{ended:?}"
+        );
+        assert!(ended.stdout.contains("--max-duration 5s ended it, more is due"), "{ended:?}");
+    }
+
+    /// A signal is no reason to say nothing.
+    #[test]
+    fn a_signal_beside_a_database_that_no_longer_answers_ends_it_with_its_summary() {
+        let ended = beside_a_frozen_database(&[], |relay| relay.signal("TERM"));
+        assert!(ended.stderr.contains("outboxd: still not done 1s (grace) after the signal"), "{ended:?}");
+        assert!(ended.stdout.starts_with("claimed ") && ended.stdout.lines().count() == 1, "{ended:?}");
+        let ended = beside_a_frozen_database(&["--json"], |relay| relay.signal("INT"));
+        let document: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
+        let found =
+            (&document["stopped"], &document["limit"], &document["exit_code"], &document["leaves_work"]);
+        assert_eq!(found, (&true.into(), &serde_json::Value::Null, &69.into(), &true.into()), "{document}");
+    }
+
+    /// Both servers are healthy.
+    #[test]
+    fn a_trigger_that_takes_long_is_left_at_the_end_of_grace_and_named_as_what_it_may_be() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert(&queue, "{}");
+        world.client.batch_execute(LINGER).unwrap();
+        let sql =
+            "create trigger linger before update on event_outbox for each row execute function linger()";
+        world.client.batch_execute(sql).unwrap();
+        let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
+        assert_eq!(ended.code, Some(69), "{ended:?}");
+        let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or the table (a \
+            trigger of its own, a lock) takes long to hold what became of events; what was in flight is due again\n";
+        assert!(ended.stderr.ends_with(expected), "{ended:?}");
     }
 }

@@ -71,28 +71,6 @@ fn events_that_are_handed_back_do_not_count() {
 }
 
 #[test]
-fn nothing_is_claimed_once_the_time_is_over() {
-    const MANY: i64 = 2_000;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, MANY);
-    // The pause in each settle keeps even the fastest machine from finishing in time.
-    let sql = "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.1); return null; end';
-        create trigger slowly after update on event_outbox execute function slowly()";
-    world.client.batch_execute(sql).unwrap();
-    let slowly = ["--max-duration", "4s", "--workers", "1", "--window", "1", "--batch-rows", "5"];
-    let document = summary(&world, &slowly, 75);
-    let found = fields(&document, ["limit", "leaves_work", "stopped", "error", "not_due", "failed"]);
-    assert_eq!(found, [json!("max_duration"), json!(true), json!(false), Value::Null, Value::Null, json!(0)]);
-    let published = world.count("PUBLISHED");
-    assert!(published > 0 && published < MANY, "{document}");
-    assert_eq!(fields(&document, ["claimed", "published"]), [json!(published), json!(published)]);
-    // What was in flight is finished, and none is held any more.
-    assert_eq!(i64::from(world.broker.queue_len(&queue)), published);
-    assert!(document["seconds"].as_f64().is_some_and(|it| (4.0..30.0).contains(&it)), "{document}");
-}
-
-#[test]
 fn the_summary_says_how_a_run_went_and_why_nothing_was_due() {
     let mut world = World::new();
     let queue = world.queue();
@@ -117,4 +95,34 @@ fn a_server_that_is_down_is_told_on_both_outputs_and_by_the_code() {
     let error = document["error"].as_str().unwrap();
     assert!(error.contains("connecting to broker 127.0.0.1:"), "{error}");
     assert!(output.stderr.contains(&format!("outboxd: {error}\n")), "{output:?}");
+}
+
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn nothing_is_claimed_once_the_time_is_over() {
+        const MANY: i64 = 2_000;
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, MANY);
+        // The pause in each settle keeps even the fastest machine from finishing in time.
+        let sql = "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.1); return null; end';
+            create trigger slowly after update on event_outbox execute function slowly()";
+        world.client.batch_execute(sql).unwrap();
+        let slowly = ["--max-duration", "4s", "--workers", "1", "--window", "1", "--batch-rows", "5"];
+        let document = summary(&world, &slowly, 75);
+        let found = fields(&document, ["limit", "leaves_work", "stopped", "error", "not_due", "failed"]);
+        assert_eq!(
+            found,
+            [json!("max_duration"), json!(true), json!(false), Value::Null, Value::Null, json!(0)]
+        );
+        let published = world.count("PUBLISHED");
+        assert!(published > 0 && published < MANY, "{document}");
+        assert_eq!(fields(&document, ["claimed", "published"]), [json!(published), json!(published)]);
+        // What was in flight is finished, and none is held any more.
+        assert_eq!(i64::from(world.broker.queue_len(&queue)), published);
+        assert!(document["seconds"].as_f64().is_some_and(|it| (4.0..30.0).contains(&it)), "{document}");
+    }
 }

@@ -47,25 +47,30 @@ fn child_runs(folder: &Folder) -> bool {
 }
 
 #[test]
-fn a_command_that_hangs_is_killed_with_its_children() {
-    let (folder, database) = (Folder::new(), no_database());
-    let command = with_child(&folder, "wait");
-    let environment = [("DATABASE_URL", database.as_str()), ("DATABASE_PASSWORD_COMMAND", &command)];
-    let told = ends(69, &["list", "--open-timeout", "4s"], &environment).stderr;
-    assert!(told.contains("did not end within open_timeout"), "{told}");
-    wait_until("the child's end", DEADLINE, || (!child_runs(&folder)).then_some(()));
-
-    folder.write("child", "");
-    let waiting = Proc::spawn(OUTBOXD, &["list", "--open-timeout", "5m"], &environment);
-    assert!(child_runs(&folder));
-    waiting.kill();
-    wait_until("the child's end after ours", DEADLINE, || (!child_runs(&folder)).then_some(()));
-}
-
-#[test]
 fn an_agent_that_a_command_starts_is_neither_awaited_nor_killed() {
     let (folder, world) = (Folder::new(), World::new());
     let command = with_child(&folder, "true");
     ends(0, &["list", "--database-password-command", &command], &[("DATABASE_URL", &world.database.url)]);
     assert!(child_runs(&folder));
+}
+
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_command_that_hangs_is_killed_with_its_children() {
+        let (folder, database) = (Folder::new(), no_database());
+        let command = with_child(&folder, "wait");
+        let environment = [("DATABASE_URL", database.as_str()), ("DATABASE_PASSWORD_COMMAND", &command)];
+        let told = ends(69, &["list", "--open-timeout", "4s"], &environment).stderr;
+        assert!(told.contains("did not end within open_timeout"), "{told}");
+        wait_until("the child's end", DEADLINE, || (!child_runs(&folder)).then_some(()));
+
+        folder.write("child", "");
+        let waiting = Proc::spawn(OUTBOXD, &["list", "--open-timeout", "5m"], &environment);
+        assert!(child_runs(&folder));
+        waiting.kill();
+        wait_until("the child's end after ours", DEADLINE, || (!child_runs(&folder)).then_some(()));
+    }
 }

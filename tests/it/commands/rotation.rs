@@ -54,15 +54,6 @@ impl Guarded {
 
 const FAST: [&str; 2] = ["--interval", "100ms"];
 
-/// One server for all, because its start takes longer than they do.
-#[test]
-fn the_database_password_can_change_at_any_time() {
-    let mut guarded = Guarded::new("scram-sha-256");
-    files_are_read_again(&mut guarded);
-    the_listener_follows(&mut guarded);
-    a_host_has_files_and_commands_too(&mut guarded);
-}
-
 fn files_are_read_again(guarded: &mut Guarded) {
     let folder = Folder::new();
     let (file, new) = (folder.path("database_url"), format!("{PASSWORD}-2"));
@@ -152,4 +143,18 @@ fn the_brokers_file_is_read_again_and_a_pipe_only_once() {
     relay.wait_for_line(&format!("in AMQP_URL_FILE ({file})"), DEADLINE);
     folder.write("amqp", &world.amqp_url);
     wait_until("the event is published", DEADLINE, || (world.row(id).status == "PUBLISHED").then_some(()));
+}
+
+/// These tests start a server of their own and wait for many reconnects.
+mod slow {
+    use super::*;
+
+    /// One server for all, because its start takes longer than they do.
+    #[test]
+    fn the_database_password_can_change_at_any_time() {
+        let mut guarded = Guarded::new("scram-sha-256");
+        files_are_read_again(&mut guarded);
+        the_listener_follows(&mut guarded);
+        a_host_has_files_and_commands_too(&mut guarded);
+    }
 }

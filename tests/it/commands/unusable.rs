@@ -49,36 +49,6 @@ fn an_unreachable_database_ends_with_69() {
 }
 
 #[test]
-fn a_server_that_accepts_and_says_nothing_is_given_up_after_open_timeout() {
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = silent.local_addr().unwrap();
-    let world = World::new();
-    let database = format!("postgres://app:{PASSWORD}@{address}/app");
-    let broker = format!("amqp://app:{PASSWORD}@{address}/%2F");
-    for (database, broker, side) in
-        [(database.as_str(), world.amqp_url.as_str(), "database"), (&world.database.url, &broker, "broker")]
-    {
-        let environment = [("DATABASE_URL", database), ("AMQP_URL", broker)];
-        // The healthy server has to answer within the same time.
-        let output = ends(69, &["once", "--open-timeout", "4s"], &environment);
-        assert!(output.stderr.contains(&format!("{side} {address}")), "{output:?}");
-    }
-}
-
-#[test]
-fn a_wrong_broker_password_ends_with_77() {
-    let mut world = World::new();
-    let id = world.insert("x", "{}");
-    let url = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
-    for arguments in RELAYS {
-        let output = ends(77, arguments, &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
-        let told = output.stdout + &output.stderr;
-        assert!(told.contains("check user and password in AMQP_URL"), "{told}");
-    }
-    assert!(!world.row(id).attempted);
-}
-
-#[test]
 fn an_unknown_virtual_host_ends_with_77() {
     let world = World::new();
     let url = changed(&world.amqp_url, |url| url.set_path("/nowhere"));
@@ -169,4 +139,40 @@ fn a_database_that_does_not_exist_ends_with_78() {
     let url = changed(&servers.database().url, |url| url.set_path("/nowhere"));
     let output = ends(78, &["once"], &[("DATABASE_URL", &url), ("AMQP_URL", servers.amqp_url())]);
     assert!(output.stderr.contains("database \"nowhere\" does not exist"), "{output:?}");
+}
+
+/// These tests wait for a real timeout, or for the pause before the broker refuses a login.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_server_that_accepts_and_says_nothing_is_given_up_after_open_timeout() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let world = World::new();
+        let database = format!("postgres://app:{PASSWORD}@{address}/app");
+        let broker = format!("amqp://app:{PASSWORD}@{address}/%2F");
+        for (database, broker, side) in [
+            (database.as_str(), world.amqp_url.as_str(), "database"),
+            (&world.database.url, &broker, "broker"),
+        ] {
+            let environment = [("DATABASE_URL", database), ("AMQP_URL", broker)];
+            // The healthy server has to answer within the same time.
+            let output = ends(69, &["once", "--open-timeout", "4s"], &environment);
+            assert!(output.stderr.contains(&format!("{side} {address}")), "{output:?}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_broker_password_ends_with_77() {
+        let mut world = World::new();
+        let id = world.insert("x", "{}");
+        let url = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
+        for arguments in RELAYS {
+            let output = ends(77, arguments, &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
+            let told = output.stdout + &output.stderr;
+            assert!(told.contains("check user and password in AMQP_URL"), "{told}");
+        }
+        assert!(!world.row(id).attempted);
+    }
 }

@@ -128,18 +128,23 @@ fn a_reader_never_sees_half_a_file() {
     assert_eq!(folder.entries(), ["outboxd.prom"]);
 }
 
-#[test]
-fn a_relay_that_runs_writes_all_that_it_knows() {
-    let mut world = World::new();
-    let (queue, folder) = (world.queue(), Folder::new());
-    world.insert(&queue, "{}");
-    let path = folder.file();
-    let _relay = world.start(&["--interval", "200ms", "--metrics-file", path.to_str().unwrap()]);
-    wait_until("the file says that it is published", DEADLINE, || {
-        let text = fs::read_to_string(&path).ok()?;
-        (samples(&text).get("outboxd_events_published_total") == Some(&1.0)).then_some(())
-    });
-    assert!(read(&path).contains_key("outboxd_confirm_duration_seconds_count"));
-    // They would clash with the node exporter's own.
-    assert!(!fs::read_to_string(&path).unwrap().contains("process_"));
+/// These tests wait for the next writing of the file, 15 s later.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_relay_that_runs_writes_all_that_it_knows() {
+        let mut world = World::new();
+        let (queue, folder) = (world.queue(), Folder::new());
+        world.insert(&queue, "{}");
+        let path = folder.file();
+        let _relay = world.start(&["--interval", "200ms", "--metrics-file", path.to_str().unwrap()]);
+        wait_until("the file says that it is published", DEADLINE, || {
+            let text = fs::read_to_string(&path).ok()?;
+            (samples(&text).get("outboxd_events_published_total") == Some(&1.0)).then_some(())
+        });
+        assert!(read(&path).contains_key("outboxd_confirm_duration_seconds_count"));
+        // They would clash with the node exporter's own.
+        assert!(!fs::read_to_string(&path).unwrap().contains("process_"));
+    }
 }

@@ -149,36 +149,41 @@ fn the_age_of_the_oldest_refused_event_goes_on_while_it_backs_off() {
     assert!((89.0..190.0).contains(&age), "{age}");
 }
 
-#[test]
-fn figures_are_right_while_twenty_thousand_events_are_drained() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let count = 20_000.0;
-    let (_relay, addr) = shown(&world, &[]);
-    let (mut before, mut written) = (0.0, 0);
-    wait_until("everything is published", DEADLINE, || {
-        // The events come in parts, so that there are looks during the drain however fast it is.
-        if written < 20_000 {
-            world.insert_many(&queue, 2_000);
-            written += 2_000;
-        }
-        let samples = metrics(addr);
-        assert_eq!(get(addr, "/healthz").status, 200);
-        let published = samples["outboxd_events_published_total"];
-        assert!(published >= before && published <= count, "{before} {published}");
-        assert!(samples["outboxd_events_claimed_total"] >= published);
-        before = published;
-        (published == count).then_some(())
-    });
-    let samples = wait_for_samples(
-        addr,
-        &[
-            ("outboxd_events_claimed_total", count),
-            ("outboxd_confirm_duration_seconds_count", count),
-            ("outboxd_confirm_duration_seconds_bucket{le=\"+Inf\"}", count),
-            ("outboxd_batch_events_sum", count),
-        ],
-    );
-    assert!(samples["outboxd_batch_events_count"] >= 10.0, "{samples:?}");
-    assert_eq!(world.count("PUBLISHED"), 20_000);
+/// These tests need a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn figures_are_right_while_twenty_thousand_events_are_drained() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let count = 20_000.0;
+        let (_relay, addr) = shown(&world, &[]);
+        let (mut before, mut written) = (0.0, 0);
+        wait_until("everything is published", DEADLINE, || {
+            // The events come in parts, so that there are looks during the drain however fast it is.
+            if written < 20_000 {
+                world.insert_many(&queue, 2_000);
+                written += 2_000;
+            }
+            let samples = metrics(addr);
+            assert_eq!(get(addr, "/healthz").status, 200);
+            let published = samples["outboxd_events_published_total"];
+            assert!(published >= before && published <= count, "{before} {published}");
+            assert!(samples["outboxd_events_claimed_total"] >= published);
+            before = published;
+            (published == count).then_some(())
+        });
+        let samples = wait_for_samples(
+            addr,
+            &[
+                ("outboxd_events_claimed_total", count),
+                ("outboxd_confirm_duration_seconds_count", count),
+                ("outboxd_confirm_duration_seconds_bucket{le=\"+Inf\"}", count),
+                ("outboxd_batch_events_sum", count),
+            ],
+        );
+        assert!(samples["outboxd_batch_events_count"] >= 10.0, "{samples:?}");
+        assert_eq!(world.count("PUBLISHED"), 20_000);
+    }
 }

@@ -24,67 +24,6 @@ fn dies_of(statement: &str) -> String {
     )
 }
 
-#[test]
-fn what_a_trigger_dies_of_is_told_without_the_payload() {
-    let inside = [
-        ("perform new.payload::integer", "a value has not the form that its type takes"),
-        ("perform ('12' || length(new.payload) || new.payload)::json", "SQLSTATE 22P02"),
-        ("perform new.payload::timestamptz", "a time is not one, or out of range"),
-        // The server takes a payload for a name, or for a query.
-        ("perform to_tsquery(new.payload || ' ' || new.payload)", "a function of the table's own failed"),
-        ("perform ('\"' || new.payload || '\"')::regclass", "SQLSTATE 42P01"),
-        ("perform ('\"' || new.payload || '\"')::regtype", "SQLSTATE 42704"),
-        ("execute new.payload", "SQLSTATE 42601"),
-        (
-            "insert into audit values (new.id, new.payload)",
-            "a row of table \\\"audit\\\" violates the check constraint \\\"short\\\"",
-        ),
-        // The trigger's own words are the application's to choose.
-        ("raise exception 'not while it is closed' using errcode = '22023'", "not while it is closed"),
-        ("raise exception 'not while it is closed'", "not while it is closed"),
-    ];
-    let inside = inside.map(|(statement, words)| (dies_of(statement), words));
-    let condition = "new.status = 'PUBLISHED' and to_tsquery(new.payload || ' ' || new.payload) is not null";
-    let outside = dies_of("null").replace("new.status = 'PUBLISHED'", condition);
-    for (trigger, words) in inside.into_iter().chain([(outside, "SQLSTATE 42601")]) {
-        let mut world = World::new();
-        let queue = world.queue();
-        let id = world.insert(&queue, PAYLOAD);
-        world.client.batch_execute(&trigger).unwrap();
-        let (mut relay, address) = shown(&world, &["-vv"]);
-        let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
-        assert!(line.contains(words), "{trigger}: {line}");
-        // What a trigger does not find, init does not make.
-        assert!(!line.contains("outboxd init"), "{trigger}: {line}");
-        let mut told: Vec<String> = ["/", "/metrics", "/readyz"].map(|path| get(address, path).body).into();
-        relay.signal("TERM");
-        let ended = relay.wait(DEADLINE);
-        told.extend([ended.stdout, ended.stderr]);
-        let noted = world.row(id).last_error.unwrap_or_default();
-        assert!(noted.contains(&words.replace("\\\"", "\"")), "{trigger}: {noted}");
-        told.push(noted);
-        let shown = id.to_string();
-        for command in [
-            &["once", "-vv"][..],
-            &["once", "--json"],
-            &["list"],
-            &["list", "--json"],
-            &["show", &shown],
-            &["show", "--json", &shown],
-            &["status"],
-            &["status", "--json"],
-            &["check"],
-        ] {
-            let output = world.outboxd(command);
-            assert!(output.code.is_some_and(|code| code != 70), "{command:?}: {output:?}");
-            told.extend([output.stdout, output.stderr]);
-        }
-        for text in told {
-            assert!(!text.contains(PAYLOAD), "{trigger}: {text}");
-        }
-    }
-}
-
 /// A log as a host may have one: everything, whoever says it.
 struct Everything(Mutex<Vec<String>>);
 
@@ -122,4 +61,72 @@ fn what_a_trigger_says_by_the_way_is_not_in_the_log_of_a_host() {
     relay.close();
     let lines = EVERYTHING.0.lock().unwrap();
     assert!(!lines.iter().any(|it| it.contains(PAYLOAD)), "{lines:?}");
+}
+
+/// These tests run a relay and nine commands for each kind of error.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn what_a_trigger_dies_of_is_told_without_the_payload() {
+        let inside = [
+            ("perform new.payload::integer", "a value has not the form that its type takes"),
+            ("perform ('12' || length(new.payload) || new.payload)::json", "SQLSTATE 22P02"),
+            ("perform new.payload::timestamptz", "a time is not one, or out of range"),
+            // The server takes a payload for a name, or for a query.
+            ("perform to_tsquery(new.payload || ' ' || new.payload)", "a function of the table's own failed"),
+            ("perform ('\"' || new.payload || '\"')::regclass", "SQLSTATE 42P01"),
+            ("perform ('\"' || new.payload || '\"')::regtype", "SQLSTATE 42704"),
+            ("execute new.payload", "SQLSTATE 42601"),
+            (
+                "insert into audit values (new.id, new.payload)",
+                "a row of table \\\"audit\\\" violates the check constraint \\\"short\\\"",
+            ),
+            // The trigger's own words are the application's to choose.
+            ("raise exception 'not while it is closed' using errcode = '22023'", "not while it is closed"),
+            ("raise exception 'not while it is closed'", "not while it is closed"),
+        ];
+        let inside = inside.map(|(statement, words)| (dies_of(statement), words));
+        let condition =
+            "new.status = 'PUBLISHED' and to_tsquery(new.payload || ' ' || new.payload) is not null";
+        let outside = dies_of("null").replace("new.status = 'PUBLISHED'", condition);
+        for (trigger, words) in inside.into_iter().chain([(outside, "SQLSTATE 42601")]) {
+            let mut world = World::new();
+            let queue = world.queue();
+            let id = world.insert(&queue, PAYLOAD);
+            world.client.batch_execute(&trigger).unwrap();
+            let (mut relay, address) = shown(&world, &["-vv"]);
+            let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+            assert!(line.contains(words), "{trigger}: {line}");
+            // What a trigger does not find, init does not make.
+            assert!(!line.contains("outboxd init"), "{trigger}: {line}");
+            let mut told: Vec<String> =
+                ["/", "/metrics", "/readyz"].map(|path| get(address, path).body).into();
+            relay.signal("TERM");
+            let ended = relay.wait(DEADLINE);
+            told.extend([ended.stdout, ended.stderr]);
+            let noted = world.row(id).last_error.unwrap_or_default();
+            assert!(noted.contains(&words.replace("\\\"", "\"")), "{trigger}: {noted}");
+            told.push(noted);
+            let shown = id.to_string();
+            for command in [
+                &["once", "-vv"][..],
+                &["once", "--json"],
+                &["list"],
+                &["list", "--json"],
+                &["show", &shown],
+                &["show", "--json", &shown],
+                &["status"],
+                &["status", "--json"],
+                &["check"],
+            ] {
+                let output = world.outboxd(command);
+                assert!(output.code.is_some_and(|code| code != 70), "{command:?}: {output:?}");
+                told.extend([output.stdout, output.stderr]);
+            }
+            for text in told {
+                assert!(!text.contains(PAYLOAD), "{trigger}: {text}");
+            }
+        }
+    }
 }

@@ -80,22 +80,6 @@ fn a_long_list_goes_on_after_the_last_event() {
 }
 
 #[test]
-fn a_list_may_begin_with_the_newest() {
-    let mut world = World::new();
-    world.insert_many("x", 7_000);
-    let ids = listed(&world, &["--limit", "7000"]);
-    let newest: Vec<i64> = ids.iter().rev().copied().collect();
-    assert_eq!(listed(&world, &["--newest", "--limit", "7000"]), newest);
-    assert_eq!(listed(&world, &["--newest", "--limit", "2"]), newest[..2]);
-    let after = newest[1].to_string();
-    assert_eq!(listed(&world, &["--newest", "--limit", "2", "--after", &after]), newest[2..4]);
-    // Behind more rows than one page has.
-    let sql = "update event_outbox set status = 'PUBLISHED' where id = $1";
-    world.client.execute(sql, &[&ids[0]]).unwrap();
-    assert_eq!(listed(&world, &["--newest", "--status", "published"]), ids[..1]);
-}
-
-#[test]
 fn few_events_among_many_are_found_page_by_page() {
     let mut world = World::new();
     world.insert_many("x", 6_000);
@@ -214,4 +198,25 @@ fn a_command_that_changes_something_asks_which_events() {
         assert_eq!(refused.stdout, "", "{arguments:?}");
     }
     assert_eq!(contents(&mut world), before);
+}
+
+/// These tests need a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_list_may_begin_with_the_newest() {
+        let mut world = World::new();
+        world.insert_many("x", 7_000);
+        let ids = listed(&world, &["--limit", "7000"]);
+        let newest: Vec<i64> = ids.iter().rev().copied().collect();
+        assert_eq!(listed(&world, &["--newest", "--limit", "7000"]), newest);
+        assert_eq!(listed(&world, &["--newest", "--limit", "2"]), newest[..2]);
+        let after = newest[1].to_string();
+        assert_eq!(listed(&world, &["--newest", "--limit", "2", "--after", &after]), newest[2..4]);
+        // Behind more rows than one page has.
+        let sql = "update event_outbox set status = 'PUBLISHED' where id = $1";
+        world.client.execute(sql, &[&ids[0]]).unwrap();
+        assert_eq!(listed(&world, &["--newest", "--status", "published"]), ids[..1]);
+    }
 }

@@ -24,48 +24,6 @@ pub fn encoded(encoding: &str) -> World {
     World::on(database, servers.amqp_url())
 }
 
-#[test]
-fn every_filter_works_on_padded_short_and_case_insensitive_columns() {
-    for kind in ["char(100)", "varchar(100) collate ci", "char(100) collate ci"] {
-        let mut world = World::new();
-        let columns = TEXTS[..6].iter().chain(&["status"]).map(|it| format!("alter {it} type {kind}"));
-        let sql = format!(
-            "create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
-             alter table event_outbox {}",
-            columns.collect::<Vec<_>>().join(", ")
-        );
-        world.client.batch_execute(&sql).unwrap();
-        let ids = [DEAD, FAILED, WAITING].map(|it| write_keyed(&mut world, "k", it));
-        world.client.batch_execute("update event_outbox set last_error = rpad(last_error, 99, 'x')").unwrap();
-        let event_id = world.row(ids[0]).event_id;
-        for (filter, count) in [
-            (["--type", "*.type"], 3),
-            (["--key", "k"], 3),
-            (["--key", "K"], 0),
-            (["--error", "NO_ROUTE"], 1),
-            (["--status", "dead"], 1),
-            (["--id", &event_id], 1),
-        ] {
-            assert_eq!(listed(&world, &filter), ids[..count], "{kind} {filter:?}");
-        }
-        let status = json(&world, &["status"]);
-        assert_eq!(
-            [&status["held_back"], &status["blocked_keys"]["count"], &status["counts"]["DEAD"]],
-            [1; 3]
-        );
-        assert_eq!(json(&world, &["show", &ids[2].to_string()])["due"]["state"], "held_back");
-        for (command, count) in [
-            ("skip --key k --head", 1),
-            ("retry --type some.* --error nack", 1),
-            ("retry --status failed", 0),
-            (&format!("skip --key k --reason {}", "é".repeat(300)), 2),
-            ("purge --older-than 0s --type some.type", 3),
-        ] {
-            assert_eq!(changed(&world, command), count, "{kind} {command}");
-        }
-    }
-}
-
 /// The table holds a dead row for each of these columns, which cannot be read there. This adds a good row.
 fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u64) {
     let good = write_keyed(world, "good", DEAD);
@@ -87,30 +45,6 @@ fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u6
     assert_eq!(json(world, &["status"])["due"], retried);
     assert_eq!(changed(world, "skip --all"), ids.len() as u64);
     assert_eq!(changed(world, "purge --older-than 0s"), ids.len() as u64);
-}
-
-#[test]
-fn bytes_that_are_not_utf8_fail_no_command() {
-    for encoding in ["SQL_ASCII", "WIN1252"] {
-        let mut world = encoded(encoding);
-        for column in TEXTS {
-            let id = write_keyed(&mut world, column, DEAD);
-            let sql = format!(r"update event_outbox set {column} = E'a\x81' where id = {id}");
-            world.client.batch_execute(&sql).unwrap();
-        }
-        let heads = json(&world, &["status"])["blocked_keys"]["heads"].clone();
-        assert_eq!(heads.as_array().map(Vec::len), Some(TEXTS.len()));
-        all_commands_cope(&mut world, &TEXTS, "UTF-8", 8);
-
-        // One of the two is cut within a character.
-        let ids = ["", "x"].map(|it| {
-            world.insert_with("t", "{}", "status, last_error", &format!("'DEAD', '{it}' || repeat('é', 999)"))
-        });
-        for command in ["retry --all", "skip --all"] {
-            assert_eq!(changed(&world, command), 2);
-            assert!(ids.iter().all(|id| world.row(*id).last_error.unwrap().ends_with('é')));
-        }
-    }
 }
 
 #[test]
@@ -148,4 +82,83 @@ fn an_event_without_a_status_is_counted_and_shown() {
     assert!(says(&world, &["show", &ids[0].to_string()]).contains("it has no status"));
     assert_eq!(changed(&world, "skip --all"), 1);
     assert!(holds(&mut world, ids[0], "status is null"));
+}
+
+/// These tests run every command on each of several tables.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_filter_works_on_padded_short_and_case_insensitive_columns() {
+        for kind in ["char(100)", "varchar(100) collate ci", "char(100) collate ci"] {
+            let mut world = World::new();
+            let columns = TEXTS[..6].iter().chain(&["status"]).map(|it| format!("alter {it} type {kind}"));
+            let sql = format!(
+                "create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
+                 alter table event_outbox {}",
+                columns.collect::<Vec<_>>().join(", ")
+            );
+            world.client.batch_execute(&sql).unwrap();
+            let ids = [DEAD, FAILED, WAITING].map(|it| write_keyed(&mut world, "k", it));
+            world
+                .client
+                .batch_execute("update event_outbox set last_error = rpad(last_error, 99, 'x')")
+                .unwrap();
+            let event_id = world.row(ids[0]).event_id;
+            for (filter, count) in [
+                (["--type", "*.type"], 3),
+                (["--key", "k"], 3),
+                (["--key", "K"], 0),
+                (["--error", "NO_ROUTE"], 1),
+                (["--status", "dead"], 1),
+                (["--id", &event_id], 1),
+            ] {
+                assert_eq!(listed(&world, &filter), ids[..count], "{kind} {filter:?}");
+            }
+            let status = json(&world, &["status"]);
+            assert_eq!(
+                [&status["held_back"], &status["blocked_keys"]["count"], &status["counts"]["DEAD"]],
+                [1; 3]
+            );
+            assert_eq!(json(&world, &["show", &ids[2].to_string()])["due"]["state"], "held_back");
+            for (command, count) in [
+                ("skip --key k --head", 1),
+                ("retry --type some.* --error nack", 1),
+                ("retry --status failed", 0),
+                (&format!("skip --key k --reason {}", "é".repeat(300)), 2),
+                ("purge --older-than 0s --type some.type", 3),
+            ] {
+                assert_eq!(changed(&world, command), count, "{kind} {command}");
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_not_utf8_fail_no_command() {
+        for encoding in ["SQL_ASCII", "WIN1252"] {
+            let mut world = encoded(encoding);
+            for column in TEXTS {
+                let id = write_keyed(&mut world, column, DEAD);
+                let sql = format!(r"update event_outbox set {column} = E'a\x81' where id = {id}");
+                world.client.batch_execute(&sql).unwrap();
+            }
+            let heads = json(&world, &["status"])["blocked_keys"]["heads"].clone();
+            assert_eq!(heads.as_array().map(Vec::len), Some(TEXTS.len()));
+            all_commands_cope(&mut world, &TEXTS, "UTF-8", 8);
+
+            // One of the two is cut within a character.
+            let ids = ["", "x"].map(|it| {
+                world.insert_with(
+                    "t",
+                    "{}",
+                    "status, last_error",
+                    &format!("'DEAD', '{it}' || repeat('é', 999)"),
+                )
+            });
+            for command in ["retry --all", "skip --all"] {
+                assert_eq!(changed(&world, command), 2);
+                assert!(ids.iter().all(|id| world.row(*id).last_error.unwrap().ends_with('é')));
+            }
+        }
+    }
 }

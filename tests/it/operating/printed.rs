@@ -13,31 +13,6 @@ fn paste(text: &str, beginning: &str, end: &str) -> String {
 }
 
 #[test]
-fn printed_commands_reach_the_same_table_from_another_shell() {
-    for table in ["my outbox", "event_outbox"] {
-        let world = World::new();
-        let (database, broker) = (&world.database.url, &world.amqp_url);
-        world.configure(&format!(
-            "database_url = '{database}'\namqp_url = '{broker}'\ntable = 'other'\nmin_age = '0s'"
-        ));
-        let run = |line: &[&str]| {
-            world.outboxd(&[line, &["--config", world.config_path(), "--table", table]].concat())
-        };
-        if table != "event_outbox" {
-            paste(&run(&["list"]).stderr, "init", "\n");
-        }
-        for key in ["a", "a", "b"] {
-            run(&["enqueue", "nowhere", "--ordering-key", key]);
-        }
-        assert!(paste(&run(&["once", "--max-failures", "1"]).stderr, "list", "\"").contains("DEAD"));
-        let status = paste(&run(&["once"]).stdout, "status", " names it");
-        assert!(paste(&status, "list", "\n").contains("DEAD"));
-        assert!(paste(&run(&["check"]).stdout, "list", ";").contains("DEAD"));
-        assert!(paste(&run(&["show", "row:1"]).stdout, "skip", " to give").starts_with("skipped 1"));
-    }
-}
-
-#[test]
 fn a_payload_is_escaped_for_a_terminal_and_not_for_a_pipe() {
     let mut world = World::new();
     world.insert("t", "\u{1b}[31mred\n\t\u{9b}0m");
@@ -47,5 +22,35 @@ fn a_payload_is_escaped_for_a_terminal_and_not_for_a_pipe() {
         let environment = [("DATABASE_URL", world.database.url.as_str())];
         let shown = Proc::run("script", &["-qec", &command, "/dev/null"], &environment, DEADLINE).stdout;
         assert!(shown.contains(expected) && !shown.contains(['\u{1b}', '\u{9b}']), "{shown:?}");
+    }
+}
+
+/// These tests run a dozen commands on each of two tables.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn printed_commands_reach_the_same_table_from_another_shell() {
+        for table in ["my outbox", "event_outbox"] {
+            let world = World::new();
+            let (database, broker) = (&world.database.url, &world.amqp_url);
+            world.configure(&format!(
+                "database_url = '{database}'\namqp_url = '{broker}'\ntable = 'other'\nmin_age = '0s'"
+            ));
+            let run = |line: &[&str]| {
+                world.outboxd(&[line, &["--config", world.config_path(), "--table", table]].concat())
+            };
+            if table != "event_outbox" {
+                paste(&run(&["list"]).stderr, "init", "\n");
+            }
+            for key in ["a", "a", "b"] {
+                run(&["enqueue", "nowhere", "--ordering-key", key]);
+            }
+            assert!(paste(&run(&["once", "--max-failures", "1"]).stderr, "list", "\"").contains("DEAD"));
+            let status = paste(&run(&["once"]).stdout, "status", " names it");
+            assert!(paste(&status, "list", "\n").contains("DEAD"));
+            assert!(paste(&run(&["check"]).stdout, "list", ";").contains("DEAD"));
+            assert!(paste(&run(&["show", "row:1"]).stdout, "skip", " to give").starts_with("skipped 1"));
+        }
     }
 }

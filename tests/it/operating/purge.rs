@@ -138,60 +138,6 @@ fn a_row_that_someone_holds_is_left() {
 }
 
 #[test]
-fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many("old", 20_000);
-    // Retention leaves every other row, so the commands find some however late they start.
-    let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - (1 + id % 2 * 47) * interval '1 hour'";
-    world.client.execute(sql, &[]).unwrap();
-    let mut relay = world.start(&["--interval", "50ms", "--min-age", "0s", "--retention", "1d"]);
-
-    let stop = AtomicBool::new(false);
-    let database = &world.database;
-    let purge = || {
-        // The events of the writer, too, as soon as they are published.
-        let line = ["purge", "--older-than", "100ms", "--json"];
-        let output = Proc::run(OUTBOXD, &line, &[("DATABASE_URL", &database.url)], DEADLINE);
-        assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");
-        serde_json::from_str::<Value>(&output.stdout).unwrap()["changed"].as_u64().unwrap()
-    };
-    let (written, purged) = thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut client = database.connect();
-            let mut written = 0_i64;
-            while !stop.load(Ordering::Relaxed) {
-                let id = ulid::Ulid::generate().to_string();
-                let sql = "insert into event_outbox (event_id, event_type, payload) values ($1, $2, '{}')";
-                client.execute(sql, &[&id, &queue]).unwrap();
-                written += 1;
-            }
-            written
-        });
-        let purges: Vec<_> = (0..3).map(|_| scope.spawn(|| (0..6).map(|_| purge()).sum::<u64>())).collect();
-        // The writer is stopped even if a purge has failed; otherwise the scope would never end.
-        let purges: Vec<_> = purges.into_iter().map(|it| it.join()).collect();
-        stop.store(true, Ordering::Relaxed);
-        let purged: u64 = purges.into_iter().map(Result::unwrap).sum();
-        (writer.join().unwrap(), purged)
-    });
-    assert!(purged > 0);
-    wait_until("all written events to be published", DEADLINE, || {
-        let sql = "select count(*) from event_outbox where status <> 'PUBLISHED'";
-        (world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
-    });
-    relay.signal("TERM");
-    let output = relay.wait(DEADLINE);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    for word in ["deadlock", "level=warn", "level=error"] {
-        assert!(!output.stderr.contains(word), "{output:?}");
-    }
-    assert_eq!(i64::try_from(world.arrivals(&queue).len()).unwrap(), written);
-    json(&world, &["purge", "--older-than", "0s"]);
-    assert_eq!(world.count("PUBLISHED"), 0);
-}
-
-#[test]
 fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retention() {
     let mut world = World::new();
     world.insert_many("old", 1500);
@@ -215,4 +161,65 @@ fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retentio
         (relay.wait(DEADLINE).stderr.matches("receipt_event").count(), world.count("PUBLISHED")),
         (1, 4)
     );
+}
+
+/// These tests need a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many("old", 20_000);
+        // Retention leaves every other row, so the commands find some however late they start.
+        let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - (1 + id % 2 * 47) * interval '1 hour'";
+        world.client.execute(sql, &[]).unwrap();
+        let mut relay = world.start(&["--interval", "50ms", "--min-age", "0s", "--retention", "1d"]);
+
+        let stop = AtomicBool::new(false);
+        let database = &world.database;
+        let purge = || {
+            // The events of the writer, too, as soon as they are published.
+            let line = ["purge", "--older-than", "100ms", "--json"];
+            let output = Proc::run(OUTBOXD, &line, &[("DATABASE_URL", &database.url)], DEADLINE);
+            assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");
+            serde_json::from_str::<Value>(&output.stdout).unwrap()["changed"].as_u64().unwrap()
+        };
+        let (written, purged) = thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                let mut client = database.connect();
+                let mut written = 0_i64;
+                while !stop.load(Ordering::Relaxed) {
+                    let id = ulid::Ulid::generate().to_string();
+                    let sql =
+                        "insert into event_outbox (event_id, event_type, payload) values ($1, $2, '{}')";
+                    client.execute(sql, &[&id, &queue]).unwrap();
+                    written += 1;
+                }
+                written
+            });
+            let purges: Vec<_> =
+                (0..3).map(|_| scope.spawn(|| (0..6).map(|_| purge()).sum::<u64>())).collect();
+            // The writer is stopped even if a purge has failed; otherwise the scope would never end.
+            let purges: Vec<_> = purges.into_iter().map(|it| it.join()).collect();
+            stop.store(true, Ordering::Relaxed);
+            let purged: u64 = purges.into_iter().map(Result::unwrap).sum();
+            (writer.join().unwrap(), purged)
+        });
+        assert!(purged > 0);
+        wait_until("all written events to be published", DEADLINE, || {
+            let sql = "select count(*) from event_outbox where status <> 'PUBLISHED'";
+            (world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
+        });
+        relay.signal("TERM");
+        let output = relay.wait(DEADLINE);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        for word in ["deadlock", "level=warn", "level=error"] {
+            assert!(!output.stderr.contains(word), "{output:?}");
+        }
+        assert_eq!(i64::try_from(world.arrivals(&queue).len()).unwrap(), written);
+        json(&world, &["purge", "--older-than", "0s"]);
+        assert_eq!(world.count("PUBLISHED"), 0);
+    }
 }
