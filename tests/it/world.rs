@@ -16,9 +16,10 @@ pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
 
 /// An outbox, a broker, and names that no other test has.
 pub struct World {
-    pub database: Database,
     pub client: Client,
     pub broker: Broker,
+    /// Dropped after `client`: `drop database` sleeps for 100 ms if it finds a session.
+    pub database: Database,
     pub amqp_url: String,
     config: TempPath,
 }

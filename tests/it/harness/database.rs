@@ -14,8 +14,9 @@ struct Shared {
     admin_url: String,
     /// Whether databases need not be dropped, because the server ends with its test.
     disposable: bool,
-    /// The session that creates and drops databases.
-    admin: Mutex<Option<Client>>,
+    /// Idle sessions for creating and dropping databases. A drop waits for a checkpoint and for other sessions to
+    /// exit, so tests do not take turns on one.
+    admins: Mutex<Vec<Client>>,
     /// The names of the prepared databases, by the name of the template.
     templates: Mutex<HashMap<String, String>>,
 }
@@ -23,8 +24,8 @@ struct Shared {
 impl Cluster {
     /// `admin_url` must name a user who may create databases.
     pub fn new(admin_url: String, disposable: bool) -> Cluster {
-        let (admin, templates) = (Mutex::new(None), Mutex::new(HashMap::new()));
-        Cluster(Arc::new(Shared { admin_url, disposable, admin, templates }))
+        let (admins, templates) = (Mutex::default(), Mutex::default());
+        Cluster(Arc::new(Shared { admin_url, disposable, admins, templates }))
     }
 
     /// A new empty database.
@@ -58,12 +59,15 @@ impl Cluster {
     }
 
     fn execute(&self, statement: &str) -> Result<(), postgres::Error> {
-        let mut admin = lock(&self.0.admin);
+        let idle = lock(&self.0.admins).pop();
         // The server may have been restarted since the last time.
-        if admin.as_ref().is_none_or(Client::is_closed) {
-            *admin = Some(Client::connect(&self.0.admin_url, NoTls)?);
-        }
-        admin.as_mut().map_or(Ok(()), |client| client.batch_execute(statement))
+        let mut admin = match idle.filter(|session| !session.is_closed()) {
+            Some(session) => session,
+            None => Client::connect(&self.0.admin_url, NoTls)?,
+        };
+        admin.batch_execute(statement)?;
+        lock(&self.0.admins).push(admin);
+        Ok(())
     }
 }
 

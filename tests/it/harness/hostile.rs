@@ -277,14 +277,16 @@ mod tests {
     #[test]
     fn a_silent_listener_listens_and_says_nothing() {
         let hostile = Hostile::start(Behaviour::Silent);
-        assert_quiet(&mut client(&hostile));
-        assert_eq!((hostile.accepted(), hostile.heard()), (1, AMQP.to_vec()));
+        let mut stream = client(&hostile);
+        wait_until("the header is read", DEADLINE, || (hostile.heard() == AMQP).then_some(()));
+        assert_quiet(&mut stream);
+        assert_eq!(hostile.accepted(), 1);
     }
 
     #[test]
     fn a_dripping_listener_sends_the_start_byte_by_byte() {
         let hostile = Hostile::start(Behaviour::Drip);
-        let (mut stream, begin) = (client(&hostile), Instant::now());
+        let (begin, mut stream) = (Instant::now(), client(&hostile));
         let mut bytes = [0; 3];
         stream.read_exact(&mut bytes).unwrap();
         assert_eq!(bytes, [METHOD, 0, 0]);

@@ -6,7 +6,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::guard::Guard;
 use super::server::signal_process;
@@ -119,18 +119,16 @@ impl Proc {
     /// # Panics
     /// Panics when the deadline passes first; the program is killed then.
     pub fn wait(mut self, deadline: Duration) -> Output {
-        let mut status: Option<ExitStatus> = None;
-        let waited = std::time::Instant::now();
-        while status.is_none() && waited.elapsed() < deadline {
-            status = self.process.try_wait().unwrap_or_else(|error| panic!("cannot wait: {error}"));
-            std::thread::sleep(
-                (waited.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(20)),
-            );
+        let began = Instant::now();
+        loop {
+            // The clock is read first, so that a test that stood still does not blame a program that has ended.
+            let waited = began.elapsed();
+            match self.process.try_wait().unwrap_or_else(|error| panic!("cannot wait: {error}")) {
+                Some(status) => return self.finish(status),
+                None => assert!(waited < deadline, "the program did not end in {deadline:?}:\n{self}"),
+            }
+            std::thread::sleep((waited / 20).clamp(Duration::from_millis(2), Duration::from_millis(20)));
         }
-        let Some(status) = status else {
-            panic!("the program did not end in {deadline:?}:\n{self}");
-        };
-        self.finish(status)
     }
 
     /// Kills the program with SIGKILL, and returns what it left behind.
@@ -142,7 +140,7 @@ impl Proc {
 
     fn finish(&self, status: ExitStatus) -> Output {
         let ended = || (self.stdout.ended() && self.stderr.ended()).then_some(());
-        wait_until("the end of the program's output", Duration::from_secs(5), ended);
+        wait_until("the end of the program's output", Duration::from_secs(30), ended);
         let (stdout, stderr) = self.output();
         Output { code: status.code(), signal: status.signal(), stdout, stderr }
     }

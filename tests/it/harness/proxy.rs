@@ -60,6 +60,8 @@ struct State {
     ended: bool,
     accepted: u64,
     bytes: [u64; 2],
+    /// The bytes that were read and forgotten, in both directions together.
+    swallowed: usize,
     live: HashMap<u64, Live>,
     /// The connections whose sockets are open, which are a moment more than the live ones.
     open: HashSet<u64>,
@@ -276,7 +278,7 @@ impl Shared {
             let swallow = state.faults[index].swallow;
             let Some(live) = state.live.get_mut(&id) else { return };
             match content {
-                Content::Data(..) if swallow => {}
+                Content::Data(data, _) if swallow => state.swallowed += data.len(),
                 Content::Data(..) => live.push(direction, content),
                 Content::Close | Content::Reset => {
                     // A writer may have been the first to be told of a reset; then only the socket's state tells.

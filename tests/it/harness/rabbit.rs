@@ -195,6 +195,15 @@ impl Rabbit {
         self.administer("rabbit_auth_backend_internal:add_user", &[user, password]);
     }
 
+    pub fn change_password(&self, user: &str, password: &str) {
+        self.administer("rabbit_auth_backend_internal:change_password", &[user, password]);
+    }
+
+    /// Deletes the user and closes its connections.
+    pub fn delete_user(&self, user: &str) {
+        self.administer("rabbit_auth_backend_internal:delete_user", &[user]);
+    }
+
     pub fn add_vhost(&self, vhost: &str) {
         self.administer("rabbit_vhost:add", &[vhost]);
     }

@@ -2,12 +2,16 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{io::Write, thread};
+
+use socket2::{Domain, Socket, Type};
 
 use super::guard::Guard;
 
@@ -146,17 +150,27 @@ pub fn retry_lost_ports<T>(mut start: impl FnMut() -> Result<T, Failure>) -> Res
     }
 }
 
-/// A port of 127.0.0.1 that is free now.
+/// A port of 127.0.0.1 that is free now, and that no other test of this process was given.
 ///
 /// It lies below the ports that Linux gives to outgoing connections. Those would steal the port of a
 /// server that boots for seconds or is down for a test, and a client that dials such a port while
 /// nobody listens can even get connected to itself.
 pub fn free_port() -> u16 {
-    let random = RandomState::new().build_hasher().finish();
+    // The start is random, because other test processes may run on this machine.
+    static NEXT: LazyLock<AtomicU64> =
+        LazyLock::new(|| AtomicU64::new(RandomState::new().build_hasher().finish() >> 16));
     (0..1000)
-        .map(|step| 10_000 + ((random >> 16).wrapping_add(step * 37) % 22_000) as u16)
-        .find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        .map(|_| 10_000 + (NEXT.fetch_add(1, Ordering::Relaxed) % 22_000) as u16)
+        .find(|port| can_bind(*port).is_ok())
         .expect("one of 1000 ports is free")
+}
+
+/// The socket does not listen: a program that another test is starting holds a copy of it for a moment, and that copy
+/// would accept connections and keep servers from the port.
+fn can_bind(port: u16) -> std::io::Result<()> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())
 }
 
 /// Writes a file that only its owner may read; servers refuse to use a private key otherwise.

@@ -73,6 +73,12 @@ impl World {
     fn live(&self, count: usize) {
         wait_until("the number of live connections", DEADLINE, || (self.proxy.live() == count).then_some(()));
     }
+
+    fn has_swallowed(&self, bytes: usize) {
+        wait_until("the bytes are swallowed", DEADLINE, || {
+            (self.proxy.shared.lock().swallowed == bytes).then_some(())
+        });
+    }
 }
 
 fn echo(stream: &mut TcpStream, bytes: &[u8]) -> Vec<u8> {
@@ -163,11 +169,13 @@ fn what_is_swallowed_is_lost_and_the_connection_lives() {
     let mut stream = world.connected();
     world.proxy.swallow(ToServer, true);
     stream.write_all(b"lost").unwrap();
+    world.has_swallowed(4);
     assert_quiet(&mut stream);
     world.proxy.swallow(ToServer, false);
     assert_eq!(echo(&mut stream, b"again"), b"again");
     world.proxy.swallow(ToClient, true);
     stream.write_all(b"unanswered").unwrap();
+    world.has_swallowed(14);
     assert_quiet(&mut stream);
     drop(stream);
     assert_eq!(world.ended().received, b"helloagainunanswered");
@@ -181,6 +189,7 @@ fn in_a_black_hole_the_peers_do_not_learn_of_each_others_end() {
     world.proxy.swallow(ToClient, true);
     let mut second = world.connect();
     second.write_all(b"lost").unwrap();
+    world.has_swallowed(4);
     assert_quiet(&mut second);
     SockRef::from(&first).set_linger(Some(Duration::ZERO)).unwrap();
     drop((first, second));
