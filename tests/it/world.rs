@@ -6,7 +6,7 @@ use std::time::Duration;
 use postgres::Client;
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::harness::{Broker, Database, Output, Proc, Servers, unique};
+use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, unique, wait_until};
 
 /// Generous: these machines are shared, and a deadline that passes is a failure.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -142,6 +142,37 @@ impl World {
     pub fn end_backoff(&mut self) {
         let sql = "update event_outbox set available_at = null where status = 'FAILED'";
         self.client.execute(sql, &[]).unwrap();
+    }
+
+    /// Leads this world's relays to the broker through a proxy. The test's own connection does not go through it.
+    pub fn proxy_broker(&mut self) -> Proxy {
+        let mut url = url::Url::parse(&self.amqp_url).unwrap();
+        let proxy = Proxy::to(url.port().unwrap_or(5672));
+        url.set_port(Some(proxy.port())).unwrap();
+        self.amqp_url = url.into();
+        proxy
+    }
+
+    /// Makes every statement that sets a row to PUBLISHED wait until `release_settles`. A drain then stops after its
+    /// first claims, however fast the machine is.
+    pub fn hold_settles(&mut self) {
+        let sql = "create function hold() returns trigger language plpgsql set lock_timeout = 0 as
+                'begin perform pg_advisory_xact_lock_shared(1); return new; end';
+            create trigger hold before update on event_outbox for each row
+                when (new.status = 'PUBLISHED' and old.status <> 'PUBLISHED') execute function hold();
+            select pg_advisory_lock(1)";
+        self.client.batch_execute(sql).unwrap();
+    }
+
+    /// Waits until `hold_settles` has stopped a statement.
+    pub fn wait_for_held_settle(&mut self) {
+        let sql =
+            "select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'";
+        wait_until("a settle is held", DEADLINE, || self.client.query(sql, &[]).unwrap().pop());
+    }
+
+    pub fn release_settles(&mut self) {
+        self.client.batch_execute("select pg_advisory_unlock(1)").unwrap();
     }
 
     /// The configuration file that `once` and `run` of this world read; TOML.

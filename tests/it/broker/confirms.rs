@@ -87,30 +87,6 @@ fn of_one_batch_only_the_events_that_a_full_queue_nacks_fail() {
 }
 
 #[test]
-fn a_nacked_event_is_never_dead_and_goes_once_there_is_room() {
-    let mut world = World::new();
-    let full = unique("full");
-    world.broker.declare_queue(&full, &room_for(1));
-    world.insert(&full, "takes the room");
-    world.once(&[], 0);
-    let id = world.insert(&full, "{}");
-    // Whatever the limit is, and was.
-    for limit in ["9", "2", "1"] {
-        world.end_backoff();
-        world.once(&["--max-failures", limit], 75);
-        let row = world.row(id);
-        assert_eq!((row.status.as_str(), row.backs_off), ("FAILED", true), "{limit}: {row:?}");
-    }
-    let status = world.outboxd(&["status", "--json"]).stdout;
-    assert!(status.contains("\"backing_off\":1"), "{status}");
-    assert_eq!(world.arrivals(&full).len(), 1);
-    world.end_backoff();
-    world.once(&["--max-failures", "1"], 0);
-    assert_published(&world.row(id));
-    assert_eq!(world.arrivals(&full), [world.row(id).event_id]);
-}
-
-#[test]
 fn an_event_without_a_queue_fails_says_what_to_declare_and_dies_at_the_limit() {
     let mut world = World::new();
     let (healthy, nowhere) = (world.queue(), unique("nowhere"));
@@ -225,8 +201,8 @@ fn an_exchange_deleted_under_a_live_connection_costs_its_neighbours_nothing() {
     let fine: Vec<i64> = (0..10).map(|_| world.insert(&queue, "{}")).collect();
     relay.wait_for_line("404", crate::world::DEADLINE);
     world.broker.drain(&queue, 10, crate::world::DEADLINE);
-    crate::harness::wait_until("the neighbours are settled", crate::world::DEADLINE, || {
-        (world.count("PUBLISHED") == 11).then_some(())
+    crate::harness::wait_until("all are settled", crate::world::DEADLINE, || {
+        (world.count("WAITING") == 0).then_some(())
     });
     assert_failed(&world.row(lost), 1, &["404", &exchange]);
     for id in fine {
@@ -313,5 +289,34 @@ fn the_back_off_doubles_up_to_its_end() {
         assert!(range.contains(&backoff), "after failure {failures}: {backoff} s is not within {range:?}");
         assert_eq!(world.row(id).fail_count, failures);
         world.end_backoff();
+    }
+}
+
+/// This test waits three times for the second that a relay holds a nack back.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_nacked_event_is_never_dead_and_goes_once_there_is_room() {
+        let mut world = World::new();
+        let full = unique("full");
+        world.broker.declare_queue(&full, &room_for(1));
+        world.insert(&full, "takes the room");
+        world.once(&[], 0);
+        let id = world.insert(&full, "{}");
+        // Whatever the limit is, and was.
+        for limit in ["9", "2", "1"] {
+            world.end_backoff();
+            world.once(&["--max-failures", limit], 75);
+            let row = world.row(id);
+            assert_eq!((row.status.as_str(), row.backs_off), ("FAILED", true), "{limit}: {row:?}");
+        }
+        let status = world.outboxd(&["status", "--json"]).stdout;
+        assert!(status.contains("\"backing_off\":1"), "{status}");
+        assert_eq!(world.arrivals(&full).len(), 1);
+        world.end_backoff();
+        world.once(&["--max-failures", "1"], 0);
+        assert_published(&world.row(id));
+        assert_eq!(world.arrivals(&full), [world.row(id).event_id]);
     }
 }

@@ -68,33 +68,6 @@ fn marks(world: &World, queue: &str) -> Vec<bool> {
     messages.iter().map(|it| it.headers.contains_key("x-outboxd-possible-duplicate")).collect()
 }
 
-#[test]
-fn every_copy_after_a_nack_says_that_it_may_be_one() {
-    let mut world = World::new();
-    let (good, full, fan) = (world.queue(), unique("full"), unique("fan"));
-    let no_room = [
-        ("x-max-length", AmqpValue::LongLongInt(0)),
-        ("x-overflow", AmqpValue::LongString("reject-publish".into())),
-    ];
-    world.broker.declare_queue(&full, &no_room);
-    world.broker.declare_exchange(&fan, ExchangeType::Fanout);
-    world.broker.bind(&good, &fan, "");
-    world.broker.bind(&full, &fan, "");
-    let id = world.insert("t", "{}");
-    for _ in 0..2 {
-        world.once(&["--exchange", &fan], 75);
-        world.end_backoff();
-    }
-    assert!(world.row(id).last_error.unwrap().contains("other queues may have a copy"));
-    // Neither a refusal of another kind nor a retry by hand ends the doubt.
-    world.once(&["--exchange", &unique("missing"), "--max-failures", "1"], 75);
-    assert_eq!(world.outboxd(&["retry", "--id", &id.to_string()]).code, Some(0));
-    world.broker.delete_queue(&full);
-    world.once(&["--exchange", &fan], 0);
-    // Each of the first two runs tried a second channel.
-    assert_eq!(marks(&world, &good), [false, true, true, true, true]);
-}
-
 /// An exchange without a binding answers as one of type `x-delayed-message` does, which needs a plugin.
 #[test]
 fn a_returned_event_with_a_delay_names_the_setting_and_may_have_arrived() {
@@ -109,4 +82,36 @@ fn a_returned_event_with_a_delay_names_the_setting_and_may_have_arrived() {
     world.end_backoff();
     world.once(&[], 0);
     assert_eq!(marks(&world, &queue), [true]);
+}
+
+/// This test waits twice for the second that a relay holds a nack back.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_copy_after_a_nack_says_that_it_may_be_one() {
+        let mut world = World::new();
+        let (good, full, fan) = (world.queue(), unique("full"), unique("fan"));
+        let no_room = [
+            ("x-max-length", AmqpValue::LongLongInt(0)),
+            ("x-overflow", AmqpValue::LongString("reject-publish".into())),
+        ];
+        world.broker.declare_queue(&full, &no_room);
+        world.broker.declare_exchange(&fan, ExchangeType::Fanout);
+        world.broker.bind(&good, &fan, "");
+        world.broker.bind(&full, &fan, "");
+        let id = world.insert("t", "{}");
+        for _ in 0..2 {
+            world.once(&["--exchange", &fan], 75);
+            world.end_backoff();
+        }
+        assert!(world.row(id).last_error.unwrap().contains("other queues may have a copy"));
+        // Neither a refusal of another kind nor a retry by hand ends the doubt.
+        world.once(&["--exchange", &unique("missing"), "--max-failures", "1"], 75);
+        assert_eq!(world.outboxd(&["retry", "--id", &id.to_string()]).code, Some(0));
+        world.broker.delete_queue(&full);
+        world.once(&["--exchange", &fan], 0);
+        // Each of the first two runs tried a second channel.
+        assert_eq!(marks(&world, &good), [false, true, true, true, true]);
+    }
 }

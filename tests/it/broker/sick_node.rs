@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::harness::{Broker, ExchangeType, free_port, wait_until};
+use crate::harness::{Broker, ExchangeType, wait_until};
+use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
 
 const DUPLICATE: &str = "x-outboxd-possible-duplicate";
@@ -86,73 +87,9 @@ fn with_a_slowly_nacking_channel(url: &str) -> String {
 }
 
 #[test]
-fn a_channel_that_only_nacks_is_replaced_and_no_event_fails() {
-    for workers in ["1", "2"] {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, 200);
-        world.amqp_url = with_a_nacking_channel(&world.amqp_url, || ());
-        world.once(&["--workers", workers, "--window", "16"], 0);
-        assert_eq!(world.count("PUBLISHED"), 200);
-        let messages = world.broker.drain_ready(&queue);
-        let again = messages.iter().filter(|it| it.headers.contains_key(DUPLICATE)).count();
-        assert!(again > 0 && messages.len() == 200 + again, "{again} of {} are marked", messages.len());
-    }
-}
-
-/// Waiting for a nack of each of these events would take longer than the deadline.
-fn gets_past_slow_nacks(last_error: Option<&str>) {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, 100);
-    world.client.execute("update event_outbox set last_error = $1", &[&last_error]).unwrap();
-    world.amqp_url = with_a_slowly_nacking_channel(&world.amqp_url);
-    let _relay = world.start(&["--workers", "1", "--interval", "100ms", "--backoff-base", "100ms"]);
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 100).then_some(()));
-    assert!(world.client.query("select from event_outbox where fail_count > 0", &[]).unwrap().is_empty());
-}
-
-#[test]
-fn a_window_of_slow_nacks_is_not_waited_for() {
-    gets_past_slow_nacks(None);
-}
-
-#[test]
-fn events_that_go_alone_move_off_a_channel_that_nacks_slowly() {
-    gets_past_slow_nacks(Some("unconfirmed x1: connection lost: no confirm within publish_timeout 15s"));
-}
-
-#[test]
-fn a_refusal_right_after_a_nack_keeps_the_duplicate_header() {
-    let faults: [fn(&Broker, &str); 2] = [|it, name| it.unbind(name, name, ""), Broker::delete_exchange];
-    for fault in faults {
-        let mut world = World::new();
-        let (name, direct) = (world.queue(), world.amqp_url.clone());
-        let bind = |broker: &Broker| {
-            broker.declare_exchange(&name, ExchangeType::Fanout);
-            broker.bind(&name, &name, "");
-        };
-        bind(&world.broker);
-        world.insert(&name, "{}");
-        let (url, exchange) = (direct.clone(), name.clone());
-        world.amqp_url = with_a_nacking_channel(&direct, move || fault(&Broker::open(&url), &exchange));
-        world.once(&["--workers", "1", "--exchange", &name], 75);
-        bind(&world.broker);
-        world.end_backoff();
-        world.amqp_url = direct;
-        world.once(&["--exchange", &name], 0);
-        let messages = world.broker.drain_ready(&name);
-        assert_eq!(
-            Vec::from_iter(messages.iter().map(|it| it.headers.contains_key(DUPLICATE))),
-            [false, true]
-        );
-    }
-}
-
-#[test]
 fn a_confirm_timeout_is_not_counted_as_a_lost_connection() {
     let mut world = World::new();
-    let (queue, address) = (world.queue(), format!("127.0.0.1:{}", free_port()));
+    let queue = world.queue();
     let id = world.insert(&queue, "{}");
     let mut is_first = true;
     world.amqp_url = rewriting(&world.amqp_url, move |frame, _| {
@@ -160,13 +97,15 @@ fn a_confirm_timeout_is_not_counted_as_a_lost_connection() {
             frame.clear();
         }
     });
-    let _relay = world.start(&["--interval", "100ms", "--publish-timeout", "1s", "--metrics-addr", &address]);
+    let mut relay =
+        world.start(&["--interval", "100ms", "--publish-timeout", "1s", "--metrics-addr", "127.0.0.1:0"]);
+    let address = address(&mut relay);
     wait_until("it is published", DEADLINE, || world.row(id).published.then_some(()));
-    let mut server = TcpStream::connect(&address).unwrap();
-    server.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
-    let metrics = io::read_to_string(server).unwrap();
-    let is_zero = |reason| metrics.contains(&format!("possible_duplicates_total{{reason=\"{reason}\"}} 0"));
-    assert!(is_zero("connection") && !is_zero("no_confirm"), "{metrics}");
+    let zero = |reason| format!("possible_duplicates_total{{reason=\"{reason}\"}} 0");
+    let metrics = wait_until("the timeout is counted", DEADLINE, || {
+        Some(get(address, "/metrics").body).filter(|metrics| !metrics.contains(&zero("no_confirm")))
+    });
+    assert!(metrics.contains(&zero("connection")), "{metrics}");
 }
 
 #[test]
@@ -188,4 +127,73 @@ fn a_node_that_cannot_query_its_limits_is_skipped() {
         world.once(&[], 0);
         refusals.try_recv().ok()
     });
+}
+
+/// These tests wait for the second that a relay holds a nack back, or for nacks that come once a second.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_channel_that_only_nacks_is_replaced_and_no_event_fails() {
+        for workers in ["1", "2"] {
+            let mut world = World::new();
+            let queue = world.queue();
+            world.insert_many(&queue, 200);
+            world.amqp_url = with_a_nacking_channel(&world.amqp_url, || ());
+            world.once(&["--workers", workers, "--window", "16"], 0);
+            assert_eq!(world.count("PUBLISHED"), 200);
+            let messages = world.broker.drain_ready(&queue);
+            let again = messages.iter().filter(|it| it.headers.contains_key(DUPLICATE)).count();
+            assert!(again > 0 && messages.len() == 200 + again, "{again} of {} are marked", messages.len());
+        }
+    }
+
+    /// Waiting for a nack of each of these events would take longer than the deadline.
+    fn gets_past_slow_nacks(last_error: Option<&str>) {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 100);
+        world.client.execute("update event_outbox set last_error = $1", &[&last_error]).unwrap();
+        world.amqp_url = with_a_slowly_nacking_channel(&world.amqp_url);
+        let _relay = world.start(&["--workers", "1", "--interval", "100ms", "--backoff-base", "100ms"]);
+        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 100).then_some(()));
+        assert!(world.client.query("select from event_outbox where fail_count > 0", &[]).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_window_of_slow_nacks_is_not_waited_for() {
+        gets_past_slow_nacks(None);
+    }
+
+    #[test]
+    fn events_that_go_alone_move_off_a_channel_that_nacks_slowly() {
+        gets_past_slow_nacks(Some("unconfirmed x1: connection lost: no confirm within publish_timeout 15s"));
+    }
+
+    #[test]
+    fn a_refusal_right_after_a_nack_keeps_the_duplicate_header() {
+        let faults: [fn(&Broker, &str); 2] = [|it, name| it.unbind(name, name, ""), Broker::delete_exchange];
+        for fault in faults {
+            let mut world = World::new();
+            let (name, direct) = (world.queue(), world.amqp_url.clone());
+            let bind = |broker: &Broker| {
+                broker.declare_exchange(&name, ExchangeType::Fanout);
+                broker.bind(&name, &name, "");
+            };
+            bind(&world.broker);
+            world.insert(&name, "{}");
+            let (url, exchange) = (direct.clone(), name.clone());
+            world.amqp_url = with_a_nacking_channel(&direct, move || fault(&Broker::open(&url), &exchange));
+            world.once(&["--workers", "1", "--exchange", &name], 75);
+            bind(&world.broker);
+            world.end_backoff();
+            world.amqp_url = direct;
+            world.once(&["--exchange", &name], 0);
+            let messages = world.broker.drain_ready(&name);
+            assert_eq!(
+                Vec::from_iter(messages.iter().map(|it| it.headers.contains_key(DUPLICATE))),
+                [false, true]
+            );
+        }
+    }
 }

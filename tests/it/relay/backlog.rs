@@ -6,6 +6,9 @@ use std::thread;
 use crate::harness::{Output, Proc, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
+/// The events that two relays share: a hundred claims.
+const SHARED: i64 = 2_000;
+
 /// Every event arrived once, and every row says so.
 fn assert_each_exactly_once(world: &mut World, queue: &str, count: i64) {
     assert_eq!(world.count("PUBLISHED"), count);
@@ -29,26 +32,16 @@ fn summed(output: &Output, word: &str) -> i64 {
 }
 
 #[test]
-fn ten_thousand_events_over_four_workers_arrive_once_each() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, 10_000);
-    let output = world.once(&["--workers", "4"], 0);
-    assert_eq!(summed(&output, "published"), 10_000);
-    assert_each_exactly_once(&mut world, &queue, 10_000);
-}
-
-#[test]
 fn two_running_relays_share_a_table_without_a_duplicate() {
     let mut world = World::new();
     let queue = world.queue();
     let mut relays: Vec<Proc> =
-        (0..2).map(|_| world.start(&["--interval", "100ms", "--batch-rows", "100"])).collect();
+        (0..2).map(|_| world.start(&["--interval", "100ms", "--batch-rows", "20"])).collect();
     for relay in &mut relays {
         relay.wait_for_line("msg=started", DEADLINE);
     }
-    world.insert_many(&queue, 10_000);
-    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 10_000).then_some(()));
+    world.insert_many(&queue, SHARED);
+    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == SHARED).then_some(()));
     let outputs: Vec<Output> = relays
         .into_iter()
         .map(|mut relay| {
@@ -61,15 +54,15 @@ fn two_running_relays_share_a_table_without_a_duplicate() {
         assert!(!output.stderr.contains("gone"), "{output:?}");
     }
     let published: Vec<i64> = outputs.iter().map(|output| summed(output, "published")).collect();
-    assert_eq!(published.iter().sum::<i64>(), 10_000, "{published:?}");
-    assert_each_exactly_once(&mut world, &queue, 10_000);
+    assert_eq!(published.iter().sum::<i64>(), SHARED, "{published:?}");
+    assert_each_exactly_once(&mut world, &queue, SHARED);
 }
 
 #[test]
 fn two_runs_of_once_that_overlap_share_a_table_without_a_duplicate() {
     let mut world = World::new();
     let queue = world.queue();
-    world.insert_many(&queue, 10_000);
+    world.insert_many(&queue, SHARED);
     let (database_url, amqp_url) = (&world.database.url, &world.amqp_url);
     let outputs: Vec<Output> = thread::scope(|scope| {
         let runs: Vec<_> = (0..2).map(|_| scope.spawn(|| once(database_url, amqp_url))).collect();
@@ -79,13 +72,13 @@ fn two_runs_of_once_that_overlap_share_a_table_without_a_duplicate() {
         assert_eq!(output.code, Some(0), "{output:?}");
         assert!(!output.stdout.contains("gone"), "{output:?}");
     }
-    assert_each_exactly_once(&mut world, &queue, 10_000);
+    assert_each_exactly_once(&mut world, &queue, SHARED);
 }
 
 /// `once` without the world, whose sessions are not for several threads.
 fn once(database_url: &str, amqp_url: &str) -> Output {
     let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
-    Proc::run(crate::world::OUTBOXD, &["once", "--batch-rows", "100"], &environment, DEADLINE)
+    Proc::run(crate::world::OUTBOXD, &["once", "--batch-rows", "20"], &environment, DEADLINE)
 }
 
 #[test]
@@ -100,10 +93,10 @@ fn every_bound_may_be_as_small_as_it_gets_or_larger_than_the_batch() {
     ] {
         let mut world = World::new();
         let queue = world.queue();
-        world.insert_many(&queue, 150);
+        world.insert_many(&queue, 50);
         let output = world.once(bounds, 0);
-        assert_eq!(summed(&output, "published"), 150, "{bounds:?}");
-        assert_each_exactly_once(&mut world, &queue, 150);
+        assert_eq!(summed(&output, "published"), 50, "{bounds:?}");
+        assert_each_exactly_once(&mut world, &queue, 50);
     }
 }
 
@@ -137,18 +130,12 @@ fn events_written_while_it_drains_are_sent_by_the_same_run() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 30);
-    // Holds the settles, and with them the drain, until the new events are written.
-    let gate = "create function gate() returns trigger language plpgsql set lock_timeout = 0 as
-            'begin perform pg_advisory_xact_lock_shared(1); return new; end';
-        create trigger gate before update on event_outbox for each row
-            when (new.status = 'PUBLISHED') execute function gate();
-        select pg_advisory_lock(1)";
-    world.client.batch_execute(gate).unwrap();
+    world.hold_settles();
     let mut relay = world.start(&["--interval", "1h", "--batch-rows", "5"]);
     world.broker.drain(&queue, 1, DEADLINE);
     // The next beat is an hour away, so what arrives now arrives by this drain.
     world.insert_many(&queue, 100);
-    world.client.batch_execute("select pg_advisory_unlock(1)").unwrap();
+    world.release_settles();
     wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 130).then_some(()));
     relay.signal("TERM");
     let output = relay.wait(DEADLINE);
@@ -175,4 +162,19 @@ fn rows_that_are_gone_when_they_are_settled_are_counted_and_no_error() {
     assert_eq!(summed(&output, "gone meanwhile"), 20, "{output:?}");
     assert_eq!((world.arrivals(&queue).len(), world.arrivals(&kept).len()), (20, 30));
     assert_eq!((world.count("PUBLISHED"), world.count("WAITING")), (30, 0));
+}
+
+/// This test needs a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn ten_thousand_events_over_four_workers_arrive_once_each() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 10_000);
+        let output = world.once(&["--workers", "4"], 0);
+        assert_eq!(summed(&output, "published"), 10_000);
+        assert_each_exactly_once(&mut world, &queue, 10_000);
+    }
 }

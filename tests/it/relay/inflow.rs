@@ -14,59 +14,6 @@ use crate::world::{DEADLINE, World};
 /// More than a claim remembers as barred, each with followers that are due.
 const KEYS: i64 = 12_000;
 
-#[test]
-fn events_behind_more_blocked_keys_than_a_claim_remembers_are_sent() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let sql = "insert into event_outbox
-            (event_id, event_type, payload, created_at, ordering_key, status, fail_count, available_at)
-        select lpad(n::text, 26, '0'), $1, '{}', now() - interval '1 hour', 'key ' || n % $2::bigint,
-            case when n < $2 then 'FAILED' else 'WAITING' end,
-            case when n < $2 then 1 else 0 end,
-            case when n < $2 then now() + interval '1 hour' end
-        from generate_series(0, $2::bigint * 4 - 1) as n";
-    world.client.execute(sql, &[&queue, &KEYS]).unwrap();
-    let ready: Vec<i64> = (0..10).map(|_| world.insert(&queue, "{}")).collect();
-    let output = world.once(&[], 0);
-    assert_eq!(output.stdout, "claimed 10: published 10\n", "{output:?}");
-    assert!(ready.iter().all(|id| world.row(*id).status == "PUBLISHED"));
-    let idle: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
-    assert_eq!([&idle["not_due"]["backing_off"], &idle["not_due"]["held_back"]], [KEYS, KEYS * 3]);
-}
-
-#[test]
-fn what_has_failed_is_tried_again_although_writers_never_stop() {
-    let mut world = World::new();
-    let (queue, missing) = (world.queue(), unique("missing"));
-    let id = world.insert(&missing, "{}");
-    let args = ["--interval", "1s", "--min-age", "0s", "--backoff-base", "10ms", "--backoff-max", "10ms"];
-    let _relay = world.start(&[&args[..], &["--max-failures", "1000", "--batch-rows", "20"]].concat());
-    let is_done = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let mut client = world.database.connect();
-        let (is_done, queue) = (&is_done, &queue);
-        scope.spawn(move || {
-            let began = Instant::now();
-            let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key)
-                select $1 || lpad(n::text, 12, '0'), $2, '{}', 'key ' || n from generate_series(1, 20) as n";
-            while !is_done.load(Ordering::Relaxed) && began.elapsed() < DEADLINE * 3 {
-                let prefix = &ulid::Ulid::generate().to_string()[12..];
-                client.execute(sql, &[&prefix, queue]).unwrap();
-            }
-        });
-        let started = Instant::now();
-        let tried_again = wait_until("the event was tried three times", DEADLINE, || {
-            (world.row(id).fail_count >= 3).then(|| started.elapsed())
-        });
-        world.broker.declare_queue(&missing, &[]);
-        wait_until("the event is PUBLISHED", DEADLINE, || {
-            (world.row(id).status == "PUBLISHED").then_some(())
-        });
-        is_done.store(true, Ordering::Relaxed);
-        assert!(tried_again < DEADLINE);
-    });
-}
-
 fn confirmed(row: i64) -> Confirmed {
     Confirmed { row, receipt: receipt(), retried: None, since: Instant::now() }
 }
@@ -166,37 +113,95 @@ fn a_row_that_waits_for_someone_keeps_the_others_of_its_kind_waiting_for_a_momen
     assert_eq!(outbox.settle_late(&open).unwrap().written, [waits]);
 }
 
-/// The table's trigger makes the backlog last for minutes. The beat is far away, so only the busy drain can find the new events.
-#[test]
-fn new_events_pass_a_backlog_unless_their_key_is_in_it() {
-    for key in ["null", "'old ' || n % 7", "'old ' || n / 3"] {
+/// These tests need a large table, or a writer that keeps a core busy.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn events_behind_more_blocked_keys_than_a_claim_remembers_are_sent() {
         let mut world = World::new();
         let queue = world.queue();
-        let backlog = format!(
-            "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key)
-             select n, '{queue}', '{{}}', now() - interval '1 hour', case when n % 5 = 0 then 'late' else {key} end
-             from generate_series(1, 20000) as n;
-             create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return new; end';
-             create trigger slow before update on event_outbox for each row execute function slow()"
-        );
-        world.client.batch_execute(&backlog).unwrap();
-        let _relay = world.start(&["--interval", "1h", "--min-age", "10m", "--batch-rows", "10"]);
-        wait_until("the drain has begun", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
-        let [late, plain, first, second] = ["'late'", "null", "'new'", "'new'"].map(|key| {
-            world.insert_with(
-                &queue,
-                "{}",
-                "ordering_key, created_at",
-                &format!("{key}, now() - interval '1 hour'"),
-            )
+        let sql = "insert into event_outbox
+                (event_id, event_type, payload, created_at, ordering_key, status, fail_count, available_at)
+            select lpad(n::text, 26, '0'), $1, '{}', now() - interval '1 hour', 'key ' || n % $2::bigint,
+                case when n < $2 then 'FAILED' else 'WAITING' end,
+                case when n < $2 then 1 else 0 end,
+                case when n < $2 then now() + interval '1 hour' end
+            from generate_series(0, $2::bigint * 4 - 1) as n";
+        world.client.execute(sql, &[&queue, &KEYS]).unwrap();
+        let ready: Vec<i64> = (0..10).map(|_| world.insert(&queue, "{}")).collect();
+        let output = world.once(&[], 0);
+        assert_eq!(output.stdout, "claimed 10: published 10\n", "{output:?}");
+        assert!(ready.iter().all(|id| world.row(*id).status == "PUBLISHED"));
+        let idle: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
+        assert_eq!([&idle["not_due"]["backing_off"], &idle["not_due"]["held_back"]], [KEYS, KEYS * 3]);
+    }
+
+    #[test]
+    fn what_has_failed_is_tried_again_although_writers_never_stop() {
+        let mut world = World::new();
+        let (queue, missing) = (world.queue(), unique("missing"));
+        let id = world.insert(&missing, "{}");
+        let args = ["--interval", "1s", "--min-age", "0s", "--backoff-base", "10ms", "--backoff-max", "10ms"];
+        let _relay = world.start(&[&args[..], &["--max-failures", "1000", "--batch-rows", "20"]].concat());
+        let is_done = AtomicBool::new(false);
+        thread::scope(|scope| {
+            let mut client = world.database.connect();
+            let (is_done, queue) = (&is_done, &queue);
+            scope.spawn(move || {
+                let began = Instant::now();
+                let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key)
+                    select $1 || lpad(n::text, 12, '0'), $2, '{}', 'key ' || n from generate_series(1, 20) as n";
+                while !is_done.load(Ordering::Relaxed) && began.elapsed() < DEADLINE * 3 {
+                    let prefix = &ulid::Ulid::generate().to_string()[12..];
+                    client.execute(sql, &[&prefix, queue]).unwrap();
+                }
+            });
+            let started = Instant::now();
+            let tried_again = wait_until("the event was tried three times", DEADLINE, || {
+                (world.row(id).fail_count >= 3).then(|| started.elapsed())
+            });
+            world.broker.declare_queue(&missing, &[]);
+            wait_until("the event is PUBLISHED", DEADLINE, || {
+                (world.row(id).status == "PUBLISHED").then_some(())
+            });
+            is_done.store(true, Ordering::Relaxed);
+            assert!(tried_again < DEADLINE);
         });
-        let young = format!("select outbox_append('{queue}', '{{}}') from generate_series(1, 50)");
-        world.client.batch_execute(&young).unwrap();
-        wait_until("the new events are PUBLISHED", DEADLINE, || {
-            [plain, first, second].iter().all(|id| world.row(*id).status == "PUBLISHED").then_some(())
-        });
-        assert!(world.count("WAITING") > 15_000, "{key}");
-        let sql = "select count(*) from event_outbox where (id = $1 or id > $2) and status = 'WAITING'";
-        assert_eq!(world.client.query_one(sql, &[&late, &second]).unwrap().get::<_, i64>(0), 51, "{key}");
+    }
+
+    /// The table's trigger makes the backlog last for minutes. The beat is far away, so only the busy drain can find the new events.
+    #[test]
+    fn new_events_pass_a_backlog_unless_their_key_is_in_it() {
+        for key in ["null", "'old ' || n % 7", "'old ' || n / 3"] {
+            let mut world = World::new();
+            let queue = world.queue();
+            let backlog = format!(
+                "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key)
+                 select n, '{queue}', '{{}}', now() - interval '1 hour', case when n % 5 = 0 then 'late' else {key} end
+                 from generate_series(1, 20000) as n;
+                 create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return new; end';
+                 create trigger slow before update on event_outbox for each row execute function slow()"
+            );
+            world.client.batch_execute(&backlog).unwrap();
+            let _relay = world.start(&["--interval", "1h", "--min-age", "10m", "--batch-rows", "10"]);
+            wait_until("the drain has begun", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+            let [late, plain, first, second] = ["'late'", "null", "'new'", "'new'"].map(|key| {
+                world.insert_with(
+                    &queue,
+                    "{}",
+                    "ordering_key, created_at",
+                    &format!("{key}, now() - interval '1 hour'"),
+                )
+            });
+            let young = format!("select outbox_append('{queue}', '{{}}') from generate_series(1, 50)");
+            world.client.batch_execute(&young).unwrap();
+            wait_until("the new events are PUBLISHED", DEADLINE, || {
+                [plain, first, second].iter().all(|id| world.row(*id).status == "PUBLISHED").then_some(())
+            });
+            assert!(world.count("WAITING") > 15_000, "{key}");
+            let sql = "select count(*) from event_outbox where (id = $1 or id > $2) and status = 'WAITING'";
+            assert_eq!(world.client.query_one(sql, &[&late, &second]).unwrap().get::<_, i64>(0), 51, "{key}");
+        }
     }
 }

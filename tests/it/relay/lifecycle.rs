@@ -3,14 +3,28 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Broker, Message, Postgres, PostgresOptions, Proc, Servers, breakable, wait_until};
+use crate::harness::{
+    Broker, Direction, Message, Postgres, PostgresOptions, Proc, Proxy, Servers, breakable, wait_until,
+};
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
-/// Options with which a drain of some thousand events lasts long enough to be met in the middle.
+/// Options with which each event takes a round trip to the broker.
 const SLOW: [&str; 6] = ["--workers", "1", "--window", "1", "--batch-rows", "100"];
+
+/// The events of a drain that is to be met in the middle.
+const EVENTS: i64 = 1_000;
 
 /// The grace that tests give, in the flag and as a time. Ending may take a little longer than it on a busy machine.
 const GRACE: (&str, Duration) = ("10s", Duration::from_secs(20));
+
+/// A world with a backlog that takes a `SLOW` relay at least ten seconds, and its queue. `heal` ends the delay.
+fn backlog() -> (World, String, Proxy) {
+    let mut world = World::new();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
+    proxy.delay(Direction::ToClient, Duration::from_millis(10));
+    world.insert_many(&queue, EVENTS);
+    (world, queue, proxy)
+}
 
 #[test]
 fn the_first_tick_is_at_the_start() {
@@ -25,10 +39,10 @@ fn the_first_tick_is_at_the_start() {
 #[test]
 fn new_events_are_picked_up_at_the_beats_and_not_between() {
     const EVENTS: u32 = 6;
-    const INTERVAL: Duration = Duration::from_millis(700);
+    const INTERVAL: Duration = Duration::from_millis(400);
     let mut world = World::new();
     let queue = world.queue();
-    let relay = world.start(&["--interval", "700ms", "--min-age", "0s"]);
+    let relay = world.start(&["--interval", "400ms", "--min-age", "0s"]);
     let mut first = None;
     for sent in 1..=EVENTS {
         world.insert(&queue, "{}");
@@ -71,12 +85,9 @@ fn sigint_in_the_middle_of_a_drain_hands_the_rest_back() {
 }
 
 fn is_ended_in_the_middle_by(signal: &str) {
-    const EVENTS: i64 = 5_000;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, EVENTS);
+    let (mut world, queue, proxy) = backlog();
     let mut relay = world.start(&[&SLOW[..], &["--grace", GRACE.0]].concat());
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") >= 300).then_some(()));
+    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
     relay.signal(signal);
     let ended = relay.wait(GRACE.1);
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
@@ -89,6 +100,7 @@ fn is_ended_in_the_middle_by(signal: &str) {
     assert_eq!(event_ids(&mut world, "fail_count > 0 or last_error is not null"), BTreeSet::new());
 
     let rest = event_ids(&mut world, "status = 'WAITING'");
+    proxy.heal();
     world.once(&["--batch-rows", "2000"], 0);
     assert_eq!(each_once(&world.broker.drain_ready(&queue)), rest);
     assert_eq!(world.count("PUBLISHED"), EVENTS);
@@ -96,13 +108,10 @@ fn is_ended_in_the_middle_by(signal: &str) {
 
 #[test]
 fn once_is_ended_by_sigterm_like_run() {
-    const EVENTS: i64 = 5_000;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, EVENTS);
+    let (mut world, queue, _proxy) = backlog();
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
     let mut once = Proc::spawn(OUTBOXD, &[&["once", "--grace", GRACE.0], &SLOW[..]].concat(), &environment);
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") >= 300).then_some(()));
+    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
     once.signal("TERM");
     let ended = once.wait(GRACE.1);
     // Events remain due, and a script may want to know.
@@ -134,20 +143,20 @@ fn sigterm_ends_a_relay_within_its_grace_while_the_table_is_locked() {
 #[test]
 fn a_second_signal_ends_it_at_once() {
     for (signal, code) in [("TERM", 143), ("INT", 130)] {
-        let rabbit = breakable();
-        let mut world = World::with_broker(&rabbit.url());
-        let queue = world.queue();
-        world.insert_many(&queue, 10_000);
-        let patient = ["--grace", "5m", "--publish-timeout", "5m"];
-        let mut relay = world.start(&[&SLOW[..], &patient].concat());
-        wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") >= 100).then_some(()));
-        rabbit.freeze();
+        let mut world = World::new();
+        let (queue, proxy) = (world.queue(), world.proxy_broker());
+        world.insert(&queue, "{}");
+        let mut relay = world.start(&["--interval", "100ms", "--grace", "5m", "--publish-timeout", "5m"]);
+        relay.wait_for_line("claimed=1 published=1", DEADLINE);
+        // The confirm of the next event never comes, so the first signal cannot end the relay.
+        proxy.stall(Direction::ToClient);
+        world.insert(&queue, "{}");
+        world.broker.drain(&queue, 2, DEADLINE);
         relay.signal(signal);
         relay.wait_for_line("finishing or handing back", DEADLINE);
         assert!(relay.is_running(), "{relay}");
         relay.signal(signal);
         let ended = relay.wait(DEADLINE);
-        rabbit.thaw();
         assert_eq!((ended.code, ended.signal), (Some(code), None), "{ended:?}");
     }
 }
@@ -155,14 +164,11 @@ fn a_second_signal_ends_it_at_once() {
 /// The process dies without a word; the server frees the rows of its claims, and nothing is lost.
 #[test]
 fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
-    const EVENTS: i64 = 5_000;
     // Two claims can be open, of 100 rows each.
     const CLAIMED_MAX: usize = 200;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, EVENTS);
+    let (mut world, queue, proxy) = backlog();
     let relay = world.start(&SLOW);
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") >= 500).then_some(()));
+    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
     relay.kill();
     let left = "select count(*) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";
@@ -171,6 +177,7 @@ fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
     });
     let published = world.count("PUBLISHED");
     assert!(published < EVENTS, "all were sent before the signal");
+    proxy.heal();
     let output = world.once(&[], 0);
     assert_eq!(output.stdout, format!("claimed {0}: published {0}\n", EVENTS - published));
     let arrived = world.broker.drain_ready(&queue);
@@ -178,51 +185,6 @@ fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
     assert_eq!(ids, event_ids(&mut world, "status = 'PUBLISHED' and fail_count = 0"));
     assert_eq!(ids.len(), EVENTS as usize);
     assert!(arrived.len() <= ids.len() + CLAIMED_MAX, "{} messages for {EVENTS} events", arrived.len());
-}
-
-#[test]
-fn a_relay_that_starts_before_its_broker_waits_for_it() {
-    let rabbit = breakable();
-    let mut world = World::with_broker(&rabbit.url());
-    let queue = world.queue();
-    world.insert_many(&queue, 10);
-    rabbit.stop_app();
-    let mut relay = world.start(&["--interval", "200ms", "-v"]);
-    // Three more tries, which are told to those who debug.
-    wait_until("it has tried again", DEADLINE, || {
-        (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
-    });
-    assert_eq!(count(&relay, "level=error "), 1, "{relay}");
-    assert_eq!(
-        count(&relay, "connecting to broker"),
-        count(&relay, "level=debug msg=\"outage continues\"") + 1,
-        "{relay}"
-    );
-    assert_eq!(event_ids(&mut world, "last_retried_at is not null or status <> 'WAITING'"), BTreeSet::new());
-    rabbit.start_app();
-    relay.wait_for_line("the broker is usable again after", DEADLINE);
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
-    world.broker = Broker::open(&rabbit.url());
-    assert_eq!(world.broker.drain_ready(&queue).len(), 10);
-}
-
-#[test]
-fn a_relay_that_starts_before_its_database_waits_for_it() {
-    let mut server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    let queue = world.queue();
-    world.insert_many(&queue, 10);
-    server.stop();
-    let mut relay = world.start(&["--interval", "200ms", "-v"]);
-    wait_until("it has tried again", DEADLINE, || {
-        (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
-    });
-    assert_eq!(count(&relay, "level=error "), 1, "{relay}");
-    server.restart();
-    relay.wait_for_line("the database is usable again after", DEADLINE);
-    world.client = world.database.connect();
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
-    assert_eq!(each_once(&world.broker.drain_ready(&queue)).len(), 10);
 }
 
 #[test]
@@ -258,4 +220,55 @@ fn each_once(messages: &[Message]) -> BTreeSet<String> {
     let ids: BTreeSet<String> = messages.iter().map(|message| message.id().to_owned()).collect();
     assert_eq!(ids.len(), messages.len(), "some came twice");
     ids
+}
+
+/// These tests stop a server of their own.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_relay_that_starts_before_its_broker_waits_for_it() {
+        let rabbit = breakable();
+        let mut world = World::with_broker(&rabbit.url());
+        let queue = world.queue();
+        world.insert_many(&queue, 10);
+        rabbit.stop_app();
+        let mut relay = world.start(&["--interval", "200ms", "-v"]);
+        // Three more tries, which are told to those who debug.
+        wait_until("it has tried again", DEADLINE, || {
+            (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
+        });
+        assert_eq!(count(&relay, "level=error "), 1, "{relay}");
+        let log = relay.output().1;
+        let lines = |text: &str| log.lines().filter(|line| line.contains(text)).count();
+        assert_eq!(lines("connecting to broker"), lines("level=debug msg=\"outage continues\"") + 1, "{log}");
+        assert_eq!(
+            event_ids(&mut world, "last_retried_at is not null or status <> 'WAITING'"),
+            BTreeSet::new()
+        );
+        rabbit.start_app();
+        relay.wait_for_line("the broker is usable again after", DEADLINE);
+        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
+        world.broker = Broker::open(&rabbit.url());
+        assert_eq!(world.broker.drain_ready(&queue).len(), 10);
+    }
+
+    #[test]
+    fn a_relay_that_starts_before_its_database_waits_for_it() {
+        let mut server = Postgres::start(&PostgresOptions::default());
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let queue = world.queue();
+        world.insert_many(&queue, 10);
+        server.stop();
+        let mut relay = world.start(&["--interval", "200ms", "-v"]);
+        wait_until("it has tried again", DEADLINE, || {
+            (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
+        });
+        assert_eq!(count(&relay, "level=error "), 1, "{relay}");
+        server.restart();
+        relay.wait_for_line("the database is usable again after", DEADLINE);
+        world.client = world.database.connect();
+        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
+        assert_eq!(each_once(&world.broker.drain_ready(&queue)).len(), 10);
+    }
 }

@@ -154,33 +154,38 @@ impl Drop for Demo {
     }
 }
 
-/// The first command of the README. It asserts what it shows, so its exit code says whether all of it was true.
-#[test]
-fn the_demo_runs_to_its_end() {
-    let output = Proc::run(example("demo"), &[], &[], DEADLINE * 2);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    assert!(output.stdout.contains("Both servers and their data are gone."), "{output:?}");
-}
+/// The demo starts servers of its own.
+mod slow {
+    use super::*;
 
-#[test]
-fn the_demos_servers_have_what_the_examples_need_and_end_when_told() {
-    let mut demo = Demo::start();
-    let config = Config::new(&demo.database_url, &demo.amqp_url).unwrap();
-    let mut client = Client::connect(&demo.database_url, NoTls).unwrap();
-    let sql = "select (select count(*) from event_outbox) + (select count(*) from event_inbox)";
-    assert_eq!(client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
-    let broker = Broker::open(&demo.amqp_url);
-    for queue in ["order.created", "order.paid", "note.written"] {
-        assert_eq!(broker.queue_len(queue), 0);
+    /// The first command of the README. It asserts what it shows, so its exit code says whether all of it was true.
+    #[test]
+    fn the_demo_runs_to_its_end() {
+        let output = Proc::run(example("demo"), &[], &[], DEADLINE * 2);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert!(output.stdout.contains("Both servers and their data are gone."), "{output:?}");
     }
-    // It is the newest schema: there is nothing left to do for another `init`.
-    assert!(outbox::init(&config.database).is_ok());
-    assert_eq!(demo.folders(), 2);
-    let id = demo.process.id().to_string();
-    assert!(Command::new("kill").args(["-s", "TERM", &id]).status().unwrap().success());
-    demo.ends();
 
-    demo = Demo::start();
-    drop(demo.process.stdin.take());
-    demo.ends();
+    #[test]
+    fn the_demos_servers_have_what_the_examples_need_and_end_when_told() {
+        let mut demo = Demo::start();
+        let config = Config::new(&demo.database_url, &demo.amqp_url).unwrap();
+        let mut client = Client::connect(&demo.database_url, NoTls).unwrap();
+        let sql = "select (select count(*) from event_outbox) + (select count(*) from event_inbox)";
+        assert_eq!(client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
+        let broker = Broker::open(&demo.amqp_url);
+        for queue in ["order.created", "order.paid", "note.written"] {
+            assert_eq!(broker.queue_len(queue), 0);
+        }
+        // It is the newest schema: there is nothing left to do for another `init`.
+        assert!(outbox::init(&config.database).is_ok());
+        assert_eq!(demo.folders(), 2);
+        let id = demo.process.id().to_string();
+        assert!(Command::new("kill").args(["-s", "TERM", &id]).status().unwrap().success());
+        demo.ends();
+
+        demo = Demo::start();
+        drop(demo.process.stdin.take());
+        demo.ends();
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use socket2::{Domain, Socket, Type};
 
@@ -44,7 +44,7 @@ impl Names {
 }
 
 /// Publishes one event over the name `twofold`, whose first address is dead, and which has the broker at its second one.
-fn check_second_address(first: &str, second: &str, port: u16) {
+fn check_second_address(first: &str, second: &str, port: u16, open_timeout: &str) {
     let names = Names::new(&format!("{first} twofold\n{second} twofold\n"), "");
     let order = names.run(&["getent", "ahosts", "twofold"], &[]);
     assert!(order.stdout.starts_with(first) && order.stdout.contains(second), "{order:?}");
@@ -56,7 +56,7 @@ fn check_second_address(first: &str, second: &str, port: u16) {
         url.set_port(Some(port)).unwrap();
     });
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
-    let output = names.run(&[OUTBOXD, "once", "--open-timeout", "4s"], &environment);
+    let output = names.run(&[OUTBOXD, "once", "--open-timeout", open_timeout], &environment);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_published(&world.row(id));
     assert_eq!(world.arrivals(&queue).len(), 1);
@@ -68,47 +68,7 @@ fn a_host_whose_first_address_refuses_is_reached_at_its_second() {
     let port = free_port();
     let target = address_of(&World::new().amqp_url);
     hand_on(SocketAddr::from(([127, 0, 0, 1], port)), target);
-    check_second_address("::1", "127.0.0.1", port);
-}
-
-/// A socket of 127.0.0.2 that swallows everything, as long as the rest is held.
-fn swallowing() -> (SocketAddr, impl Sized) {
-    // A backlog of one, full: further attempts are neither accepted nor refused.
-    let full = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    full.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
-    full.listen(0).unwrap();
-    let address = full.local_addr().unwrap().as_socket().unwrap();
-    let wait = std::time::Duration::from_millis(300);
-    let mut waiting = Vec::new();
-    while let Ok(stream) = std::net::TcpStream::connect_timeout(&address, wait) {
-        waiting.push(stream);
-    }
-    (address, (full, waiting))
-}
-
-/// The database's client has a time limit for each address, and it must leave room for the next one.
-#[test]
-fn a_database_whose_first_address_swallows_everything_is_reached_at_its_second() {
-    let (address, _held) = swallowing();
-    let world = World::new();
-    let target = address_of(&world.database.url);
-    hand_on(SocketAddr::from(([127, 0, 0, 3], address.port())), target);
-    let names = Names::new("127.0.0.2 twofold\n127.0.0.3 twofold\n", "");
-    let url = changed(&world.database.url, |url| {
-        url.set_host(Some("twofold")).unwrap();
-        url.set_port(Some(address.port())).unwrap();
-    });
-    let environment = [("DATABASE_URL", url.as_str())];
-    let output = names.run(&[OUTBOXD, "enqueue", "x", "--open-timeout", "4s"], &environment);
-    assert_eq!(output.code, Some(0), "{output:?}");
-}
-
-#[test]
-fn a_host_whose_first_address_swallows_everything_is_reached_at_its_second() {
-    let (address, _held) = swallowing();
-    let target = address_of(&World::new().amqp_url);
-    hand_on(SocketAddr::from(([127, 0, 0, 3], address.port())), target);
-    check_second_address("127.0.0.2", "127.0.0.3", address.port());
+    check_second_address("::1", "127.0.0.1", port, "20s");
 }
 
 #[test]
@@ -141,29 +101,6 @@ fn a_name_that_does_not_resolve_ends_in_time_and_is_named() {
     assert!(last.starts_with(expected), "{last}");
     assert!(!output.stderr.contains(PASSWORD), "{output:?}");
     assert_eq!(world.row(id), before);
-}
-
-#[test]
-fn a_name_server_that_never_answers_is_not_waited_for() {
-    // The port of name servers takes an administrator; for anyone else the step before is what can be tested.
-    let silent = match UdpSocket::bind("127.0.0.77:53") {
-        Ok(socket) => Some(socket),
-        Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
-        Err(error) => panic!("{error}"),
-    };
-    let world = World::new();
-    // The resolver itself would take four minutes.
-    let names = Names::new("127.0.0.1 localhost\n", "nameserver 127.0.0.77\noptions timeout:30 attempts:4\n");
-    let url = format!("amqp://app:{PASSWORD}@broker.example/%2F");
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
-    let output = names.run(&[OUTBOXD, "once", "--open-timeout", "1s"], &environment);
-    assert_eq!(output.code, Some(69), "{output:?}");
-    let last = output.stderr.lines().last().unwrap();
-    assert!(last.starts_with("outboxd: connecting to broker broker.example:5672/ "), "{last}");
-    if silent.is_some() {
-        assert!(last.contains("waited longer than open_timeout 1s for its address to answer"), "{last}");
-    }
-    assert!(!output.stderr.contains(PASSWORD), "{output:?}");
 }
 
 #[test]
@@ -232,5 +169,79 @@ fn the_heartbeat_is_the_urls_or_ten_seconds() {
             // While it logs in, the connection is there with other values.
             (rabbit.eval(&ask) == expected).then_some(())
         });
+    }
+}
+
+/// These tests wait for `open_timeout`, or for an address's share of it.
+mod slow {
+    use super::*;
+
+    /// A socket of 127.0.0.2 that swallows everything, as long as the rest is held.
+    fn swallowing() -> (SocketAddr, impl Sized) {
+        // A backlog of one, full: further attempts are neither accepted nor refused.
+        let full = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        full.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
+        full.listen(0).unwrap();
+        let address = full.local_addr().unwrap().as_socket().unwrap();
+        let wait = std::time::Duration::from_millis(300);
+        let mut waiting = Vec::new();
+        while let Ok(stream) = std::net::TcpStream::connect_timeout(&address, wait) {
+            waiting.push(stream);
+        }
+        (address, (full, waiting))
+    }
+
+    /// The database's client has a time limit for each address, and it must leave room for the next one.
+    #[test]
+    fn a_database_whose_first_address_swallows_everything_is_reached_at_its_second() {
+        let (address, _held) = swallowing();
+        let world = World::new();
+        let target = address_of(&world.database.url);
+        hand_on(SocketAddr::from(([127, 0, 0, 3], address.port())), target);
+        let names = Names::new("127.0.0.2 twofold\n127.0.0.3 twofold\n", "");
+        let url = changed(&world.database.url, |url| {
+            url.set_host(Some("twofold")).unwrap();
+            url.set_port(Some(address.port())).unwrap();
+        });
+        let environment = [("DATABASE_URL", url.as_str())];
+        let output = names.run(&[OUTBOXD, "enqueue", "x", "--open-timeout", "8s"], &environment);
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
+
+    #[test]
+    fn a_host_whose_first_address_swallows_everything_is_reached_at_its_second() {
+        let (address, _held) = swallowing();
+        let target = address_of(&World::new().amqp_url);
+        hand_on(SocketAddr::from(([127, 0, 0, 3], address.port())), target);
+        check_second_address("127.0.0.2", "127.0.0.3", address.port(), "8s");
+    }
+
+    #[test]
+    fn a_name_server_that_never_answers_is_not_waited_for() {
+        // The port of name servers takes an administrator; for anyone else the step before is what can be tested.
+        // The address is this process's own, because other test processes may run on this machine.
+        let [.., high, low] = std::process::id().to_be_bytes();
+        let server = Ipv4Addr::new(127, 77, high, low);
+        let silent = match UdpSocket::bind((server, 53)) {
+            Ok(socket) => Some(socket),
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
+            Err(error) => panic!("{error}"),
+        };
+        let world = World::new();
+        // The resolver itself would take four minutes.
+        let names = Names::new(
+            "127.0.0.1 localhost\n",
+            &format!("nameserver {server}\noptions timeout:30 attempts:4\n"),
+        );
+        let url = format!("amqp://app:{PASSWORD}@broker.example/%2F");
+        let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
+        let output = names.run(&[OUTBOXD, "once", "--open-timeout", "3s"], &environment);
+        assert_eq!(output.code, Some(69), "{output:?}");
+        let last = output.stderr.lines().last().unwrap();
+        assert!(last.starts_with("outboxd: connecting to broker broker.example:5672/ "), "{last}");
+        if silent.is_some() {
+            assert!(last.contains("waited longer than open_timeout 3s for its address to answer"), "{last}");
+        }
+        assert!(!output.stderr.contains(PASSWORD), "{output:?}");
     }
 }

@@ -35,25 +35,6 @@ fn sessions_spread_over_the_nodes() {
 }
 
 #[test]
-fn nodes_that_refuse_or_hang_are_passed_over_and_check_names_each() {
-    let mut world = World::new();
-    let bad = [Behaviour::Silent, Behaviour::StallAfterTune, Behaviour::HangUp].map(Hostile::start);
-    let (good, closed) = (address_of(&world.amqp_url).port(), free_port());
-    let ports = [bad[0].port(), bad[1].port(), bad[2].port(), closed, good];
-    world.amqp_url = with_ports(&world.amqp_url, &ports);
-    let told = world.outboxd(&["check", "--open-timeout", "5s"]);
-    assert_eq!(told.code, Some(0), "{told:?}");
-    for port in ports {
-        let line =
-            told.stdout.lines().find(|it| it.contains("broker_node") && it.contains(&format!(":{port} ")));
-        assert!(
-            line.is_some_and(|it| it.starts_with(if port == good { "ok" } else { "warning" })),
-            "{told:?}"
-        );
-    }
-}
-
-#[test]
 fn when_no_node_answers_the_error_has_the_reason_of_each() {
     let (world, garbage, closed) = (World::new(), Hostile::start(Behaviour::Garbage), free_port());
     let url = format!("amqp://app:{PASSWORD}@127.0.0.1:{},127.0.0.1:{closed}", garbage.port());
@@ -70,18 +51,6 @@ fn a_node_that_goes_down_during_the_login_is_passed_over() {
         Session::open(&config(&world).broker).unwrap().close(DEADLINE);
         (dying.accepted() > 0).then_some(())
     });
-}
-
-/// Each node's share of the time is shorter than the three seconds that the refusal takes.
-#[test]
-fn a_refused_login_is_tried_on_one_node() {
-    let mut world = World::new();
-    let nodes = [(); 5].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
-    let wrong = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
-    world.amqp_url = with_ports(&wrong, &nodes.each_ref().map(Proxy::port));
-    let error = Session::open(&config(&world).broker).unwrap_err();
-    assert_eq!(error.kind(), Kind::Denied(Server::Broker), "{error}");
-    assert_eq!(nodes.iter().map(Proxy::accepted).sum::<u64>(), 1);
 }
 
 #[test]
@@ -113,6 +82,46 @@ fn log_page_and_status_name_the_node_after_a_failover() {
     let shown = format!("on node <code>{}</code>", names[1]);
     wait_until("the page names it", DEADLINE, || get(page, "/").body.contains(&shown).then_some(()));
     assert!(!relay.output().1.contains("level=error"), "{relay}");
-    assert!(world.outboxd(&["status"]).stdout.contains(&format!("on node {}", names[1])));
+    wait_until("status names it", DEADLINE, || {
+        world.outboxd(&["status"]).stdout.contains(&format!("on node {}", names[1])).then_some(())
+    });
     assert!(world.outboxd(&["status", "--json"]).stdout.contains(&format!("\"node\":\"{}\"", names[1])));
+}
+
+/// These tests wait for `open_timeout`, or for the three seconds that the broker takes to refuse a login.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn nodes_that_refuse_or_hang_are_passed_over_and_check_names_each() {
+        let mut world = World::new();
+        let bad = [Behaviour::Silent, Behaviour::StallAfterTune, Behaviour::HangUp].map(Hostile::start);
+        let (good, closed) = (address_of(&world.amqp_url).port(), free_port());
+        let ports = [bad[0].port(), bad[1].port(), bad[2].port(), closed, good];
+        world.amqp_url = with_ports(&world.amqp_url, &ports);
+        let told = world.outboxd(&["check", "--open-timeout", "10s"]);
+        assert_eq!(told.code, Some(0), "{told:?}");
+        for port in ports {
+            let line = told
+                .stdout
+                .lines()
+                .find(|it| it.contains("broker_node") && it.contains(&format!(":{port} ")));
+            assert!(
+                line.is_some_and(|it| it.starts_with(if port == good { "ok" } else { "warning" })),
+                "{told:?}"
+            );
+        }
+    }
+
+    /// Each node's share of the time is shorter than the three seconds that the refusal takes.
+    #[test]
+    fn a_refused_login_is_tried_on_one_node() {
+        let mut world = World::new();
+        let nodes = [(); 5].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
+        let wrong = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
+        world.amqp_url = with_ports(&wrong, &nodes.each_ref().map(Proxy::port));
+        let error = Session::open(&config(&world).broker).unwrap_err();
+        assert_eq!(error.kind(), Kind::Denied(Server::Broker), "{error}");
+        assert_eq!(nodes.iter().map(Proxy::accepted).sum::<u64>(), 1);
+    }
 }

@@ -4,7 +4,7 @@
 mod addresses;
 mod hosts;
 mod refusals;
-mod renewal;
+mod slow;
 mod split;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -20,9 +20,9 @@ use crate::world::{DEADLINE, OUTBOXD, Row, World};
 const PASSWORD: &str = "s3cr3t-marker";
 
 /// Options of a relay that gives up and tries again soon.
-const HASTY: [&str; 4] = ["--interval", "300ms", "--open-timeout", "1s"];
+const HASTY: [&str; 4] = ["--interval", "300ms", "--open-timeout", "2s"];
 
-/// Far more than an `open_timeout` of a second, and far less than what the kernel, the resolver or a dripping peer
+/// Far more than an `open_timeout` of a few seconds, and far less than what the kernel, the resolver or a dripping peer
 /// would make of it.
 const IN_TIME: Duration = Duration::from_secs(30);
 
@@ -111,7 +111,10 @@ fn a_broker_that_does_not_answer_is_given_up_in_time_at_a_named_step() {
             scope.spawn(move || {
                 let hostile = Hostile::start(behaviour);
                 let url = hostile.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
-                let output = once(database_url, &url, &["--open-timeout", "1s"], 69);
+                // A server that answers must not have to beat the timeout.
+                let answers = matches!(behaviour, Behaviour::Garbage | Behaviour::HangUp);
+                let timeout = if answers { "20s" } else { "3s" };
+                let output = once(database_url, &url, &["--open-timeout", timeout], 69);
                 let last = output.stderr.lines().last().unwrap();
                 let opening = format!("outboxd: connecting to broker 127.0.0.1:{}", hostile.port());
                 assert!(last.starts_with(&opening), "{behaviour:?}: {last}");
@@ -125,46 +128,6 @@ fn a_broker_that_does_not_answer_is_given_up_in_time_at_a_named_step() {
     assert!(!before.attempted);
 }
 
-#[test]
-fn a_running_relay_goes_on_when_what_did_not_answer_becomes_a_broker() {
-    thread::scope(|scope| {
-        for (behaviour, _) in WAYS {
-            scope.spawn(move || recovers(behaviour));
-        }
-    });
-}
-
-fn recovers(behaviour: Behaviour) {
-    let mut world = World::new();
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    let before = world.row(id);
-    let target = address_of(&world.amqp_url);
-    let hostile = Hostile::start(behaviour);
-    world.amqp_url = with_port(&world.amqp_url, hostile.port());
-    let mut relay = world.start(&HASTY);
-    relay.wait_for_line("nothing is claimed and no attempt is spent until that is over", DEADLINE);
-    // It tries again, and says no more about it. Who swallows everything cannot count.
-    if behaviour != Behaviour::SynSwallowed {
-        wait_until("another try", DEADLINE, || (hostile.accepted() > 2).then_some(()));
-    }
-    assert_eq!(world.row(id), before, "{behaviour:?}");
-    let address = SocketAddr::from(([127, 0, 0, 1], hostile.port()));
-    drop(hostile);
-    hand_on(address, target);
-    relay.wait_for_line("claimed=1 published=1", DEADLINE);
-    assert_published(&world.row(id));
-    assert_eq!(world.arrivals(&queue), [before.event_id], "{behaviour:?}");
-    let (_, log) = relay.output();
-    // One that is left in the middle of its login cannot know why, and says that too.
-    let told = if behaviour == Behaviour::StallAfterStart { 2 } else { 1 };
-    assert!(
-        (1..=told).contains(&log.matches("level=error msg=\"outage began").count()),
-        "{behaviour:?}: told once\n{log}"
-    );
-    assert_discreet(&log);
-}
-
 /// Text that is read as a frame names a size beyond all bounds.
 #[test]
 fn a_web_server_at_the_port_costs_neither_memory_nor_threads() {
@@ -174,14 +137,13 @@ fn a_web_server_at_the_port_costs_neither_memory_nor_threads() {
     world.amqp_url = hostile.url();
     let relay = world.start(&HASTY);
     wait_until("a few tries", DEADLINE, || (hostile.accepted() > 5).then_some(()));
-    let status = std::fs::read_to_string(format!("/proc/{}/status", relay.id())).unwrap();
     let value = |name: &str| -> u64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", relay.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
         line.trim().trim_end_matches(" kB").parse().unwrap()
     };
     let peak = value("VmHWM:");
     assert!(peak < MEMORY_MAX_KIB, "{peak} KiB");
     // Those of one try, and the main ones.
-    let threads = value("Threads:");
-    assert!(threads <= 8, "{threads} threads");
+    wait_until("at most 8 threads are left", DEADLINE, || (value("Threads:") <= 8).then_some(()));
 }

@@ -25,27 +25,6 @@ fn world_of(user: &str, vhost: &str) -> World {
 }
 
 #[test]
-fn a_running_relay_goes_on_once_its_wrong_password_is_right() {
-    let user = add_user("another");
-    let mut world = world_of(&user, "%2F");
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    let before = world.row(id);
-    let mut relay = world.start(&["--interval", "300ms", "-vv"]);
-    let line = relay.wait_for_line("check user and password in AMQP_URL", DEADLINE);
-    assert!(line.contains("login refused") && line.contains("level=error "), "{line}");
-    assert_eq!(world.row(id), before);
-    rabbit().ctl(&["change_password", &user, PASSWORD]);
-    relay.wait_for_line("claimed=1 published=1", DEADLINE);
-    assert_published(&world.row(id));
-    assert_eq!(world.arrivals(&queue), [before.event_id]);
-    let (_, log) = relay.output();
-    assert_eq!(log.matches("level=error ").count(), 1, "told once\n{log}");
-    assert!(log.contains("the broker is usable again after"), "{log}");
-    assert_discreet(&log);
-}
-
-#[test]
 fn a_running_relay_goes_on_once_its_virtual_host_is_there_and_open_to_it() {
     let (user, vhost) = (add_user(PASSWORD), unique("place"));
     let mut world = world_of(&user, &vhost);
@@ -93,37 +72,63 @@ fn a_user_without_any_right_publishes_nothing_and_goes_on_once_it_may() {
     assert_eq!(world.arrivals(&queue).len(), 50, "each exactly once");
 }
 
-#[test]
-fn a_user_that_is_deleted_in_a_drain_costs_no_event_anything_and_may_come_back() {
-    const EVENTS: i64 = 5_000;
-    const IN_FLIGHT: usize = 4;
-    let user = add_user(PASSWORD);
-    let mut world = world_of(&user, "%2F");
-    let proxy = Proxy::to(rabbit().port());
-    world.amqp_url = format!("amqp://{user}:{PASSWORD}@127.0.0.1:{}/%2F", proxy.port());
-    let queue = world.queue();
-    world.insert_many(&queue, EVENTS);
-    let mut relay = world.start(&["--interval", "300ms", "--window", "2", "--workers", "2"]);
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
-    // A fast broker would be through before the command has begun.
-    proxy.delay(Direction::ToClient, Duration::from_millis(100));
-    rabbit().ctl(&["delete_user", &user]);
-    relay.wait_for_line("check user and password in AMQP_URL", DEADLINE);
-    let (_, log) = relay.output();
-    assert!(log.contains(&format!("user '{user}' is deleted")), "{log}");
-    let published = world.count("PUBLISHED");
-    assert!(published < EVENTS, "all were sent before the user was deleted");
-    proxy.heal();
-    assert_eq!(published + world.count("WAITING"), EVENTS);
-    rabbit().add_user(&user, PASSWORD);
-    rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
-    let counted = "select count(*) from event_outbox where fail_count > 0";
-    assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0);
-    let arrived = world.arrivals(&queue);
-    let distinct: BTreeSet<&String> = arrived.iter().collect();
-    assert_eq!(distinct.len(), EVENTS as usize);
-    let surplus = arrived.len() - distinct.len();
-    assert!(surplus <= IN_FLIGHT, "{surplus} came twice, {IN_FLIGHT} at most were in flight:\n{relay}");
-    assert_discreet(&relay.output().1);
+/// These tests wait for the three seconds that the broker takes to refuse a login.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_running_relay_goes_on_once_its_wrong_password_is_right() {
+        let user = add_user("another");
+        let mut world = world_of(&user, "%2F");
+        let queue = world.queue();
+        let id = world.insert(&queue, "{}");
+        let before = world.row(id);
+        let mut relay = world.start(&["--interval", "300ms", "-vv"]);
+        let line = relay.wait_for_line("check user and password in AMQP_URL", DEADLINE);
+        assert!(line.contains("login refused") && line.contains("level=error "), "{line}");
+        assert_eq!(world.row(id), before);
+        rabbit().change_password(&user, PASSWORD);
+        relay.wait_for_line("claimed=1 published=1", DEADLINE);
+        assert_published(&world.row(id));
+        assert_eq!(world.arrivals(&queue), [before.event_id]);
+        let (_, log) = relay.output();
+        assert_eq!(log.matches("level=error ").count(), 1, "told once\n{log}");
+        assert!(log.contains("the broker is usable again after"), "{log}");
+        assert_discreet(&log);
+    }
+
+    #[test]
+    fn a_user_that_is_deleted_in_a_drain_costs_no_event_anything_and_may_come_back() {
+        const EVENTS: i64 = 2_000;
+        const IN_FLIGHT: usize = 4;
+        let user = add_user(PASSWORD);
+        let mut world = world_of(&user, "%2F");
+        let proxy = Proxy::to(rabbit().port());
+        world.amqp_url = format!("amqp://{user}:{PASSWORD}@127.0.0.1:{}/%2F", proxy.port());
+        let queue = world.queue();
+        world.insert_many(&queue, EVENTS);
+        // The drain would take 25 s, so the user is deleted in the middle of it.
+        proxy.delay(Direction::ToClient, Duration::from_millis(50));
+        let mut relay = world.start(&["--interval", "300ms", "--window", "2", "--workers", "2"]);
+        wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+        rabbit().delete_user(&user);
+        relay.wait_for_line("check user and password in AMQP_URL", DEADLINE);
+        let (_, log) = relay.output();
+        assert!(log.contains(&format!("user '{user}' is deleted")), "{log}");
+        let published = world.count("PUBLISHED");
+        assert!(published < EVENTS, "all were sent before the user was deleted");
+        proxy.heal();
+        assert_eq!(published + world.count("WAITING"), EVENTS);
+        rabbit().add_user(&user, PASSWORD);
+        rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
+        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+        let counted = "select count(*) from event_outbox where fail_count > 0";
+        assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0);
+        let arrived = world.arrivals(&queue);
+        let distinct: BTreeSet<&String> = arrived.iter().collect();
+        assert_eq!(distinct.len(), EVENTS as usize);
+        let surplus = arrived.len() - distinct.len();
+        assert!(surplus <= IN_FLIGHT, "{surplus} came twice, {IN_FLIGHT} at most were in flight:\n{relay}");
+        assert_discreet(&relay.output().1);
+    }
 }

@@ -4,7 +4,7 @@
 
 mod network;
 mod resources;
-mod server;
+mod slow;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,15 +13,13 @@ use self::resources::Resources;
 use crate::harness::{Broker, Direction, Message, Proc, Proxy, Rabbit, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// Options of every relay here, besides its workers and its `publish_timeout`. Its claims hold many more events than
+/// Options of every relay here, besides its workers and its timeouts. Its claims hold many more events than
 /// are in flight at any time.
-const RUN: [&str; 12] = [
+const RUN: [&str; 10] = [
     "--interval",
     "1s",
     "--min-age",
     "0s",
-    "--open-timeout",
-    "3s",
     "--batch-rows",
     "200",
     "--backoff-base",
@@ -30,8 +28,9 @@ const RUN: [&str; 12] = [
     "2s",
 ];
 
-/// A relay that gives up soon on a confirm that does not come.
-const HASTY: [&str; 6] = ["--workers", "2", "--window", "16", "--publish-timeout", "2s"];
+/// A relay that gives up soon on a confirm or a connection that does not come.
+const HASTY: [&str; 8] =
+    ["--workers", "2", "--window", "16", "--publish-timeout", "2s", "--open-timeout", "3s"];
 
 /// The most messages that such a relay has in flight: one window for each worker.
 const IN_FLIGHT: usize = 32;

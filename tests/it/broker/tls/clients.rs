@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use super::{PASSWORD, check_delivery, listeners, showing, trusting, url, world};
-use crate::harness::{Certificates, Proc};
-use crate::world::{DEADLINE, OUTBOXD};
+use super::{PASSWORD, assert_published, check_delivery, listeners, showing, trusting, url, world};
+use crate::harness::{Certificates, Proc, Rabbit, free_port};
+use crate::world::{DEADLINE, OUTBOXD, World};
 
 #[test]
 fn a_broker_that_wants_a_certificate_gets_the_one_in_the_url() {
@@ -39,34 +39,49 @@ fn a_broker_that_wants_a_certificate_takes_no_other_client() {
     assert_eq!(world.row(id), before);
 }
 
-#[test]
-fn a_certificate_alone_says_who_we_are_with_the_external_mechanism() {
-    let (listeners, certificates) = (listeners(), Certificates::make());
-    // The plugin is a part of RabbitMQ; without it the broker offers no such login.
-    let file = listeners.rabbit.folder().join("enabled_plugins");
-    fs::write(&file, "[rabbitmq_auth_mechanism_ssl].\n").unwrap();
-    listeners.rabbit.eval(&format!("rabbit_plugins:ensure(\"{}\").", file.display()));
-    // The certificate's common name.
-    listeners.rabbit.add_user("outboxd", "not used");
-    listeners.rabbit.set_permissions("/", "outboxd", [".*", ".*", ".*"]);
-    let mut world = world();
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    let url = format!(
-        "amqps://localhost:{}/%2F?{}{}&auth_mechanism=external",
-        listeners.strict,
-        trusting(certificates.ca()),
-        showing(certificates.client())
-    );
-    let database_url = world.database.url.clone();
-    let environment = [("DATABASE_URL", database_url.as_str()), ("AMQP_URL", &url)];
-    let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    super::assert_published(&world.row(id));
-    assert_eq!(world.arrivals(&queue).len(), 1);
-    // It is that user who came, and without rights it is refused by name.
-    listeners.rabbit.ctl(&["clear_permissions", "outboxd"]);
-    let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
-    assert_eq!(output.code, Some(77), "{output:?}");
-    assert!(output.stderr.contains("refused for user 'outboxd'"), "{output:?}");
+/// This test starts a broker with a plugin.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_certificate_alone_says_who_we_are_with_the_external_mechanism() {
+        let (certificates, port) = (Certificates::make(), free_port());
+        let mut options = certificates.server().rabbit_options(port);
+        let config = [
+            "auth_mechanisms.1 = PLAIN",
+            "auth_mechanisms.2 = EXTERNAL",
+            "ssl_cert_login_from = common_name",
+            "ssl_options.verify = verify_peer",
+            "ssl_options.fail_if_no_peer_cert = true",
+        ];
+        options.config.extend(config.map(String::from));
+        options.plugins = true;
+        let rabbit = Rabbit::start(&options);
+        // The plugin is a part of RabbitMQ; without it the broker offers no such login.
+        let file = rabbit.folder().join("enabled_plugins");
+        fs::write(&file, "[rabbitmq_auth_mechanism_ssl].\n").unwrap();
+        rabbit.eval(&format!("rabbit_plugins:ensure(\"{}\").", file.display()));
+        // The certificate's common name.
+        rabbit.add_user("outboxd", "not used");
+        rabbit.set_permissions("/", "outboxd", [".*", ".*", ".*"]);
+        let mut world = World::with_broker(&rabbit.url());
+        let queue = world.queue();
+        let id = world.insert(&queue, "{}");
+        let url = format!(
+            "amqps://localhost:{port}/%2F?{}{}&auth_mechanism=external",
+            trusting(certificates.ca()),
+            showing(certificates.client())
+        );
+        let database_url = world.database.url.clone();
+        let environment = [("DATABASE_URL", database_url.as_str()), ("AMQP_URL", &url)];
+        let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        assert_published(&world.row(id));
+        assert_eq!(world.arrivals(&queue).len(), 1);
+        // It is that user who came, and without rights it is refused by name.
+        rabbit.ctl(&["clear_permissions", "outboxd"]);
+        let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
+        assert_eq!(output.code, Some(77), "{output:?}");
+        assert!(output.stderr.contains("refused for user 'outboxd'"), "{output:?}");
+    }
 }

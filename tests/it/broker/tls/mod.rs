@@ -2,25 +2,29 @@
 //! readable, bounded, and without a secret.
 
 mod clients;
-mod stalls;
+mod slow;
 
 use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 use std::{fs, thread};
 
-use crate::harness::{Behaviour, Broker, Certificates, Hostile, Identity, Output, Proc, Rabbit, free_port};
+use crate::harness::{
+    Behaviour, Broker, Certificates, Hostile, Identity, Output, Proc, Rabbit, free_port, rabbit,
+};
 use crate::world::{DEADLINE, OUTBOXD, Row, World, temp_path};
+
+const USER: &str = "tls-app";
 
 /// A password that no output may hold.
 const PASSWORD: &str = "s3cr3t-marker";
 
-/// Far more than an `open_timeout` of two seconds.
+/// Far more than an `open_timeout` of six seconds.
 const IN_TIME: Duration = Duration::from_secs(30);
 
 /// A broker with one listener in the clear and several with TLS, each with its own certificate and demands.
 struct Listeners {
-    rabbit: Rabbit,
+    rabbit: &'static Rabbit,
     /// Shows a certificate for `localhost` and 127.0.0.1, and takes any client.
     tls: u16,
     /// Shows one for `elsewhere.example`.
@@ -31,23 +35,12 @@ struct Listeners {
     strict: u16,
 }
 
-/// One broker for all tests here; none of them breaks it.
+/// The listeners of all tests here. They are added to the shared broker, which saves the start of another.
 fn listeners() -> &'static Listeners {
     static LISTENERS: LazyLock<Listeners> = LazyLock::new(|| {
-        let certificates = Certificates::make();
-        let tls = free_port();
-        let mut options = certificates.server().rabbit_options(tls);
-        let mechanisms = ["PLAIN", "EXTERNAL"];
-        options.config.extend((1..).zip(mechanisms).map(|(n, name)| format!("auth_mechanisms.{n} = {name}")));
-        options.config.push("ssl_cert_login_from = common_name".to_owned());
-        // The login by certificate looks here, whatever the listener demands.
-        options.config.push("ssl_options.verify = verify_peer".to_owned());
-        // With that alone, RabbitMQ 4 turns away clients without a certificate; RabbitMQ 3 lets them in.
-        options.config.push("ssl_options.fail_if_no_peer_cert = false".to_owned());
-        options.plugins = true;
-        let rabbit = Rabbit::start(&options);
-        rabbit.add_user("app", PASSWORD);
-        rabbit.set_permissions("/", "app", [".*", ".*", ".*"]);
+        let (rabbit, certificates) = (rabbit(), Certificates::make());
+        rabbit.add_user(USER, PASSWORD);
+        rabbit.set_permissions("/", USER, [".*", ".*", ".*"]);
         let listen = |identity: &Identity, demands: &str| {
             let port = free_port();
             let [ca, certificate, key] =
@@ -58,17 +51,19 @@ fn listeners() -> &'static Listeners {
             ));
             port
         };
+        let verifying = |required| format!(", {{verify, verify_peer}}, {{fail_if_no_peer_cert, {required}}}");
+        let tls = listen(certificates.server(), &verifying(false));
         let elsewhere = listen(certificates.wrong_name(), "");
         let expired = listen(certificates.expired(), "");
-        let strict = listen(certificates.server(), ", {verify, verify_peer}, {fail_if_no_peer_cert, true}");
+        let strict = listen(certificates.server(), &verifying(true));
         Listeners { rabbit, tls, elsewhere, expired, strict }
     });
     &LISTENERS
 }
 
-/// A URL for the user `app`, with parameters.
+/// A URL for `USER`, with parameters.
 fn url(scheme: &str, host: &str, port: u16, parameters: &str) -> String {
-    format!("{scheme}://app:{PASSWORD}@{host}:{port}/%2F?{parameters}")
+    format!("{scheme}://{USER}:{PASSWORD}@{host}:{port}/%2F?{parameters}")
 }
 
 /// The parameter that trusts this authority.
@@ -177,27 +172,6 @@ fn a_certificate_that_proves_nothing_ends_with_78_and_says_what_to_check() {
         (case(listeners.elsewhere, &ca), 78, &[check, "ostname mismatch"]),
         (case(listeners.tls, &(ca.clone() + "&server_name_indication=other.example")), 78, &[check]),
         (case(listeners.expired, &ca), 78, &[check, "expired"]),
-    ]);
-}
-
-#[test]
-fn a_port_that_does_not_speak_tls_ends_with_69_in_time() {
-    let ca = trusting(Certificates::make().ca());
-    let silent = Hostile::start(Behaviour::Silent);
-    let garbage = Hostile::start(Behaviour::Garbage);
-    let gone = Hostile::start(Behaviour::HangUp);
-    let opening = "connecting to broker ";
-    check_refusals(&[
-        (
-            url("amqps", "localhost", listeners().rabbit.port(), &ca),
-            69,
-            &[opening, "the TLS handshake", "is it a port for TLS?"],
-        ),
-        (url("amqps", "localhost", garbage.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
-        (url("amqps", "localhost", gone.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
-        (url("amqps", "localhost", silent.port(), &ca), 69, &[opening, "open_timeout 6s", "broker's answer"]),
-        // And the other way round.
-        (url("amqp", "localhost", listeners().tls, "heartbeat=5"), 69, &[opening]),
     ]);
 }
 

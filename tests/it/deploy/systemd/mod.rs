@@ -6,7 +6,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
-use crate::harness::{Proc, free_port, unique};
+use crate::harness::{Direction, Proc, free_port, unique};
 use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
 /// Longer than any relay is silent that is not stuck, with the shortest watchdog below.
@@ -84,17 +84,19 @@ fn a_relay_tells_that_it_runs_that_it_lives_while_idle_and_that_it_ends() {
 
 #[test]
 fn a_long_drain_is_full_of_signs_of_life_and_ends_in_a_status() {
-    const MANY: i64 = 5_000;
+    const MANY: i64 = 200;
     let manager = Manager::abstract_one();
     let mut world = World::new();
-    let queue = world.queue();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
+    // The drain takes more than two seconds.
+    proxy.delay(Direction::ToClient, Duration::from_millis(10));
     world.insert_many(&queue, MANY);
     let arguments = ["--interval", "1h", "--workers", "1", "--window", "1"];
     let mut relay = manager.start(&world, &arguments, &[]);
     manager.until("READY=1");
     let began = Instant::now();
     let messages =
-        manager.until("STATUS=5000 published since the start; last poll: claimed 5000: published 5000");
+        manager.until("STATUS=200 published since the start; last poll: claimed 200: published 200");
     // One for each fifth of a second, but for what a busy machine takes.
     let expected = began.elapsed().as_secs().max(1);
     assert!(signs_of_life(&messages) as u64 >= expected, "{expected} expected: {messages:?}");
@@ -117,23 +119,6 @@ fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
 }
 
 #[test]
-fn a_loop_that_is_stuck_gives_no_sign_of_life() {
-    let (mut world, manager) = (World::new(), Manager::new());
-    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    world.amqp_url = format!("amqp://{}", silent.local_addr().unwrap());
-    let mut relay = manager.start(&world, &["--interval", "200ms", "--open-timeout", "5m"], &[]);
-    manager.until("READY=1");
-    // The loop itself waits for the broker's greeting, as it would for whatever else it was stuck in.
-    let start = Instant::now();
-    while let Some(message) = manager.next_within(SILENCE) {
-        assert!(start.elapsed() < DEADLINE, "{message} while nothing goes on:\n{relay}");
-    }
-    assert!(relay.is_running());
-    drop(silent);
-    manager.until("WATCHDOG=1");
-}
-
-#[test]
 fn whoever_is_not_asked_tells_nothing() {
     let manager = Manager::new();
     let world = World::new();
@@ -146,4 +131,26 @@ fn whoever_is_not_asked_tells_nothing() {
     let wrong = manager.start(&world, &[], &[("OUTBOXD_INTERVAL", "soon")]).wait(DEADLINE);
     let told = manager.next_within(Duration::from_millis(100));
     assert_eq!((wrong.code, told), (Some(78), None), "a wrong configuration is not ready");
+}
+
+/// This test waits for five seconds of silence.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_loop_that_is_stuck_gives_no_sign_of_life() {
+        let (mut world, manager) = (World::new(), Manager::new());
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        world.amqp_url = format!("amqp://{}", silent.local_addr().unwrap());
+        let mut relay = manager.start(&world, &["--interval", "200ms", "--open-timeout", "5m"], &[]);
+        manager.until("READY=1");
+        // The loop itself waits for the broker's greeting, as it would for whatever else it was stuck in.
+        let start = Instant::now();
+        while let Some(message) = manager.next_within(SILENCE) {
+            assert!(start.elapsed() < DEADLINE, "{message} while nothing goes on:\n{relay}");
+        }
+        assert!(relay.is_running());
+        drop(silent);
+        manager.until("WATCHDOG=1");
+    }
 }

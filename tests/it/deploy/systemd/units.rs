@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{Proxy, wait_until};
+use crate::harness::wait_until;
 use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
 /// The services come first.
@@ -89,9 +89,7 @@ fn the_units_call_commands_that_there_are() {
 #[test]
 fn the_relay_needs_fewer_threads_than_its_unit_allows() {
     let mut world = World::new();
-    let (queue, proxy) =
-        (world.queue(), Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap()));
-    world.amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F", proxy.port());
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
     let unit = fs::read_to_string("packaging/outboxd.service").unwrap();
     let allowed = unit.lines().find_map(|it| it.strip_prefix("TasksMax=")).unwrap().parse::<usize>().unwrap();
     let file = temp_path();

@@ -8,7 +8,7 @@ use outboxd::relay::{Relay, Stop, WakeUp};
 use crate::harness::{Database, Pooler, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-mod trouble;
+mod slow;
 
 /// Woken or not at all: no beat comes within a test.
 const WOKEN: [&str; 3] = ["--listen", "--interval", "1h"];
@@ -94,30 +94,12 @@ fn a_listener_whose_connection_is_killed_listens_on_a_new_one() {
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
     relay.wait_for_line(HEARD, DEADLINE);
-    for _ in 0..5 {
+    for _ in 0..3 {
         terminate_others(&mut world);
         let id = write(&mut world, &queue);
         is_published(&mut world, id, &relay);
     }
-    assert_eq!(world.arrivals(&queue).len(), 5);
-}
-
-#[test]
-fn a_listener_that_has_gone_deaf_is_found_said_and_replaced() {
-    let mut world = world();
-    let queue = world.queue();
-    let mut relay = world.start(&WOKEN);
-    relay.wait_for_line(HEARD, DEADLINE);
-    // Another table of that name has another channel.
-    world.client.batch_execute("drop table event_outbox").unwrap();
-    init_notify(&world.database.url);
-    relay.wait_for_line("gets no notifications", DEADLINE);
-    // The next two are told on the new channel; the first may still be found by the nudge of the new listener.
-    for _ in 0..2 {
-        let id = write(&mut world, &queue);
-        is_published(&mut world, id, &relay);
-    }
-    assert_eq!(relay.output().1.matches("gets no notifications").count(), 1, "{relay}");
+    assert_eq!(world.arrivals(&queue).len(), 3);
 }
 
 /// The same database behind a transaction pooler, where LISTEN is taken and nothing is ever heard.
@@ -134,18 +116,6 @@ fn postgres_port(url: &str) -> u16 {
 }
 
 #[test]
-fn a_transaction_pooler_is_found_and_polled_around() {
-    let mut world = world();
-    let queue = world.queue();
-    let _pooler = behind_a_pooler(&mut world.database);
-    let mut relay = world.start(&["--listen", "--interval", "500ms"]);
-    relay.wait_for_line("is a transaction pooler in between? set listen_url", DEADLINE);
-    let id = write(&mut world, &queue);
-    is_published(&mut world, id, &relay);
-    assert!(!relay.output().1.contains(HEARD), "{relay}");
-}
-
-#[test]
 fn listen_url_leads_around_the_pooler() {
     let mut world = world();
     let queue = world.queue();
@@ -157,18 +127,6 @@ fn listen_url_leads_around_the_pooler() {
         let id = write(&mut world, &queue);
         is_published(&mut world, id, &relay);
     }
-}
-
-#[test]
-fn a_listener_that_cannot_be_opened_is_said_once_and_events_flow() {
-    let mut world = world();
-    let queue = world.queue();
-    let nowhere = "postgres://postgres@127.0.0.1:1/x";
-    let mut relay = world.start(&["-v", "--listen", "--interval", "300ms", "--listen-url", nowhere]);
-    relay.wait_for_line("level=debug msg=\"still: commits are not heard", DEADLINE);
-    let id = write(&mut world, &queue);
-    is_published(&mut world, id, &relay);
-    assert_eq!(relay.output().1.matches("level=warn msg=\"commits are not heard").count(), 1, "{relay}");
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn a_nudge_while_it_works_is_heard_when_it_is_done() {
 #[test]
 fn a_panic_in_any_place_is_told_and_costs_no_event() {
     let mut world = World::new();
-    let proxy = super::proxy_broker(&mut world);
+    let proxy = world.proxy_broker();
     let queue = world.queue();
     for place in ["decided", "ticked", "began", "ended"] {
         world.insert(&queue, "{}");

@@ -11,19 +11,11 @@ use std::{env, fs, process, thread};
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Happening, Reason, Relay, RelayHandle, Stage1, Stop, Stopped};
 
-use crate::harness::{Proc, Proxy, breakable, wait_until};
+use crate::harness::{Proc, breakable, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// A beat that no test waits for.
 const NEVER: Duration = Duration::from_secs(3600);
-
-/// Leads the world's relays to the broker through a proxy.
-fn proxy_broker(world: &mut World) -> Proxy {
-    let port = url::Url::parse(&world.amqp_url).unwrap().port().unwrap();
-    let proxy = Proxy::to(port);
-    world.amqp_url = world.amqp_url.replace(&format!(":{port}"), &format!(":{}", proxy.port()));
-    proxy
-}
 
 fn config(world: &World) -> Config {
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
@@ -72,9 +64,9 @@ fn several_relays_in_one_process_do_not_know_of_each_other() {
 
 #[test]
 fn trouble_is_told_and_its_end_too() {
-    let rabbit = breakable();
-    let world = World::with_broker(&rabbit.url());
-    rabbit.stop_app();
+    let mut world = World::new();
+    let proxy = world.proxy_broker();
+    proxy.refuse(true);
     let (tell, told) = mpsc::channel();
     let relay = Relay::new(config(&world)).observed_by(move |happening| {
         let word = match happening {
@@ -87,7 +79,7 @@ fn trouble_is_told_and_its_end_too() {
     let handle = relay.spawn().unwrap();
     let trouble = wait_until("the trouble shows", DEADLINE, || handle.status().trouble);
     assert!(trouble.error.to_string().contains("broker"), "{trouble:?}");
-    rabbit.start_app();
+    proxy.refuse(false);
     wait_until("the trouble is over", DEADLINE, || handle.status().trouble.is_none().then_some(()));
     assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(_)));
     let told: Vec<&str> = told.into_iter().collect();
@@ -181,26 +173,6 @@ fn a_panic_of_the_observer_ends_the_relay_and_not_the_host() {
 }
 
 #[test]
-fn a_relay_whose_broker_is_frozen_stops_in_time_or_is_left_behind() {
-    let rabbit = breakable();
-    let mut world = World::with_broker(&rabbit.url());
-    let queue = world.queue();
-    let handle = Relay::start(config(&world)).unwrap();
-    has_ticked(&handle);
-    rabbit.freeze();
-    world.insert(&queue, "{}");
-    handle.nudge();
-    wait_until("the event is claimed", DEADLINE, || (free(&mut world) == 0).then_some(()));
-    let started = Instant::now();
-    // Either is right, a hang is not.
-    let stopped = handle.stop(Duration::from_secs(2));
-    assert!(matches!(stopped, Stopped::LeftBehind | Stopped::Ended(_)), "{stopped:?}");
-    assert!(started.elapsed() < DEADLINE);
-    rabbit.thaw();
-    assert_eq!(world.row(1).fail_count, 0);
-}
-
-#[test]
 fn nothing_panics_within_an_async_runtime() {
     let mut world = World::new();
     let queue = world.queue();
@@ -219,7 +191,7 @@ fn a_drain_goes_on_over_trouble_that_passes() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    let proxy = proxy_broker(&mut world);
+    let proxy = world.proxy_broker();
     proxy.refuse(true);
     let (failed, failure) = mpsc::channel();
     let mut relay = Relay::new(config(&world)).observed_by(move |happening| {
@@ -239,64 +211,89 @@ fn a_drain_goes_on_over_trouble_that_passes() {
     assert!(drained.trouble.is_none() && drained.tally.published == 1, "{drained:?}");
 }
 
-const CYCLES: usize = 200;
-const STAGE1_CYCLES: usize = 30;
-const LISTENING_CYCLES: usize = 40;
-const CHILD: &str = "OUTBOXD_TEST_CYCLES";
+/// These tests freeze a broker of their own, or start hundreds of relays.
+mod slow {
+    use super::*;
 
-/// Threads and descriptors are counted in a process of its own, where no other test opens any.
-#[test]
-fn two_hundred_starts_and_stops_leak_no_thread_and_no_descriptor() {
-    let world = World::new();
-    let urls = format!("{} {}", world.database.url, world.amqp_url);
-    let program = env::current_exe().unwrap();
-    let test = ["--exact", "rust::background::two_hundred_cycles_in_a_child", "--nocapture"];
-    let output = Proc::run(program, &test, &[(CHILD, &urls)], DEADLINE * 3);
-    assert_eq!(output.code, Some(0), "{output:?}");
-    let line = output.stdout.lines().find(|line| line.starts_with("more than after the first"));
-    assert_eq!(line, Some("more than after the first: 0 threads, 0 descriptors"), "{output:?}");
-}
+    const CYCLES: usize = 200;
+    const STAGE1_CYCLES: usize = 30;
+    const LISTENING_CYCLES: usize = 40;
+    const CHILD: &str = "OUTBOXD_TEST_CYCLES";
 
-#[test]
-fn two_hundred_cycles_in_a_child() {
-    // Only the test above has it do anything.
-    let Ok(urls) = env::var(CHILD) else { return };
-    let (database_url, amqp_url) = urls.split_once(' ').unwrap();
-    let cycle = |listen: bool| {
-        let mut config = Config::new(database_url, amqp_url).unwrap();
-        (config.interval, config.listen) = (NEVER, listen);
-        let handle = Relay::start(config).unwrap();
+    #[test]
+    fn a_relay_whose_broker_is_frozen_stops_in_time_or_is_left_behind() {
+        let rabbit = breakable();
+        let mut world = World::with_broker(&rabbit.url());
+        let queue = world.queue();
+        let handle = Relay::start(config(&world)).unwrap();
         has_ticked(&handle);
-        assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(_)));
-    };
-    let stage1_cycle = || {
-        let stage1 = Stage1::start(Config::new(database_url, amqp_url).unwrap()).unwrap();
-        assert_eq!(stage1.publish_now(&["nowhere"], DEADLINE), [Answer::NotFound]);
-    };
-    let count = |folder: &str| fs::read_dir(format!("/proc/{}/{folder}", process::id())).unwrap().count();
-    let counts = || (count("task"), count("fd"));
-    // What has ended may take a moment to be gone.
-    let at_rest = || {
-        let mut before = counts();
-        loop {
-            thread::sleep(Duration::from_millis(500));
-            let now = counts();
-            if now == before {
-                return now;
+        rabbit.freeze();
+        world.insert(&queue, "{}");
+        handle.nudge();
+        wait_until("the event is claimed", DEADLINE, || (free(&mut world) == 0).then_some(()));
+        let started = Instant::now();
+        // Either is right, a hang is not.
+        let stopped = handle.stop(Duration::from_secs(2));
+        assert!(matches!(stopped, Stopped::LeftBehind | Stopped::Ended(_)), "{stopped:?}");
+        assert!(started.elapsed() < DEADLINE);
+        rabbit.thaw();
+        assert_eq!(world.row(1).fail_count, 0);
+    }
+
+    /// Threads and descriptors are counted in a process of its own, where no other test opens any.
+    #[test]
+    fn two_hundred_starts_and_stops_leak_no_thread_and_no_descriptor() {
+        let world = World::new();
+        let urls = format!("{} {}", world.database.url, world.amqp_url);
+        let program = env::current_exe().unwrap();
+        let test = ["--exact", "rust::background::slow::two_hundred_cycles_in_a_child", "--nocapture"];
+        let output = Proc::run(program, &test, &[(CHILD, &urls)], DEADLINE * 3);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        let line = output.stdout.lines().find(|line| line.starts_with("more than after the first"));
+        assert_eq!(line, Some("more than after the first: 0 threads, 0 descriptors"), "{output:?}");
+    }
+
+    #[test]
+    fn two_hundred_cycles_in_a_child() {
+        // Only the test above has it do anything.
+        let Ok(urls) = env::var(CHILD) else { return };
+        let (database_url, amqp_url) = urls.split_once(' ').unwrap();
+        let cycle = |listen: bool| {
+            let mut config = Config::new(database_url, amqp_url).unwrap();
+            (config.interval, config.listen) = (NEVER, listen);
+            let handle = Relay::start(config).unwrap();
+            has_ticked(&handle);
+            assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(_)));
+        };
+        let stage1_cycle = || {
+            let stage1 = Stage1::start(Config::new(database_url, amqp_url).unwrap()).unwrap();
+            assert_eq!(stage1.publish_now(&["nowhere"], DEADLINE), [Answer::NotFound]);
+        };
+        let count = |folder: &str| fs::read_dir(format!("/proc/{}/{folder}", process::id())).unwrap().count();
+        let counts = || (count("task"), count("fd"));
+        // What has ended may take a moment to be gone.
+        let at_rest = || {
+            let mut before = counts();
+            loop {
+                thread::sleep(Duration::from_millis(500));
+                let now = counts();
+                if now == before {
+                    return now;
+                }
+                before = now;
             }
-            before = now;
-        }
-    };
-    cycle(false);
-    cycle(true);
-    stage1_cycle();
-    let first = at_rest();
-    (0..CYCLES).for_each(|_| cycle(false));
-    (0..LISTENING_CYCLES).for_each(|_| cycle(true));
-    (0..STAGE1_CYCLES).for_each(|_| stage1_cycle());
-    let last = at_rest();
-    let (threads, descriptors) = (last.0.saturating_sub(first.0), last.1.saturating_sub(first.1));
-    // Not by the macro, whose output tests may capture; on a line of its own.
-    let text = format!("\nmore than after the first: {threads} threads, {descriptors} descriptors\n");
-    std::io::stdout().write_all(text.as_bytes()).unwrap();
+        };
+        cycle(false);
+        cycle(true);
+        stage1_cycle();
+        let first = at_rest();
+        (0..CYCLES).for_each(|_| cycle(false));
+        (0..LISTENING_CYCLES).for_each(|_| cycle(true));
+        (0..STAGE1_CYCLES).for_each(|_| stage1_cycle());
+        let last = at_rest();
+        let (threads, descriptors) = (last.0.saturating_sub(first.0), last.1.saturating_sub(first.1));
+        // Not by the macro, whose output tests may capture; on a line of its own.
+        let text = format!("\nmore than after the first: {threads} threads, {descriptors} descriptors\n");
+        std::io::stdout().write_all(text.as_bytes()).unwrap();
+    }
 }

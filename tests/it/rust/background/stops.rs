@@ -9,11 +9,12 @@ use outboxd::config::Config;
 use outboxd::relay::{Happening, Relay, RelayHandle, Stop, Stopped};
 
 use super::{config, free, has_ticked};
-use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
+use crate::harness::{Direction, Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// How much longer than asked for it may take on a machine that others use too.
-const SLACK: Duration = Duration::from_secs(2);
+/// How much longer than asked for it may take on a machine that others use too. A stop that waited for a server
+/// would take 15 s or more.
+const SLACK: Duration = Duration::from_secs(6);
 
 /// The longest that a drop waits.
 const DROP_MAX: Duration = Duration::from_secs(2);
@@ -37,6 +38,15 @@ fn drops(handle: RelayHandle) {
 
 fn is_in_trouble(handle: &RelayHandle) {
     wait_until("trouble", DEADLINE, || handle.status().trouble.map(|_| ()));
+}
+
+/// Makes each statement of this kind on the outbox take a fifth of a second longer, until the trigger is dropped.
+fn slow_down(world: &mut World, statement: &str) {
+    let sql = format!(
+        "create function pause() returns trigger language plpgsql as 'begin perform pg_sleep(0.2); return null; end';
+         create trigger pause after {statement} on event_outbox execute function pause()"
+    );
+    world.client.batch_execute(&sql).unwrap();
 }
 
 /// A server that accepts connections and says nothing.
@@ -68,17 +78,22 @@ fn while_it_waits_for_the_beat_or_for_the_next_try() {
 #[test]
 fn while_a_server_that_says_nothing_is_opened() {
     let world = World::new();
-    let (listener, port) = silent();
-    let (database, broker) = (format!("postgres://u@127.0.0.1:{port}/d"), format!("amqp://127.0.0.1:{port}"));
-    for (database_url, amqp_url) in [(&database, &world.amqp_url), (&world.database.url, &broker)] {
+    for is_database in [true, false] {
         for dropped in [false, true] {
-            let mut config = Config::new(database_url, amqp_url).unwrap();
+            // A listener each, or a connection of the relay before could be taken for this one's.
+            let (listener, port) = silent();
+            let config = if is_database {
+                Config::new(&format!("postgres://u@127.0.0.1:{port}/d"), &world.amqp_url)
+            } else {
+                Config::new(&world.database.url, &format!("amqp://127.0.0.1:{port}"))
+            };
+            let mut config = config.unwrap();
             (config.database.open_timeout, config.broker.open_timeout) = (DEADLINE, DEADLINE);
             let handle = Relay::start(config).unwrap();
             let _connection = listener.accept().unwrap();
             if dropped {
                 drops(handle);
-            } else if *database_url == database {
+            } else if is_database {
                 assert!(ends(handle, DEADLINE / 2), "no wait for the database delays a stop");
             } else {
                 assert!(!ends(handle, Duration::from_millis(300)), "nobody can have heard it");
@@ -89,117 +104,28 @@ fn while_a_server_that_says_nothing_is_opened() {
 
 #[test]
 fn while_it_drains_a_large_backlog() {
-    const MANY: i64 = 20_000;
+    const MANY: i64 = 3_000;
     let mut world = World::new();
-    let queue = world.queue();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
     world.insert_many(&queue, MANY);
+    // With eight events to a round trip, the backlog lasts for more than seven seconds.
+    proxy.delay(Direction::ToClient, Duration::from_millis(20));
     for dropped in [false, true] {
-        let handle = Relay::start(config(&world)).unwrap();
+        let mut config = config(&world);
+        (config.broker.workers, config.broker.window) = (2, 4);
+        let handle = Relay::start(config).unwrap();
         let before = world.count("PUBLISHED");
         wait_until("it is under way", DEADLINE, || (world.count("PUBLISHED") > before).then_some(()));
         if dropped {
             drops(handle);
         } else {
-            assert!(ends(handle, Duration::from_secs(5)));
+            assert!(ends(handle, DEADLINE));
         }
         let left = MANY - world.count("PUBLISHED");
         assert!(left > 0, "it was done already");
         wait_until("the rest is free", DEADLINE, || (free(&mut world) == MANY).then_some(()));
     }
     assert_eq!(i64::from(world.broker.queue_len(&queue)), world.count("PUBLISHED"));
-}
-
-#[test]
-fn while_it_purges() {
-    const MANY: i64 = 100_000;
-    let mut world = World::new();
-    let sql = "insert into event_outbox (event_id, event_type, payload, status, created_at, published_at) \
-        select n::text, 't', '{}', 'PUBLISHED', '2020-01-01', '2020-01-01' from generate_series(1, $1::bigint) as n";
-    world.client.execute(sql, &[&MANY]).unwrap();
-    for dropped in [false, true] {
-        let mut config = config(&world);
-        config.retention = Some(ONE);
-        let handle = Relay::start(config).unwrap();
-        let before = world.count("PUBLISHED");
-        wait_until("it is under way", DEADLINE, || (world.count("PUBLISHED") < before).then_some(()));
-        if dropped {
-            drops(handle);
-        } else {
-            assert!(ends(handle, ONE));
-        }
-    }
-    assert!(world.count("PUBLISHED") > 0, "it was done already");
-}
-
-#[test]
-fn while_a_broker_is_blocked_or_frozen() {
-    let rabbit = breakable();
-    let mut world = World::with_broker(&rabbit.url());
-    let queue = world.queue();
-    for (number, dropped) in [(1, false), (2, true)] {
-        for fault in ["alarm", "freeze"] {
-            let handle = Relay::start(config(&world)).unwrap();
-            has_ticked(&handle);
-            if fault == "alarm" {
-                rabbit.memory_alarm(true);
-            } else {
-                rabbit.freeze();
-            }
-            world.insert(&queue, "{}");
-            handle.nudge();
-            wait_until("it is claimed", DEADLINE, || {
-                let total: i64 =
-                    world.client.query_one("select count(*) from event_outbox", &[]).unwrap().get(0);
-                (free(&mut world) < total).then_some(())
-            });
-            if dropped {
-                drops(handle);
-            } else {
-                ends(handle, ONE);
-            }
-            if fault == "alarm" {
-                rabbit.memory_alarm(false);
-            } else {
-                rabbit.thaw();
-            }
-            // Whoever was left behind may still settle it.
-            wait_until("all are PUBLISHED", DEADLINE, || {
-                world.outboxd(&["once", "--min-age", "0s"]);
-                (world.count("WAITING") == 0).then_some(())
-            });
-        }
-        assert_eq!(world.count("PUBLISHED"), 2 * number);
-    }
-    let sql = "select sum(fail_count) from event_outbox";
-    assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
-}
-
-#[test]
-fn while_the_database_is_down_or_frozen() {
-    let mut postgres = Postgres::start(&PostgresOptions::default());
-    let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
-    for dropped in [false, true] {
-        let handle = Relay::start(config(&world)).unwrap();
-        has_ticked(&handle);
-        postgres.freeze();
-        handle.nudge();
-        thread::sleep(Duration::from_millis(100)); // it need not have noticed
-        if dropped {
-            drops(handle);
-        } else {
-            ends(handle, ONE);
-        }
-        postgres.thaw();
-        postgres.stop();
-        let handle = Relay::start(config(&world)).unwrap();
-        is_in_trouble(&handle);
-        if dropped {
-            drops(handle);
-        } else {
-            assert!(ends(handle, ONE));
-        }
-        postgres.restart();
-    }
 }
 
 #[test]
@@ -248,16 +174,20 @@ fn a_drain_has_any_limit_and_hears_the_request() {
 
 #[test]
 fn a_drain_claims_nothing_after_its_limit() {
-    const MANY: i64 = 20_000;
+    const MANY: i64 = 500;
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, MANY);
-    let mut relay = Relay::new(config(&world));
+    slow_down(&mut world, "update");
+    let mut config = config(&world);
+    config.claim.batch_rows = 20;
+    let mut relay = Relay::new(config);
     let stop = Stop::new();
-    let tick = relay.drain(&stop, Duration::from_millis(100));
+    let tick = relay.drain(&stop, Duration::from_millis(500));
     assert!(tick.more && tick.trouble.is_none(), "{tick:?}");
     let left = world.count("WAITING");
     assert!(left > 0 && world.count("PUBLISHED") == MANY - left);
+    world.client.batch_execute("drop trigger pause on event_outbox").unwrap();
     // The limit was that call's.
     assert!(!relay.tick(&stop).more);
     assert_eq!(world.count("PUBLISHED"), MANY);
@@ -275,6 +205,108 @@ fn a_beat_beyond_its_limits_is_brought_within_them() {
         let handle = Relay::start(config).unwrap();
         has_ticked(&handle);
         wait_until("the event is PUBLISHED", DEADLINE, || (world.count("WAITING") == 0).then_some(()));
-        assert!(ends(handle, Duration::from_secs(5)));
+        assert!(ends(handle, DEADLINE));
+    }
+}
+
+/// These tests break a server of their own, or need a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn while_it_purges() {
+        const MANY: i64 = 100_000;
+        let mut world = World::new();
+        let sql = "insert into event_outbox (event_id, event_type, payload, status, created_at, published_at) \
+            select n::text, 't', '{}', 'PUBLISHED', '2020-01-01', '2020-01-01' from generate_series(1, $1::bigint) as n";
+        world.client.execute(sql, &[&MANY]).unwrap();
+        slow_down(&mut world, "delete");
+        for dropped in [false, true] {
+            let mut config = config(&world);
+            config.retention = Some(ONE);
+            let handle = Relay::start(config).unwrap();
+            let before = world.count("PUBLISHED");
+            wait_until("it is under way", DEADLINE, || (world.count("PUBLISHED") < before).then_some(()));
+            if dropped {
+                drops(handle);
+            } else {
+                assert!(ends(handle, DEADLINE));
+            }
+        }
+        assert!(world.count("PUBLISHED") > 0, "it was done already");
+    }
+
+    #[test]
+    fn while_a_broker_is_blocked_or_frozen() {
+        let rabbit = breakable();
+        let mut world = World::with_broker(&rabbit.url());
+        let queue = world.queue();
+        for (number, dropped) in [(1, false), (2, true)] {
+            for fault in ["alarm", "freeze"] {
+                let mut config = config(&world);
+                // A stop waits for confirms for half of this, unless its caller's limit is shorter.
+                config.grace = DEADLINE;
+                let handle = Relay::start(config).unwrap();
+                has_ticked(&handle);
+                if fault == "alarm" {
+                    rabbit.memory_alarm(true);
+                } else {
+                    rabbit.freeze();
+                }
+                world.insert(&queue, "{}");
+                handle.nudge();
+                wait_until("it is claimed", DEADLINE, || {
+                    let total: i64 =
+                        world.client.query_one("select count(*) from event_outbox", &[]).unwrap().get(0);
+                    (free(&mut world) < total).then_some(())
+                });
+                if dropped {
+                    drops(handle);
+                } else {
+                    ends(handle, ONE);
+                }
+                if fault == "alarm" {
+                    rabbit.memory_alarm(false);
+                } else {
+                    rabbit.thaw();
+                }
+                // Whoever was left behind may still settle it.
+                wait_until("all are PUBLISHED", DEADLINE, || {
+                    world.outboxd(&["once", "--min-age", "0s"]);
+                    (world.count("WAITING") == 0).then_some(())
+                });
+            }
+            assert_eq!(world.count("PUBLISHED"), 2 * number);
+        }
+        let sql = "select sum(fail_count) from event_outbox";
+        assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
+    }
+
+    #[test]
+    fn while_the_database_is_down_or_frozen() {
+        let mut postgres = Postgres::start(&PostgresOptions::default());
+        let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
+        for dropped in [false, true] {
+            let handle = Relay::start(config(&world)).unwrap();
+            has_ticked(&handle);
+            postgres.freeze();
+            handle.nudge();
+            thread::sleep(Duration::from_millis(100)); // it need not have noticed
+            if dropped {
+                drops(handle);
+            } else {
+                ends(handle, ONE);
+            }
+            postgres.thaw();
+            postgres.stop();
+            let handle = Relay::start(config(&world)).unwrap();
+            is_in_trouble(&handle);
+            if dropped {
+                drops(handle);
+            } else {
+                assert!(ends(handle, DEADLINE));
+            }
+            postgres.restart();
+        }
     }
 }

@@ -80,38 +80,43 @@ fn any_deadline_is_kept() {
     assert_eq!(stage1.publish_now::<&str>(&[], Duration::MAX), []);
 }
 
-#[test]
-fn ten_thousand_ids_have_an_answer_each() {
-    const MANY: usize = 10_000;
-    let mut world = World::new();
-    let (queue, stage1) = (world.queue(), stage1(&world));
-    let mut tx = world.client.transaction().unwrap();
-    let mut ids = append_all(&mut tx, &vec![NewEvent::new(&queue); MANY]).unwrap();
-    tx.commit().unwrap();
-    ids.insert(7, "nowhere".into());
-    ids.push(ids[0].clone());
-    let mut answers = stage1.publish_now(&ids, DEADLINE);
-    assert_eq!(answers.remove(7), Answer::NotFound);
-    let others = answers.iter().filter(|it| **it != Answer::Published).collect::<Vec<_>>();
-    assert!(answers.len() == MANY + 1 && others.is_empty(), "{others:?}");
-    assert_eq!(world.arrivals(&queue).len(), MANY);
-}
+/// These tests need a large table, or wait for a caller's deadline.
+mod slow {
+    use super::*;
 
-#[test]
-fn beyond_a_thousand_requests_callers_are_told_at_once() {
-    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("postgres://u@127.0.0.1:{}/d", silent.local_addr().unwrap().port());
-    let amqp_url = Servers::shared().amqp_url();
-    let mut config = Config::new(&url, amqp_url).unwrap();
-    config.database.open_timeout = DEADLINE;
-    let stage1 = Stage1::start(config).unwrap();
-    let first = stage1.clone();
-    let waits = thread::spawn(move || first.publish_now(&["x"], Duration::from_secs(3)));
-    // From then on the thread waits for the database.
-    let _connection = silent.accept().unwrap();
-    for _ in 0..1024 {
-        assert!(matches!(&stage1.publish_now(&["x"], Duration::ZERO)[..], [Answer::Left(_)]));
+    #[test]
+    fn ten_thousand_ids_have_an_answer_each() {
+        const MANY: usize = 10_000;
+        let mut world = World::new();
+        let (queue, stage1) = (world.queue(), stage1(&world));
+        let mut tx = world.client.transaction().unwrap();
+        let mut ids = append_all(&mut tx, &vec![NewEvent::new(&queue); MANY]).unwrap();
+        tx.commit().unwrap();
+        ids.insert(7, "nowhere".into());
+        ids.push(ids[0].clone());
+        let mut answers = stage1.publish_now(&ids, DEADLINE);
+        assert_eq!(answers.remove(7), Answer::NotFound);
+        let others = answers.iter().filter(|it| **it != Answer::Published).collect::<Vec<_>>();
+        assert!(answers.len() == MANY + 1 && others.is_empty(), "{others:?}");
+        assert_eq!(world.arrivals(&queue).len(), MANY);
     }
-    assert_eq!(stage1.publish_now(&["x"], Duration::MAX), [Answer::Left("stage 1 is busy".into())]);
-    assert!(matches!(&waits.join().unwrap()[..], [Answer::Left(reason)] if reason.contains("3s")));
+
+    #[test]
+    fn beyond_a_thousand_requests_callers_are_told_at_once() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("postgres://u@127.0.0.1:{}/d", silent.local_addr().unwrap().port());
+        let amqp_url = Servers::shared().amqp_url();
+        let mut config = Config::new(&url, amqp_url).unwrap();
+        config.database.open_timeout = DEADLINE;
+        let stage1 = Stage1::start(config).unwrap();
+        let first = stage1.clone();
+        let waits = thread::spawn(move || first.publish_now(&["x"], Duration::from_secs(3)));
+        // From then on the thread waits for the database.
+        let _connection = silent.accept().unwrap();
+        for _ in 0..1024 {
+            assert!(matches!(&stage1.publish_now(&["x"], Duration::ZERO)[..], [Answer::Left(_)]));
+        }
+        assert_eq!(stage1.publish_now(&["x"], Duration::MAX), [Answer::Left("stage 1 is busy".into())]);
+        assert!(matches!(&waits.join().unwrap()[..], [Answer::Left(reason)] if reason.contains("3s")));
+    }
 }

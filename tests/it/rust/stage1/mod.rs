@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
-use crate::harness::{breakable, unique, wait_until};
+use crate::harness::{unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// The defaults, so that `min_age` is half a minute.
@@ -140,10 +140,9 @@ fn many_threads_race_the_relay_and_nothing_is_sent_twice() {
 
 #[test]
 fn without_a_broker_the_caller_is_told_in_time_and_the_relay_delivers_later() {
-    let rabbit = breakable();
-    let mut world = World::with_broker(&rabbit.url());
-    let queue = world.queue();
-    rabbit.stop_app();
+    let mut world = World::new();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
+    proxy.refuse(true);
     let event_id = write(&mut world, &queue);
     let stage1 = stage1(&world);
     let started = Instant::now();
@@ -152,7 +151,7 @@ fn without_a_broker_the_caller_is_told_in_time_and_the_relay_delivers_later() {
     assert!(started.elapsed() < DEADLINE);
     let row = world.client.query_one("select status, fail_count from event_outbox", &[]).unwrap();
     assert_eq!((row.get::<_, &str>(0), row.get::<_, i32>(1)), ("WAITING", 0));
-    rabbit.start_app();
+    proxy.refuse(false);
     wait_until("stage 1 publishes again", DEADLINE, || {
         let answers = stage1.publish_now(&[&event_id], Duration::from_secs(5));
         [Answer::Published, Answer::AlreadyPublished].contains(&answers[0]).then_some(())

@@ -3,7 +3,6 @@
 use std::thread;
 use std::time::Duration;
 
-use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 use outboxd::{NewEvent, append, append_all};
 
@@ -19,12 +18,10 @@ fn append_keyed(client: &mut postgres::Client, queue: &str, key: &str, count: us
 }
 
 /// Stage 1 with a broker that answers late.
-fn slow_stage1(world: &World) -> (Stage1, Proxy) {
-    let port = url::Url::parse(&world.amqp_url).unwrap().port().unwrap();
-    let proxy = Proxy::to(port);
+fn slow_stage1(world: &mut World) -> (Stage1, Proxy) {
+    let proxy = world.proxy_broker();
     proxy.delay(Direction::ToClient, Duration::from_millis(50));
-    let slow = world.amqp_url.replace(&format!(":{port}"), &format!(":{}", proxy.port()));
-    (Stage1::start(Config::new(&world.database.url, &slow).unwrap()).unwrap(), proxy)
+    (stage1(world), proxy)
 }
 
 /// A caller is answered before its claim is settled, which may wait for others' events: it is not to pay for that.
@@ -32,7 +29,7 @@ fn slow_stage1(world: &World) -> (Stage1, Proxy) {
 fn a_caller_that_comes_again_at_once_with_the_same_key_is_not_held_back() {
     let mut world = World::new();
     let (long, queue) = (world.queue(), world.queue());
-    let (stage1, _proxy) = slow_stage1(&world);
+    let (stage1, _proxy) = slow_stage1(&mut world);
     let mut first = append_keyed(&mut world.client, &long, "long", 10);
     let mine = append_keyed(&mut world.client, &queue, "k", 1);
     first.extend(mine.iter().cloned());
@@ -78,14 +75,16 @@ fn what_others_have_in_hand_holds_back_and_is_being_sent() {
 fn what_a_refused_event_holds_back_is_told_before_others_are_done() {
     let mut world = World::new();
     let (long, nobody) = (world.queue(), unique("nobody"));
-    let (stage1, _proxy) = slow_stage1(&world);
-    let many = append_keyed(&mut world.client, &long, "long", 18);
+    let (stage1, proxy) = slow_stage1(&mut world);
+    // These take ten seconds, unless the proxy heals.
+    let many = append_keyed(&mut world.client, &long, "long", 200);
     let mine = append_keyed(&mut world.client, &nobody, "k", 2);
     thread::scope(|scope| {
         let others = scope.spawn(|| stage1.publish_now(&many, DEADLINE));
         wait_until("the first is sent", DEADLINE, || (world.broker.queue_len(&long) > 0).then_some(()));
         let answers = stage1.publish_now(&mine, DEADLINE);
         assert!(!others.is_finished(), "it waited for the others");
+        proxy.heal();
         assert!(matches!(&answers[..], [Answer::Refused(_), Answer::HeldBack]), "{answers:?}");
         assert!(others.join().unwrap().iter().all(|it| *it == Answer::Published));
     });
@@ -96,7 +95,7 @@ fn what_a_refused_event_holds_back_is_told_before_others_are_done() {
 fn a_long_chain_on_a_slow_broker_goes_through_in_one_call() {
     let mut world = World::new();
     let queue = world.queue();
-    let (stage1, _proxy) = slow_stage1(&world);
+    let (stage1, _proxy) = slow_stage1(&mut world);
     let ids = append_keyed(&mut world.client, &queue, "k", 40);
     let answers = stage1.publish_now(&ids, DEADLINE);
     let others = answers.iter().filter(|it| **it != Answer::Published).count();

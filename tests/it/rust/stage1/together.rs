@@ -18,7 +18,7 @@ fn callers_that_come_together_share_claims() {
     let count = "
         create sequence settles;
         create function count_settles() returns trigger language plpgsql as
-            $$ begin perform nextval('settles'), pg_sleep(0.02); return null; end $$;
+            $$ begin perform nextval('settles'), pg_sleep(0.2); return null; end $$;
         create trigger settles after update on event_outbox for each statement execute function count_settles()";
     world.client.batch_execute(count).unwrap();
     let ids: Vec<String> = (0..CALLERS).map(|_| write(&mut world, &queue)).collect();
@@ -39,24 +39,29 @@ fn callers_that_come_together_share_claims() {
     assert_eq!(world.arrivals(&queue).len(), CALLERS);
 }
 
-#[test]
-fn the_relays_drain_does_not_delay_anyone() {
-    const BACKLOG: i64 = 30_000;
-    let mut world = World::new();
-    let (backlog, queue) = (world.queue(), world.queue());
-    let stage1: Stage1 = stage1(&world);
-    let first = write(&mut world, &queue);
-    assert_eq!(now(&stage1, &first), Answer::Published);
-    world.insert_many(&backlog, BACKLOG);
-    let mut relay = world.start(&["--interval", "60s"]);
-    let mut published = 0;
-    while world.broker.queue_len(&backlog) < BACKLOG as u32 {
-        let mut tx = world.client.transaction().unwrap();
-        let id = append(&mut tx, &NewEvent::new(&queue)).unwrap();
-        tx.commit().unwrap();
-        assert_eq!(now(&stage1, &id), Answer::Published);
-        published += 1;
-        assert!(relay.is_running());
+/// This test needs a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_relays_drain_does_not_delay_anyone() {
+        const BACKLOG: i64 = 30_000;
+        let mut world = World::new();
+        let (backlog, queue) = (world.queue(), world.queue());
+        let stage1: Stage1 = stage1(&world);
+        let first = write(&mut world, &queue);
+        assert_eq!(now(&stage1, &first), Answer::Published);
+        world.insert_many(&backlog, BACKLOG);
+        let mut relay = world.start(&["--interval", "60s"]);
+        let mut published = 0;
+        while world.broker.queue_len(&backlog) < BACKLOG as u32 {
+            let mut tx = world.client.transaction().unwrap();
+            let id = append(&mut tx, &NewEvent::new(&queue)).unwrap();
+            tx.commit().unwrap();
+            assert_eq!(now(&stage1, &id), Answer::Published);
+            published += 1;
+            assert!(relay.is_running());
+        }
+        assert!(published >= 10, "only {published} while the backlog drained");
     }
-    assert!(published >= 10, "only {published} while the backlog drained");
 }

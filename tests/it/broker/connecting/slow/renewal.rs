@@ -6,17 +6,15 @@ use std::time::Duration;
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
-use super::{address_of, with_port};
 use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World, temp_path};
 
 /// No beat comes while a test runs.
-const SHORT_LIVED: [&str; 4] = ["--amqp-password-lifetime", "2s", "--interval", "1h"];
+const SHORT_LIVED: [&str; 4] = ["--amqp-password-lifetime", "4s", "--interval", "1h"];
 
 fn counted() -> (World, Proxy) {
     let mut world = World::new();
-    let proxy = Proxy::to(address_of(&world.amqp_url).port());
-    world.amqp_url = with_port(&world.amqp_url, proxy.port());
+    let proxy = world.proxy_broker();
     (world, proxy)
 }
 
@@ -30,7 +28,7 @@ fn under_a_backlog_and_when_idle_without_a_copy_or_a_warning() {
     let (mut world, proxy) = counted();
     let queue = world.queue();
     world.insert_many(&queue, 400);
-    proxy.delay(Direction::ToClient, Duration::from_millis(30));
+    proxy.delay(Direction::ToClient, Duration::from_millis(50));
     let relay =
         world.start(&[&SHORT_LIVED[..], &["--workers", "1", "--window", "1", "--batch-rows", "5"]].concat());
     wait_for_session(&proxy, 2);
@@ -50,7 +48,7 @@ fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() 
     fs::write(&file, url::Url::parse(&world.amqp_url).unwrap().password().unwrap()).unwrap();
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     let url = config.broker.url.with_password_command(format!("cat {}", file.display()));
-    config.broker.url = url.with_password_lifetime(Duration::from_secs(3));
+    config.broker.url = url.with_password_lifetime(Duration::from_secs(5));
     let stage1 = Stage1::start(config).unwrap();
     let mut publish = || {
         let id = world.insert(&queue, "{}");

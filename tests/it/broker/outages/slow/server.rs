@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use super::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
+use crate::broker::outages::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
 use crate::harness::{Broker, Proc, Rabbit, breakable, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{listeners, trusting, url, world};
+use crate::broker::tls::{listeners, trusting, url, world};
 use crate::harness::{Certificates, Direction, Proc, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
@@ -44,8 +44,8 @@ fn check_arrivals(world: &World, queue: &str) {
 
 #[test]
 fn a_stalled_connection_with_tls_is_given_up_after_publish_timeout() {
-    let (mut world, proxy, queue, mut relay) = draining(&["--publish-timeout", "1s"]);
-    relay.wait_for_line("no confirm within publish_timeout 1s", DEADLINE);
+    let (mut world, proxy, queue, mut relay) = draining(&["--publish-timeout", "3s"]);
+    relay.wait_for_line("no confirm within publish_timeout 3s", DEADLINE);
     let free = "select count(*) from (select 1 from event_outbox for update nowait) as t";
     wait_until("no row is locked", DEADLINE, || world.client.query_one(free, &[]).ok());
     proxy.heal();

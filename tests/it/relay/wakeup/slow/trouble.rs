@@ -6,13 +6,13 @@ use crate::database::signal;
 use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
-use super::{HEARD, WOKEN, init_notify, is_published, write};
+use crate::relay::wakeup::{HEARD, WOKEN, init_notify, is_published, world, write};
 
 /// Anybody may send messages on the channel, and large ones.
 #[test]
 fn a_flood_of_large_messages_costs_no_memory() {
     const MEMORY_MAX_KIB: u64 = 64 * 1024;
-    let mut world = super::world();
+    let mut world = world();
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
     relay.wait_for_line(HEARD, DEADLINE);
@@ -54,7 +54,7 @@ fn a_frozen_listener_does_not_use_up_a_short_grace() {
 
 #[test]
 fn what_is_wrong_with_listen_url_is_said_of_listen_url() {
-    let mut world = super::world();
+    let mut world = world();
     let url = world.database.url.clone();
     let other = Servers::shared().database_from("notifying", init_notify);
     let nobody = url.replacen("postgres://postgres@", "postgres://nobody:hunter2@", 1);

@@ -1,0 +1,45 @@
+//! These tests wait for `open_timeout` several times, or for a password's lifetime to pass.
+
+mod renewal;
+
+use super::*;
+
+#[test]
+fn a_running_relay_goes_on_when_what_did_not_answer_becomes_a_broker() {
+    thread::scope(|scope| {
+        for (behaviour, _) in WAYS {
+            scope.spawn(move || recovers(behaviour));
+        }
+    });
+}
+
+fn recovers(behaviour: Behaviour) {
+    let mut world = World::new();
+    let queue = world.queue();
+    let id = world.insert(&queue, "{}");
+    let before = world.row(id);
+    let target = address_of(&world.amqp_url);
+    let hostile = Hostile::start(behaviour);
+    world.amqp_url = with_port(&world.amqp_url, hostile.port());
+    let mut relay = world.start(&HASTY);
+    relay.wait_for_line("nothing is claimed and no attempt is spent until that is over", DEADLINE);
+    // It tries again, and says no more about it. Who swallows everything cannot count.
+    if behaviour != Behaviour::SynSwallowed {
+        wait_until("another try", DEADLINE, || (hostile.accepted() > 2).then_some(()));
+    }
+    assert_eq!(world.row(id), before, "{behaviour:?}");
+    let address = SocketAddr::from(([127, 0, 0, 1], hostile.port()));
+    drop(hostile);
+    hand_on(address, target);
+    relay.wait_for_line("claimed=1 published=1", DEADLINE);
+    assert_published(&world.row(id));
+    assert_eq!(world.arrivals(&queue), [before.event_id], "{behaviour:?}");
+    let (_, log) = relay.output();
+    // One that is left in the middle of its login cannot know why, and says that too.
+    let told = if behaviour == Behaviour::StallAfterStart { 2 } else { 1 };
+    assert!(
+        (1..=told).contains(&log.matches("level=error msg=\"outage began").count()),
+        "{behaviour:?}: told once\n{log}"
+    );
+    assert_discreet(&log);
+}

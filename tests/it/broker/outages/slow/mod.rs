@@ -1,0 +1,3 @@
+//! These tests need a broker of their own.
+
+mod server;

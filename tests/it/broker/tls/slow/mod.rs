@@ -1,0 +1,26 @@
+//! These tests wait for timeouts.
+
+mod stalls;
+
+use super::*;
+
+#[test]
+fn a_port_that_does_not_speak_tls_ends_with_69_in_time() {
+    let ca = trusting(Certificates::make().ca());
+    let silent = Hostile::start(Behaviour::Silent);
+    let garbage = Hostile::start(Behaviour::Garbage);
+    let gone = Hostile::start(Behaviour::HangUp);
+    let opening = "connecting to broker ";
+    check_refusals(&[
+        (
+            url("amqps", "localhost", listeners().rabbit.port(), &ca),
+            69,
+            &[opening, "the TLS handshake", "is it a port for TLS?"],
+        ),
+        (url("amqps", "localhost", garbage.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
+        (url("amqps", "localhost", gone.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
+        (url("amqps", "localhost", silent.port(), &ca), 69, &[opening, "open_timeout 6s", "broker's answer"]),
+        // And the other way round.
+        (url("amqp", "localhost", listeners().tls, "heartbeat=5"), 69, &[opening]),
+    ]);
+}
