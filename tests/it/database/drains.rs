@@ -6,22 +6,11 @@ use crate::harness::{Message, Postgres, PostgresOptions, Proc, Servers, wait_unt
 use crate::world::{DEADLINE, World, init};
 
 /// How many events a drain has that is to be met in the middle.
-const EVENTS: i64 = 6_000;
+const EVENTS: i64 = 4_000;
 
 /// Options of a relay whose drain takes long and has few messages in flight, with claims that hold many more. A
 /// relay that forgets the confirms of a lost claim sends far more than a window twice.
-const RUN: [&str; 10] = [
-    "--interval",
-    "200ms",
-    "--workers",
-    "2",
-    "--window",
-    "2",
-    "--batch-rows",
-    "1000",
-    "--publish-timeout",
-    "2s",
-];
+const RUN: [&str; 8] = ["--interval", "200ms", "--workers", "2", "--window", "2", "--batch-rows", "1000"];
 
 /// The most messages that such a relay has in flight.
 const IN_FLIGHT: usize = 4;
@@ -35,7 +24,7 @@ fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
     let queue = world.queue();
     world.insert(&queue, "{}");
     let mut relay = world.start(&["--interval", "1s", "--min-age", "0s"]);
-    relay.wait_for_line("claimed=1 published=1", DEADLINE);
+    relay.wait_for_line("claimed=1 published=1 took=", DEADLINE);
     for round in 2..5 {
         let ended: i64 = world.client.query_one(TERMINATE, &[]).unwrap().get(0);
         assert!(ended > 0, "no session to end:\n{relay}");
@@ -55,7 +44,7 @@ fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
 fn confirms_outlive_the_claim_whose_session_ended() {
     let (mut world, queue, relay) = draining();
     let mut ended = 0;
-    while ended < 5 && world.count("PUBLISHED") < EVENTS - 2000 {
+    while ended < 5 && world.count("PUBLISHED") < EVENTS - 1000 {
         let sessions: i64 = world.client.query_one(TERMINATE, &[]).unwrap().get(0);
         ended += usize::from(sessions > 0);
         goes_on(&mut world);

@@ -3,23 +3,32 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use super::{RUN, amqp_url, goes_on};
-use crate::harness::{Output, Postgres, PostgresOptions, Proc, wait_until};
+use crate::harness::{Output, Postgres, PostgresOptions, Proc, Proxy, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
 /// A server where `app` needs the password `right`.
-fn guarded() -> (Postgres, World) {
+fn guarded_server() -> Postgres {
     let hba = ["all app 127.0.0.1/32 scram-sha-256", "all app ::1/128 scram-sha-256"];
     let hba =
         hba.iter().map(|it| format!("host {it}")).chain(["local all app scram-sha-256".into()]).collect();
     let server = Postgres::start(&PostgresOptions { hba, ..PostgresOptions::default() });
+    server.database().connect().batch_execute("create role app login password 'right'").unwrap();
+    server
+}
+
+fn world_on(server: &Postgres) -> World {
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    world.client.batch_execute("grant all on event_outbox to app").unwrap();
     world
-        .client
-        .batch_execute("create role app login password 'right'; grant all on event_outbox to app")
-        .unwrap();
-    (server, world)
+}
+
+/// A world on one such server, which the tests share that do not change the password.
+fn guarded() -> (&'static Postgres, World) {
+    static SERVER: LazyLock<Postgres> = LazyLock::new(guarded_server);
+    (&SERVER, world_on(&SERVER))
 }
 
 /// A folder with a `.pgpass`, gone with the test.
@@ -68,7 +77,7 @@ fn the_variables_of_psql_are_enough_and_the_url_wins() {
         ("PGUSER", "app"),
         ("PGPASSWORD", "right"),
         ("PGAPPNAME", "by-variable"),
-        ("PGCONNECT_TIMEOUT", "3"),
+        ("PGCONNECT_TIMEOUT", "30"),
         ("PGSSLMODE", "disable"),
         ("PGOPTIONS", "-c outboxd.seen=yes"),
     ];
@@ -147,7 +156,7 @@ fn a_password_file_is_read_where_psql_finds_it() {
 #[test]
 fn each_server_of_a_list_has_its_own_password() {
     let (server, world) = guarded();
-    let (other, _) = guarded();
+    let other = Proxy::to(server.port());
     let (first, second) = (other.port(), server.port());
     let home = Home::with(&format!("127.0.0.1:{first}:*:app:wrong\n127.0.0.1:{second}:*:app:right\n"));
     let url = format!("postgres://app@127.0.0.1:{first},127.0.0.1:{second}/{}", world.database.name);
@@ -156,7 +165,8 @@ fn each_server_of_a_list_has_its_own_password() {
 
 #[test]
 fn a_password_that_changes_is_found_without_a_restart() {
-    let (_server, mut world) = guarded();
+    let server = guarded_server();
+    let mut world = world_on(&server);
     let home = Home::with("*:*:*:app:right");
     let queue = world.queue();
     let url = world.database.url.replace("postgres@", "app@");
@@ -207,10 +217,10 @@ fn what_psql_would_look_at_and_this_does_not_is_named() {
 #[test]
 fn time_limits_of_the_database_give_way_to_ours() {
     let mut world = World::new();
-    let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(1.2); return new; end';
+    let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(3.2); return new; end';
         create trigger slow before insert or update on event_outbox for each row execute function slow()";
     world.client.batch_execute(slow).unwrap();
-    let limits = "select format('alter database %I set %s = 1000', current_database(), name) from pg_settings
+    let limits = "select format('alter database %I set %s = 3000', current_database(), name) from pg_settings
         where name in ('statement_timeout', 'transaction_timeout')";
     for row in world.client.query(limits, &[]).unwrap() {
         world.client.batch_execute(row.get(0)).unwrap();

@@ -1,7 +1,7 @@
 //! A relay that is frozen in the middle of a batch loses it to another one, and what it does when it wakes up changes
 //! nothing that was decided since.
 
-use super::{Batch, EVENTS, RUN, goes_on, locked};
+use super::{Batch, EVENTS, RUN, goes_on, wait_for_free_rows};
 use crate::harness::{Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
@@ -16,7 +16,7 @@ fn a_frozen_relay_loses_its_rows_and_its_late_writes_change_nothing() {
     let mut batch = Batch::unconfirmed(World::new(), &["--claim-max-idle", "5s"]);
     batch.relay.signal("STOP");
     let world = &mut batch.world;
-    wait_until("the server frees the rows", DEADLINE, || (locked(&mut world.client) == 0).then_some(()));
+    wait_for_free_rows(&mut world.client);
     let first = "update event_outbox set status = 'SKIPPED' where id = \
         (select min(id) from event_outbox where status = 'WAITING')";
     assert_eq!(world.client.execute(first, &[]).unwrap(), 1);
@@ -49,7 +49,7 @@ fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile(
     // The first claim is on its way: many of its events are not sent.
     wait_until("it sends", DEADLINE, || (world.broker.queue_len(&queue) > 10).then_some(()));
     relay.signal("STOP");
-    wait_until("the server frees the rows", DEADLINE, || (locked(&mut world.client) == 0).then_some(()));
+    wait_for_free_rows(&mut world.client);
     world.once(&["--min-age", "0s"], 0);
     assert_eq!(world.count("PUBLISHED"), MANY);
     let sent = i64::from(world.broker.queue_len(&queue));

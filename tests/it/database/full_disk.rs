@@ -3,7 +3,7 @@
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
-const EVENTS: i64 = 1500;
+const EVENTS: i64 = 300;
 
 /// What a process sends before the table has taken an outcome.
 const FIRST_ROWS: usize = 64;

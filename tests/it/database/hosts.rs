@@ -140,7 +140,7 @@ fn a_dead_and_a_silent_server_leave_time_for_the_third() {
     let hosts = [free_port(), silent.port(), port(&world.database.url)];
     world.database.url = list(&hosts, &world.database.name);
     let started = std::time::Instant::now();
-    world.once(&["--open-timeout", "4s"], 0);
+    world.once(&[], 0);
     assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
     assert_eq!(world.row(id).status, "PUBLISHED");
     assert!(silent.accepted() > 0);
@@ -154,7 +154,7 @@ fn when_no_server_can_be_used_each_is_named_with_its_reason_within_the_time() {
     let url = list(&[dead, silent.port(), missing], "nowhere");
     let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url())];
     let started = std::time::Instant::now();
-    let output = Proc::run(OUTBOXD, &["once", "--open-timeout", "3s"], &environment, DEADLINE);
+    let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
     assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
     assert_eq!(output.code, Some(69), "{output:?}");
     let line = output.stderr.lines().last().unwrap();

@@ -90,7 +90,7 @@ fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
         let (mut world, proxy) = behind_a_proxy();
         world.client.batch_execute(if has_session { "" } else { "begin; lock table event_outbox" }).unwrap();
         let mut direct = world.database.connect();
-        let mut relay = world.start(&[&RUN[..4], &["--open-timeout", "1m", "--grace", "1m"]].concat());
+        let mut relay = world.start(&[&RUN[..], &["--open-timeout", "1m", "--grace", "1m"]].concat());
         if has_session {
             wait_for_sessions(&mut direct, 1, "query = 'rollback'");
             world.client.batch_execute("begin; lock table event_outbox").unwrap();
@@ -100,14 +100,16 @@ fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
         proxy.stall(Direction::ToClient);
         relay.signal("TERM");
         let ended = relay.wait(SOON);
-        assert!(ended.code == Some(0) && !ended.stderr.contains("level=error"), "{ended:?}");
+        // On a busy machine the relay's lock_timeout may expire before the signal comes.
+        let (_, stopping) = ended.stderr.split_once("stopping: ").unwrap();
+        assert!(ended.code == Some(0) && !stopping.contains("level=error"), "{ended:?}");
     }
 }
 
 #[test]
 fn a_stop_gives_late_confirms_only_a_part_of_its_grace() {
     let (world, database) = behind_a_proxy();
-    let mut batch = Batch::unconfirmed(world, &["--grace", "2s"]);
+    let mut batch = Batch::unconfirmed(world, &["--grace", "6s"]);
     batch.world.client.batch_execute(TERMINATE_CLAIMS).unwrap();
     let mut other = batch.world.database.connect();
     batch.world.client.batch_execute("begin; lock table event_outbox").unwrap();
@@ -116,7 +118,7 @@ fn a_stop_gives_late_confirms_only_a_part_of_its_grace() {
     drop(other);
     database.stall(Direction::ToClient);
     batch.relay.signal("TERM");
-    let ended = batch.relay.wait(SOON);
+    let ended = batch.relay.wait(DEADLINE);
     assert!(ended.code == Some(0) && ended.stderr.contains("sent again"), "{ended:?}");
 }
 

@@ -34,11 +34,15 @@ use crate::world::{DEADLINE, World};
 const EVENTS: i64 = 60;
 
 /// Options of every relay here.
-const RUN: [&str; 6] = ["--interval", "200ms", "--min-age", "0s", "--open-timeout", "3s"];
+const RUN: [&str; 4] = ["--interval", "200ms", "--min-age", "0s"];
 
 /// Ends the relay's sessions that are in a claim.
 const TERMINATE_CLAIMS: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
     where datname = current_database() and application_name = 'outboxd' and state <> 'idle'";
+
+/// The end of a query for the relay's sessions that have locked rows.
+const CLAIMS: &str = "from pg_stat_activity \
+    where datname = current_database() and application_name = 'outboxd' and backend_xid is not null";
 
 /// A relay with a batch on its way, and a proxy between it and the broker that holds the confirms, or the messages.
 struct Batch {
@@ -75,10 +79,17 @@ impl Batch {
         assert_eq!(world.broker.drain_ready(&queue).len(), 1);
         broker.stall(held);
         world.insert_many(&queue, EVENTS);
+        // This query locks no row, because the claim would skip a locked one.
+        let claimed = format!("select from event_outbox where xmax in (select backend_xid {CLAIMS})");
         wait_until(&format!("all are claimed:\n{relay}"), DEADLINE, || {
-            (locked(&mut world.client) == EVENTS).then_some(())
+            (world.client.execute(&claimed, &[]).unwrap() as i64 == EVENTS).then_some(())
         });
         Batch { world, queue, relay, broker }
+    }
+
+    /// The process id of the session that holds the claim.
+    fn backend(&mut self) -> i32 {
+        self.world.client.query_one(&format!("select pid {CLAIMS}"), &[]).unwrap().get(0)
     }
 
     /// Waits until every event is PUBLISHED, and checks that each arrived, and that at most `twice` came again.
@@ -106,20 +117,10 @@ fn goes_on(world: &mut World, queue: &str, relay: &Proc) {
     });
 }
 
-/// How many rows someone has locked.
-fn locked(client: &mut Client) -> i64 {
-    let sql = "select (select count(*) from event_outbox) - count(*) from \
-        (select 1 from event_outbox for key share skip locked) as free";
-    // The weakest lock does not conflict with a claim's, so the second weakest is asked for.
-    let sql = sql.replace("key share", "share");
-    client.query_one(&sql, &[]).unwrap().get(0)
-}
-
-/// The relay's sessions in this state, as process ids; the oldest transaction first.
-fn backends(client: &mut Client, state: &str) -> Vec<i32> {
-    let sql = "select pid from pg_stat_activity \
-        where datname = current_database() and application_name = 'outboxd' and state = $1 order by xact_start";
-    client.query(sql, &[&state]).unwrap().iter().map(|row| row.get(0)).collect()
+/// Waits until the server has ended the claims of a relay that is gone or frozen.
+fn wait_for_free_rows(client: &mut Client) {
+    let sql = "select from event_outbox for share nowait";
+    wait_until("the server frees the rows", DEADLINE, || client.execute(sql, &[]).ok());
 }
 
 /// Sends a signal to one process of a server that the test started itself.

@@ -1,7 +1,7 @@
 //! The relay's session or the relay itself ends in each phase of a batch. What the broker has confirmed is written all the
 //! same, so a lost session alone makes nothing come twice.
 
-use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, amqp_url, backends, goes_on, signal};
+use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, amqp_url, goes_on, signal, wait_for_free_rows};
 use crate::harness::{Postgres, PostgresOptions, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -63,8 +63,7 @@ fn a_backend_that_is_killed_costs_nothing_but_time() {
     let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
     let world = World::on(server.database_from("outbox", init), amqp_url());
     let mut batch = Batch::unconfirmed(world, &[]);
-    let claims = backends(&mut batch.world.client, "idle in transaction");
-    signal(claims[0], "KILL");
+    signal(batch.backend(), "KILL");
     // For a moment after the death the others go on.
     wait_until("the server has noticed", DEADLINE, || batch.world.client.batch_execute("select").err());
     batch.world.client = wait_until("the server is back", DEADLINE, || {
@@ -76,13 +75,13 @@ fn a_backend_that_is_killed_costs_nothing_but_time() {
 
 #[test]
 fn a_relay_killed_before_anything_is_sent_frees_its_rows_at_once_and_nothing_comes_twice() {
-    let batch = Batch::unsent(World::new(), &[]);
+    let batch = Batch::unsent(World::new(), &["--claim-max-idle", "1h"]);
     taken_over(batch, 0);
 }
 
 #[test]
 fn a_relay_killed_before_the_confirms_come_frees_its_rows_at_once() {
-    let batch = Batch::unconfirmed(World::new(), &[]);
+    let batch = Batch::unconfirmed(World::new(), &["--claim-max-idle", "1h"]);
     taken_over(batch, EVENTS as usize);
 }
 
@@ -103,6 +102,7 @@ fn a_relay_killed_while_it_settles_has_settled_all_or_nothing() {
 fn taken_over(batch: Batch, twice: usize) {
     let Batch { mut world, queue, relay, broker } = batch;
     relay.kill();
+    wait_for_free_rows(&mut world.client);
     broker.reset();
     broker.heal();
     let output = world.once(&["--min-age", "0s"], 0);
@@ -118,17 +118,18 @@ fn taken_over(batch: Batch, twice: usize) {
 fn sigterm_ends_a_relay_within_its_grace_in_every_phase() {
     for phase in ["unsent", "unconfirmed", "settling"] {
         let Batch { mut world, queue, mut relay, broker } = match phase {
-            "unsent" => Batch::unsent(World::new(), &["--grace", "4s"]),
-            "unconfirmed" => Batch::unconfirmed(World::new(), &["--grace", "4s"]),
-            _ => settling(&["--grace", "4s"]),
+            "unsent" => Batch::unsent(World::new(), &["--grace", "1s"]),
+            "unconfirmed" => Batch::unconfirmed(World::new(), &["--grace", "1s"]),
+            _ => settling(&["--grace", "1s"]),
         };
         let told = std::time::Instant::now();
         relay.signal("TERM");
         let ended = relay.wait(DEADLINE);
-        // A busy machine may need a little more than the grace.
+        // Without the grace, the relay would wait for its publish_timeout of 15 s.
         assert!(told.elapsed().as_secs() < 12, "{phase}: {:?}", told.elapsed());
         assert!([Some(0), Some(75)].contains(&ended.code), "{phase}: {ended:?}");
         let _ = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap();
+        wait_for_free_rows(&mut world.client);
         broker.reset();
         broker.heal();
         world.once(&["--min-age", "0s"], 0);

@@ -27,7 +27,8 @@ fn once_run_enqueue_and_status_work_through_it() {
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
     world.insert(&crate::harness::unique("unbound"), "{}");
-    let output = world.once(&[], 75);
+    // The refused event is not due again within the test, so the relay has nothing to warn of.
+    let output = world.once(&["--backoff-base", "10m"], 75);
     assert!(output.stdout.contains(&format!("published {EVENTS}")), "{output:?}");
     let enqueued = world.outboxd(&["enqueue", &queue]);
     assert_eq!(enqueued.code, Some(0), "{enqueued:?}");

@@ -6,10 +6,13 @@ use outboxd::config::Config;
 use outboxd::outbox::{Outbox, Scope};
 use outboxd::policy::Settlement;
 
-use crate::database::{EVENTS, RUN, goes_on, lines};
+use crate::database::{EVENTS, goes_on, lines};
 use crate::harness::{Proc, unique, wait_until};
 use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
+
+/// These relays poll often, because the tests wait for many polls. No back-off ends within a test.
+const RUN: [&str; 6] = ["--interval", "20ms", "--min-age", "0s", "--backoff-base", "10m"];
 
 /// How the row of this id is refused: at once, at the commit, and only its end as PUBLISHED.
 pub(super) fn refusals(id: i64) -> [String; 3] {
@@ -302,7 +305,16 @@ fn an_outcome_that_is_refused_is_written_once_the_table_takes_it() {
     let mut world = World::new();
     let bad = world.insert(&unique("nowhere"), "{}");
     world.client.batch_execute(&refusals(bad)[0]).unwrap();
-    let mut relay = world.start(&[&RUN[..], &["--backoff-base", "1s", "--backoff-max", "1s"]].concat());
+    let mut relay = world.start(&[
+        "--interval",
+        "20ms",
+        "--backoff-base",
+        "200ms",
+        "--backoff-max",
+        "200ms",
+        "--max-failures",
+        "1000",
+    ]);
     relay.wait_for_line("an outcome cannot be written", DEADLINE);
     world.client.batch_execute(MEND).unwrap();
     wait_until(&format!("it has failed:\n{relay}"), DEADLINE, || {

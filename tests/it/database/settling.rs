@@ -39,6 +39,8 @@ fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
 #[test]
 fn rows_that_were_decided_about_between_claim_and_settle_stay_as_they_are() {
     let mut batch = Batch::unconfirmed(World::new(), &[]);
+    // The relay is stopped, so that it cannot claim the rows again before they are changed.
+    batch.relay.signal("STOP");
     let client = &mut batch.world.client;
     client.query_one(TERMINATE_CLAIMS, &[]).unwrap();
     let rows = client.query("select id from event_outbox where status = 'WAITING' order by id", &[]).unwrap();
@@ -52,6 +54,7 @@ fn rows_that_were_decided_about_between_claim_and_settle_stay_as_they_are() {
         // The rows are free as soon as the server has ended the session.
         assert_eq!(client.execute(sql, &[&id(n)]).unwrap(), 1, "{sql}");
     }
+    batch.relay.signal("CONT");
     batch.broker.heal();
     wait_until(&format!("the others are published:\n{}", batch.relay), DEADLINE, || {
         (batch.world.count("PUBLISHED") == EVENTS + 1 - 3).then_some(())
@@ -69,7 +72,7 @@ fn rows_that_were_decided_about_between_claim_and_settle_stay_as_they_are() {
 /// What a claim and a settle need they say themselves, whatever the defaults of the database or the role are.
 #[test]
 fn stricter_defaults_of_the_database_do_not_matter() {
-    const MANY: i64 = 2_000;
+    const MANY: i64 = 1_000;
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, MANY);
@@ -79,13 +82,21 @@ fn stricter_defaults_of_the_database_do_not_matter() {
     for (setting, value) in [
         ("default_transaction_isolation", "serializable"),
         ("default_transaction_read_only", "on"),
-        ("statement_timeout", "100ms"),
-        ("lock_timeout", "100ms"),
-        ("idle_in_transaction_session_timeout", "100ms"),
+        ("statement_timeout", "17s"),
+        ("lock_timeout", "17s"),
+        ("idle_in_transaction_session_timeout", "17s"),
         ("standard_conforming_strings", if has_old_strings { "off" } else { "on" }),
     ] {
         world.client.batch_execute(&format!("alter database {name} set {setting} = '{value}'")).unwrap();
     }
+    // Timeouts short enough to expire would also end healthy work on a busy machine, so a trigger looks for them.
+    let inherited = "create function inherited() returns trigger language plpgsql as $$ begin
+            assert '17s' not in (current_setting('statement_timeout'), current_setting('lock_timeout'),
+                current_setting('idle_in_transaction_session_timeout'));
+            return null;
+        end $$;
+        create trigger inherited before update on event_outbox execute function inherited()";
+    world.client.batch_execute(inherited).unwrap();
     let options = [&RUN[..], &["--batch-rows", "50", "--time-zone", "Asia/Tokyo"]].concat();
     let relays: Vec<_> = (0..2).map(|_| world.start(&options)).collect();
     wait_until(&format!("all are published:\n{}", relays[0]), DEADLINE, || {

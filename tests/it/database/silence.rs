@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use super::{Batch, EVENTS, RUN, amqp_url, backends, behind_a_proxy, goes_on, locked, signal};
+use super::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, signal, wait_for_free_rows};
 use crate::harness::{Direction, Postgres, PostgresOptions, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -44,7 +44,7 @@ fn a_black_hole_in_a_claim_is_noticed_and_the_server_frees_the_rows_by_itself() 
     database.swallow(Direction::ToServer, true);
     database.swallow(Direction::ToClient, true);
     // The server knows nothing of the network; it only hears nothing.
-    wait_until("the rows are free", DEADLINE, || (locked(&mut batch.world.client) == 0).then_some(()));
+    wait_for_free_rows(&mut batch.world.client);
     batch.broker.heal();
     batch.relay.wait_for_line(UNANSWERED, DEADLINE);
     database.heal();
@@ -69,8 +69,9 @@ fn a_session_at_rest_behind_a_black_hole_is_replaced() {
     let (mut world, database) = behind_a_proxy();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    let mut relay = world.start(&RUN);
-    relay.wait_for_line("claimed=1 published=1", DEADLINE);
+    // The poll interval is long, so that the session is idle when the network fails.
+    let mut relay = world.start(&["--interval", "10s", "--min-age", "0s"]);
+    relay.wait_for_line("claimed=1 published=1 took=", DEADLINE);
     database.swallow(Direction::ToServer, true);
     database.swallow(Direction::ToClient, true);
     let line = relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
@@ -96,7 +97,9 @@ fn a_backend_frozen_at_rest_is_left_and_another_one_used() {
     // The beat is long, so that the session is caught at rest.
     let mut relay = world.start(&["--interval", "3s", "--min-age", "0s"]);
     relay.wait_for_line("claimed=1 published=1", DEADLINE);
-    let frozen = wait_until("a session at rest", DEADLINE, || backends(&mut world.client, "idle").pop());
+    let idle = "select pid from pg_stat_activity where application_name = 'outboxd' and state = 'idle'";
+    let frozen =
+        wait_until("an idle session", DEADLINE, || world.client.query(idle, &[]).unwrap().pop()).get(0);
     signal(frozen, "STOP");
     goes_on(&mut world, &queue, &relay);
     signal(frozen, "CONT");
@@ -106,7 +109,7 @@ fn a_backend_frozen_at_rest_is_left_and_another_one_used() {
 fn a_backend_frozen_in_a_claim_holds_its_rows_and_nothing_else() {
     let (_server, world) = own();
     let mut batch = Batch::unconfirmed(world, &[]);
-    let frozen = backends(&mut batch.world.client, "idle in transaction")[0];
+    let frozen = batch.backend();
     signal(frozen, "STOP");
     batch.broker.heal();
     batch.relay.wait_for_line(UNANSWERED, DEADLINE);
@@ -124,7 +127,7 @@ fn a_backend_frozen_in_a_claim_holds_its_rows_and_nothing_else() {
 fn a_frozen_backend_does_not_keep_the_relay_from_ending() {
     let (_server, world) = own();
     let mut batch = Batch::unconfirmed(world, &["--grace", "3s"]);
-    let frozen = backends(&mut batch.world.client, "idle in transaction")[0];
+    let frozen = batch.backend();
     signal(frozen, "STOP");
     batch.broker.heal();
     batch.relay.signal("TERM");
@@ -135,7 +138,7 @@ fn a_frozen_backend_does_not_keep_the_relay_from_ending() {
     assert!([Some(0), Some(75)].contains(&ended.code), "{ended:?}");
     // Killed or continued: the rows are due again.
     signal(frozen, "CONT");
-    wait_until("the rows are free", DEADLINE, || (locked(&mut world.client) == 0).then_some(()));
+    wait_for_free_rows(&mut world.client);
     let missing = EVENTS + 1 - world.count("PUBLISHED");
     world.once(&["--min-age", "0s"], 0);
     assert_eq!(world.count("PUBLISHED"), EVENTS + 1);
@@ -158,6 +161,8 @@ fn a_commit_that_waits_for_a_missing_standby_is_not_waited_for_and_counts_in_the
     wait_until("it is in effect", DEADLINE, || {
         (admin.query_one(shown, &[]).unwrap().get::<_, String>(0) == "nobody").then_some(())
     });
+    // Commits wait only after the checkpointer has read the setting too.
+    batch.world.database.connect().batch_execute("checkpoint").unwrap();
     batch.broker.heal();
     // Twice 20 s: the settle's commit, and that of its confirms by themselves. Only then it is told.
     batch.relay.wait_for_line(UNANSWERED, 2 * DEADLINE);

@@ -124,7 +124,8 @@ fn what_the_relay_writes_is_in_the_applications_zone_and_refusals_come_back_in_t
     // Refused, and due again after its back-off: `last_retried_at` has no zone, `available_at` has.
     let missing = crate::harness::unique("missing");
     let refused = write(&mut world, zone, &missing, "5 minutes", "null");
-    let options = ["--time-zone", zone, "--backoff-base", "1s", "--backoff-max", "1s", "--max-failures", "9"];
+    let options =
+        ["--time-zone", zone, "--backoff-base", "100ms", "--backoff-max", "100ms", "--max-failures", "1000"];
     let relay = world.start(&[&RUN[..], &options].concat());
     wait_until(&format!("it is refused twice:\n{relay}"), DEADLINE, || {
         (world.row(refused).fail_count >= 2).then_some(())

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use postgres::Client;
 
-use crate::harness::{Database, Output, Postgres, PostgresOptions, Proc, Servers, unique, wait_until};
+use crate::harness::{Database, Output, Proc, Servers, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// The table as the pattern's author writes it, before anyone has heard of a relay.
@@ -82,6 +83,8 @@ fn a_missing_index_is_built_while_a_relay_runs_and_an_application_writes() {
                 let event_id = ulid::Ulid::generate().to_string();
                 writer.execute(sql, &[&event_id, &queue]).unwrap();
                 written += 1;
+                // The pause keeps the backlog small, however long init takes.
+                thread::sleep(Duration::from_millis(1));
             }
             written
         });
@@ -301,7 +304,8 @@ fn an_init_that_was_killed_is_finished_by_the_next_one() {
     wait_until("init waits for the writer", DEADLINE, || {
         assert!(killed.is_running(), "{killed}");
         let waiting = format!("{SESSIONS} and wait_event_type = 'Lock'");
-        (number(&mut waits, &waiting) > 0).then_some(())
+        // After its lock_timeout, init waits without asking for the lock, and logs that.
+        (number(&mut waits, &waiting) > 0 || killed.output().1.contains("init waits for")).then_some(())
     });
     killed.kill();
     open.commit().unwrap();
@@ -371,10 +375,8 @@ fn a_view_is_no_table_to_complete() {
 
 #[test]
 fn a_role_that_may_not_create_is_told_so() {
-    let server = Postgres::start(&PostgresOptions::default());
-    let database = server.database();
-    database.connect().batch_execute("create role guest login").unwrap();
-    let url = database.url.replace("postgres@", "guest@");
+    let database = Servers::shared().database();
+    let url = format!("{}?options=-crole%3Dpg_read_all_data", database.url);
     let refused = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &url)], DEADLINE);
     assert_eq!(refused.code, Some(77), "{refused:?}");
     assert!(refused.stderr.contains("permission denied for schema public"), "{refused:?}");

@@ -1,5 +1,6 @@
 //! Partitioned outboxes that users bring (`docs/scaling.md`).
 
+use std::sync::OnceLock;
 use std::thread;
 
 use outboxd::config::Config;
@@ -44,7 +45,8 @@ fn assert_complete(world: &mut World) {
     let leaves = |world: &mut World| -> Vec<(i64, Option<Vec<String>>)> {
         world.client.query(sql, &[]).unwrap().iter().map(|it| (it.get(0), it.get(1))).collect()
     };
-    assert_eq!(leaves(world), leaves(&mut World::new()));
+    static PLAIN: OnceLock<Vec<(i64, Option<Vec<String>>)>> = OnceLock::new();
+    assert_eq!(&leaves(world), PLAIN.get_or_init(|| leaves(&mut World::new())));
     assert_eq!(number(world, "select count(*) from pg_index where not indisvalid"), 0);
     assert!(init(world, 0).starts_with(UNCHANGED));
 }

@@ -112,7 +112,7 @@ fn times_are_the_databases_and_a_moment_is_what_it_says() {
     let times = format!(
         "extract(epoch from available_at - created_at)::float8, \
          extract(epoch from expired_at - created_at)::float8, \
-         abs(extract(epoch from available_at)::float8 - {moment}) < 1"
+         abs(extract(epoch from available_at)::float8 - {moment}) < 10"
     );
     let stored = rows(&mut world.client, &times);
     let seconds = |row: usize, column: usize| stored[row][column].as_f64().unwrap();

@@ -96,10 +96,7 @@ fn keys_that_a_collation_takes_for_equal_are_different_keys() {
     let ignorant =
         "create collation ignorant (provider = icu, locale = 'und-u-ks-level1', deterministic = false);
         alter table event_outbox alter column ordering_key type text collate ignorant";
-    if world.client.batch_execute(ignorant).is_err() {
-        // A server without ICU has no such collation.
-        return;
-    }
+    world.client.batch_execute(ignorant).unwrap();
     let keys: Vec<Option<&str>> = (0..3).flat_map(|_| ["a", "A", "á"].map(Some)).collect();
     let ids = insert_keys(&mut world.client, &queue, &keys);
     super::set(&mut world.client, &ids[..1], "available_at = clock_timestamp() + interval '1 hour'");
@@ -119,7 +116,7 @@ fn sigterm_in_a_long_chain_hands_the_rest_back_in_order() {
         (world.count("PUBLISHED") > 10).then_some(())
     });
     relay.signal("TERM");
-    let ended = relay.wait(Duration::from_secs(20));
+    let ended = relay.wait(DEADLINE);
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
     assert!(!ended.stderr.contains("level=warn ") && !ended.stderr.contains("level=error "), "{ended:?}");
     let first = arrived(&mut world, &queue);

@@ -7,61 +7,52 @@ use super::{behind_proxy, insert_keys};
 use crate::harness::{Direction, Proc, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// Each of three keys, and none, has so many events.
-const EACH: i64 = 250;
-const EVENTS: i64 = 4 * EACH;
+/// Before each fault, so many events are written for each of three keys, and without a key.
+const EACH: i64 = 40;
 
-/// A relay in the middle of its chains, whose confirms take a while.
+/// How often a test repeats a fault that takes no time.
+const FAULTS: usize = 5;
+
+/// A relay whose confirms take a while.
 struct Scene {
     world: World,
     proxy: Proxy,
     queue: String,
     relay: Proc,
     events: i64,
+    /// How many events each key has.
+    chain: i64,
 }
 
 impl Scene {
-    /// Its claims outlast the 5 s for which the relay waits for a channel on a silent connection.
-    fn new() -> Scene {
-        Scene::with_claim_max_idle("60s")
-    }
-
-    fn with_claim_max_idle(limit: &str) -> Scene {
-        let (mut world, proxy, queue) = behind_proxy();
+    fn new(options: &[&str]) -> Scene {
+        let (world, proxy, queue) = behind_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(4));
-        let keys = [Some("a"), Some("b"), None, Some("c")];
-        let keys: Vec<Option<&str>> = (0..EVENTS).map(|n| keys[n as usize % 4]).collect();
-        insert_keys(&mut world.client, &queue, &keys);
-        let relay = world.start(&[
-            "--interval",
-            "200ms",
-            "--batch-rows",
-            "60",
-            "--publish-timeout",
-            "1s",
-            "--backoff-base",
-            "100ms",
-            "--backoff-max",
-            "200ms",
-            "--claim-max-idle",
-            limit,
-        ]);
-        let mut scene = Scene { world, proxy, queue, relay, events: EVENTS };
-        scene.goes_on(20);
-        scene
+        let usual =
+            ["--interval", "50ms", "--batch-rows", "60", "--backoff-base", "100ms", "--backoff-max", "200ms"];
+        let relay = world.start(&[&usual, options].concat());
+        Scene { world, proxy, queue, relay, events: 0, chain: 0 }
     }
 
-    /// Waits until so many more are published; whether some are still to come.
-    fn goes_on(&mut self, more: i64) -> bool {
+    fn lengthen_chains(&mut self) {
+        let keys = [Some("a"), Some("b"), None, Some("c")].repeat(EACH as usize);
+        self.events += insert_keys(&mut self.world.client, &self.queue, &keys).len() as i64;
+        self.chain += EACH;
+    }
+
+    /// Writes more events, and waits until the relay is in the middle of its chains. So no test runs out of events,
+    /// however late it comes to its next fault.
+    fn goes_on(&mut self) {
         let from = self.world.count("PUBLISHED");
+        self.lengthen_chains();
         wait_until(&format!("it goes on:\n{}", self.relay), DEADLINE, || {
-            (self.world.count("PUBLISHED") >= EVENTS.min(from + more)).then_some(())
+            (self.world.count("PUBLISHED") > from + EACH).then_some(())
         });
-        self.world.count("PUBLISHED") < EVENTS
     }
 
     /// Loses all that goes this way until the relay has given up on confirms, then lets it send those events again.
     fn loses(&mut self, direction: Direction) {
+        self.goes_on();
         self.proxy.swallow(direction, true);
         // On a busy machine the relay may have finished the others by now.
         self.world.insert(&self.queue, "{}");
@@ -70,7 +61,7 @@ impl Scene {
         self.proxy.swallow(direction, false);
         // What was cut out of the stream makes no sense any more.
         self.proxy.reset();
-        // They go alone, on a channel of their own. A fault while that is opened would leave nothing unconfirmed.
+        // A fault while the relay still opens its channels would leave nothing unconfirmed.
         self.awaits_unconfirmed(false);
     }
 
@@ -92,25 +83,23 @@ impl Scene {
         let verdict = Oracle::read(&mut self.world.client).check(&self.world.arrivals(&self.queue));
         let Verdict { received, compared, .. } =
             verdict.unwrap_or_else(|story| panic!("{story}\n{}", self.relay));
-        assert_eq!((received as i64, compared as i64), (self.events, 3 * (EACH - 1)), "{}", self.relay);
+        assert_eq!((received as i64, compared as i64), (self.events, 3 * (self.chain - 1)), "{}", self.relay);
     }
 }
 
 #[test]
 fn a_connection_that_is_reset_again_and_again_changes_no_order() {
-    let mut scene = Scene::new();
-    let mut cuts = 0;
-    while scene.goes_on(60) {
+    let mut scene = Scene::new(&[]);
+    for _ in 0..FAULTS {
+        scene.goes_on();
         scene.proxy.reset();
-        cuts += 1;
     }
-    assert!(cuts >= 3, "{cuts}");
     scene.ends_well();
 }
 
 #[test]
 fn confirms_that_are_lost_change_no_order() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::new(&["--publish-timeout", "3s"]);
     for _ in 0..2 {
         scene.loses(Direction::ToClient);
     }
@@ -119,7 +108,7 @@ fn confirms_that_are_lost_change_no_order() {
 
 #[test]
 fn messages_that_are_lost_are_sent_before_their_followers() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::new(&["--publish-timeout", "3s"]);
     for _ in 0..2 {
         scene.loses(Direction::ToServer);
     }
@@ -128,11 +117,12 @@ fn messages_that_are_lost_are_sent_before_their_followers() {
 
 #[test]
 fn claims_that_are_lost_change_no_order() {
-    let mut scene = Scene::new();
+    let mut scene = Scene::new(&[]);
     let terminate = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";
     let mut ended = 0;
-    while scene.goes_on(60) {
+    for _ in 0..FAULTS {
+        scene.goes_on();
         ended += scene.world.client.query_one(terminate, &[]).unwrap().get::<_, i64>(0);
     }
     assert!(ended >= 3, "{ended}");
@@ -142,8 +132,10 @@ fn claims_that_are_lost_change_no_order() {
 /// Another relay takes its rows over, and sends them all. When it wakes up it must not go on where it stood.
 #[test]
 fn a_relay_that_wakes_up_does_not_go_on_with_a_chain_that_it_lost() {
-    let mut scene = Scene::with_claim_max_idle("5s");
+    let mut scene = Scene::new(&["--claim-max-idle", "5s"]);
+    scene.goes_on();
     scene.relay.signal("STOP");
+    scene.lengthen_chains();
     let free = "select from event_outbox for no key update nowait";
     wait_until("the server has ended its claims", DEADLINE, || scene.world.client.query(free, &[]).ok());
     // Dead events show who sends: had the frozen one gone on behind them, they were overtaken.

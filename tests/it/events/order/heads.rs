@@ -204,6 +204,8 @@ fn a_failed_event_at_a_limit_lowered_since_dies_and_blocks_or_is_passed_over() {
 /// It is ended under its lock, and those behind it leave in the same run.
 #[test]
 fn an_event_whose_time_is_over_is_expired_and_frees_its_key() {
+    let mut world = World::new();
+    let queue = world.queue();
     for (change, argument) in [
         ("expired_at = clock_timestamp()", "24h"),
         ("expired_at = clock_timestamp(), available_at = 'infinity'", "24h"),
@@ -211,7 +213,8 @@ fn an_event_whose_time_is_over_is_expired_and_frees_its_key() {
         ("created_at = '2020-01-01'", "24h"),
     ] {
         for places in [&[0][..], &[0, 1, 3], &[4], &[0, 1, 2, 3, 4]] {
-            let mut scene = Scene::simple();
+            // The rows of the case before are finished, and hold nothing back.
+            let mut scene = Scene::new(world, &queue, &queue);
             let chain = scene.chain.clone();
             let over: Vec<i64> = places.iter().map(|place| chain[*place]).collect();
             set(&mut scene.world.client, &over, change);
@@ -225,6 +228,7 @@ fn an_event_whose_time_is_over_is_expired_and_frees_its_key() {
             let of_chain: Vec<i64> = all.into_iter().filter(|id| chain.contains(id)).collect();
             let alive: Vec<i64> = chain.iter().copied().filter(|id| !over.contains(id)).collect();
             assert_eq!(of_chain, alive, "{change}");
+            world = scene.world;
         }
     }
 }

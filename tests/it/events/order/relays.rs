@@ -124,19 +124,16 @@ fn a_late_event_that_fails_holds_back_those_that_are_not_in_flight() {
     assert!(standing.another_run().starts_with("0 due"));
     standing.proxy.heal();
     let world = &mut standing.world;
-    wait_until("its claim is settled", DEADLINE, || (world.count("PUBLISHED") == 3).then_some(()));
+    wait_until("its claim is settled", DEADLINE, || world.row(rest[0]).published.then_some(()));
+    // A claim that has been open for a second hands its second event back unsent.
+    let sent = 1 + usize::from(world.row(rest[1]).published);
     // Two beats later it has still not gone on.
-    world.insert(&standing.queue, "{}");
-    wait_until("a later drain", DEADLINE, || (world.count("PUBLISHED") == 4).then_some(()));
-    assert_eq!(
-        statuses(world, &rest),
-        ["PUBLISHED", "PUBLISHED", "WAITING", "WAITING", "WAITING"],
-        "{}",
-        standing.relay
-    );
+    let later = world.insert(&standing.queue, "{}");
+    wait_until("a later drain", DEADLINE, || world.row(later).published.then_some(()));
+    assert_eq!(statuses(world, &rest[sent..]), vec!["WAITING"; 5 - sent], "{}", standing.relay);
     world.arrivals(&standing.queue);
     world.end_backoff();
-    assert_eq!(standing.goes_on(), [&[late], &rest[2..]].concat());
+    assert_eq!(standing.goes_on(), [&[late], &rest[sent..]].concat());
 }
 
 /// A relay has locked an event that it may not send, beside one that it sends: another relay has the one before it. That

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use postgres::Client;
 
@@ -14,8 +14,8 @@ use super::{Road, set};
 use crate::harness::{Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// How long faults go on.
-const STORM: Duration = Duration::from_secs(18);
+/// How many faults a storm has. They take about 18 s.
+const FAULTS: usize = 28;
 
 const RELAYS: usize = 3;
 const KEYS: usize = 50;
@@ -70,8 +70,6 @@ impl Ship {
             ["--backoff-base", "100ms"],
             ["--backoff-max", "400ms"],
             ["--max-failures", "1000"],
-            ["--publish-timeout", "2s"],
-            ["--open-timeout", "3s"],
             ["--claim-max-idle", "5s"],
         ];
         let arguments = [&["run", "--config", world.config_path()], options.as_flattened()].concat();
@@ -120,7 +118,7 @@ impl Drop for End<'_> {
     }
 }
 
-/// The faults, one after the other until the time is over, each as often as the others.
+/// The faults, one after the other, each as often as the others.
 struct Weather<'a> {
     world: &'a World,
     client: Client,
@@ -129,20 +127,17 @@ struct Weather<'a> {
     dice: Dice,
     /// Rows that were given up and taken back: the promise does not cover them.
     re_driven: Vec<i64>,
-    faults: usize,
 }
 
 impl Weather<'_> {
     fn rage(&mut self, refusals: bool) {
-        let end = Instant::now() + STORM;
         let mut deck: Vec<usize> = Vec::new();
-        while Instant::now() < end {
+        for _ in 0..FAULTS {
             if deck.is_empty() {
                 deck.extend(0..if refusals { 7 } else { 6 });
             }
             let fault = deck.swap_remove(self.dice.below(deck.len()));
             self.strike(fault);
-            self.faults += 1;
             self.pause(150, 400);
         }
     }
@@ -206,7 +201,7 @@ fn storm(refusals: bool) {
     let road = Road::new(&world);
     let mut ships: Vec<Ship> = (0..RELAYS).map(|number| Ship::new(&world, number)).collect();
     let end = AtomicBool::new(false);
-    let (re_driven, faults) = thread::scope(|scope| {
+    let re_driven = thread::scope(|scope| {
         let _end = End(&end);
         for _ in 0..2 {
             dice.below(2);
@@ -221,10 +216,9 @@ fn storm(refusals: bool) {
             road: &road,
             dice,
             re_driven: vec![],
-            faults: 0,
         };
         weather.rage(refusals);
-        (weather.re_driven, weather.faults)
+        weather.re_driven
     });
     let log = |ships: &[Ship]| {
         ships.iter().map(|ship| ship.process.to_string()).collect::<Vec<_>>().join("\n======\n")
@@ -238,8 +232,8 @@ fn storm(refusals: bool) {
     let verdict = oracle.check(&world.arrivals(&road.queue));
     let Verdict { received, twice, compared } =
         verdict.unwrap_or_else(|story| panic!("{story}\n{}", log(&ships)));
-    eprintln!("{faults} faults: received {received}, twice {twice}, compared {compared}, re-driven {exempt}");
-    assert!(faults > 15 && compared > 500, "{faults} faults, {compared} compared");
+    eprintln!("received {received}, twice {twice}, compared {compared}, re-driven {exempt}");
+    assert!(compared > 500, "{compared} compared");
     if !refusals {
         let failed = "select count(*) from event_outbox where fail_count > 0";
         assert_eq!(world.client.query_one(failed, &[]).unwrap().get::<_, i64>(0), 0, "{}", log(&ships));

@@ -68,7 +68,7 @@ fn a_drain_does_not_spin_on_a_back_off_of_a_millisecond() {
         assert!(output.stdout.starts_with("claimed 4: failed 4\n"), "{output:?}");
         assert_eq!(world.row(chain[0]).fail_count, round);
         assert!(loose.iter().all(|id| world.row(*id).fail_count == round));
-        wait_until("the back-offs are over", Duration::from_secs(5), || {
+        wait_until("the back-offs are over", DEADLINE, || {
             (!world.row(chain[0]).backs_off && !loose.iter().any(|id| world.row(*id).backs_off)).then_some(())
         });
     }

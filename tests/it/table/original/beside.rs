@@ -96,11 +96,15 @@ fn what_the_old_application_marks_meanwhile_is_not_sent() {
     let mut world = world(&table("varchar(20)", "text"));
     assert_eq!(world.outboxd(&["init"]).code, Some(0));
     let queue = world.queue();
-    let relay = world.start(&["--time-zone", ZONE, "--interval", "200ms", "--min-age", "3s"]);
+    let relay = world.start(&["--time-zone", ZONE, "--interval", "200ms", "--min-age", "10m"]);
     let ids: Vec<i64> = (0..20).map(|_| write(&mut world, &queue, "WAITING", 0)).collect();
     let sql =
         "update event_outbox set status = 'PUBLISHED', last_retried_at = localtimestamp where id = any($1)";
     world.client.execute(sql, &[&&ids[..10]]).unwrap();
+    world
+        .client
+        .batch_execute("update event_outbox set created_at = created_at - interval '10 min'")
+        .unwrap();
     wait_until(&format!("the rest is published:\n{relay}"), DEADLINE, || {
         (world.count("PUBLISHED") == 20).then_some(())
     });

@@ -227,11 +227,11 @@ fn the_limits_of_the_role_do_not_end_init() {
     let mut world = World::new();
     table(&mut world, "add x int");
     let sql = "create function slow() returns event_trigger language plpgsql as $$
-            begin perform pg_sleep(1.5) where to_regproc('outbox_lock_keys') is null; end $$;
+            begin perform pg_sleep(3.2) where to_regproc('outbox_lock_keys') is null; end $$;
         create event trigger slow on ddl_command_end when tag in ('CREATE FUNCTION') execute function slow();
         do $$ declare it text; begin
             for it in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop
-                execute format('alter database %I set %s = 1000', current_database(), it);
+                execute format('alter database %I set %s = 3000', current_database(), it);
             end loop;
             execute format('alter database %I set default_transaction_read_only = on', current_database());
         end $$";
