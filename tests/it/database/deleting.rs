@@ -133,23 +133,32 @@ fn commands_say_that_published_events_are_not_kept() {
     assert_eq!(output.code, Some(0), "{output:?}");
 }
 
-#[test]
-fn an_event_costs_at_most_200_bytes_of_write_ahead_log() {
-    const EVENTS: i64 = 3000;
-    // The log is the whole server's.
-    let config = vec!["autovacuum = off".to_owned()];
-    let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
-    let mut world = World::on(server.database_from("outbox", init), amqp_url());
-    let write = "insert into event_outbox (event_id, event_type, payload, created_at)
-        select n, $1, repeat('x', 500), '2020-01-01' from generate_series(1, $2::bigint) as n";
-    let queue = world.queue();
-    world.client.execute(write, &[&queue, &EVENTS]).unwrap();
-    let position = |world: &mut World| -> i64 {
-        world.client.query_one("select (pg_current_wal_insert_lsn() - '0/0')::bigint", &[]).unwrap().get(0)
-    };
-    let before = position(&mut world);
-    world.once(&["--retention", "0s"], 0);
-    let bytes = (position(&mut world) - before) / EVENTS;
-    assert!(bytes <= 200, "{bytes}");
-    assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
+/// This test starts a server of its own, and needs many rows.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_event_costs_at_most_200_bytes_of_write_ahead_log() {
+        const EVENTS: i64 = 3000;
+        // The log is the whole server's.
+        let config = vec!["autovacuum = off".to_owned()];
+        let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+        let mut world = World::on(server.database_from("outbox", init), amqp_url());
+        let write = "insert into event_outbox (event_id, event_type, payload, created_at)
+            select n, $1, repeat('x', 500), '2020-01-01' from generate_series(1, $2::bigint) as n";
+        let queue = world.queue();
+        world.client.execute(write, &[&queue, &EVENTS]).unwrap();
+        let position = |world: &mut World| -> i64 {
+            world
+                .client
+                .query_one("select (pg_current_wal_insert_lsn() - '0/0')::bigint", &[])
+                .unwrap()
+                .get(0)
+        };
+        let before = position(&mut world);
+        world.once(&["--retention", "0s"], 0);
+        let bytes = (position(&mut world) - before) / EVENTS;
+        assert!(bytes <= 200, "{bytes}");
+        assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
+    }
 }

@@ -133,28 +133,33 @@ fn keys_that_a_claims_end_has_cut_do_not_cost_a_claim_each() {
     assert!(tiny_claims <= 5, "{tiny_claims} beside about 40 full ones");
 }
 
-#[test]
-fn the_window_grows_for_a_far_broker_unless_it_is_set() {
-    for (options, expected) in [(&[][..], 257..=2000), (&["--window", "256"], 1..=256)] {
-        let mut world = World::new();
-        let (queue, proxy) = (world.queue(), Proxy::to(port(&world.amqp_url)));
-        world.amqp_url = with_port(&world.amqp_url, proxy.port());
-        proxy.delay(Direction::ToClient, Duration::from_millis(400));
-        world.insert_many(&queue, 12_000);
-        let _relay = world.start(&[&["--workers", "1", "--publish-timeout", "5s"], options].concat());
-        wait_until("a backlog drains", DEADLINE, || (world.count("PUBLISHED") > 1000).then_some(()));
-        // What is on its way from now on stays unconfirmed.
-        proxy.swallow(Direction::ToClient, true);
-        let sql = "select count(*) filter (where last_error like 'unconfirmed%'), count(*) = (select count(*) from event_outbox)
-            from (select last_error from event_outbox for share skip locked) as free";
-        let unconfirmed: i64 = wait_until("the claims are settled", DEADLINE, || {
-            world
-                .client
-                .query_opt("select from event_outbox where last_error is not null limit 1", &[])
-                .unwrap()?;
-            let row = world.client.query_one(sql, &[]).unwrap();
-            row.get::<_, bool>(1).then(|| row.get(0))
-        });
-        assert!(expected.contains(&unconfirmed), "{options:?}: {unconfirmed}");
+/// This test needs a large backlog, and waits for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_window_grows_for_a_far_broker_unless_it_is_set() {
+        for (options, expected) in [(&[][..], 257..=2000), (&["--window", "256"], 1..=256)] {
+            let mut world = World::new();
+            let (queue, proxy) = (world.queue(), Proxy::to(port(&world.amqp_url)));
+            world.amqp_url = with_port(&world.amqp_url, proxy.port());
+            proxy.delay(Direction::ToClient, Duration::from_millis(400));
+            world.insert_many(&queue, 12_000);
+            let _relay = world.start(&[&["--workers", "1", "--publish-timeout", "5s"], options].concat());
+            wait_until("a backlog drains", DEADLINE, || (world.count("PUBLISHED") > 1000).then_some(()));
+            // What is on its way from now on stays unconfirmed.
+            proxy.swallow(Direction::ToClient, true);
+            let sql = "select count(*) filter (where last_error like 'unconfirmed%'), count(*) = (select count(*) from event_outbox)
+                from (select last_error from event_outbox for share skip locked) as free";
+            let unconfirmed: i64 = wait_until("the claims are settled", DEADLINE, || {
+                world
+                    .client
+                    .query_opt("select from event_outbox where last_error is not null limit 1", &[])
+                    .unwrap()?;
+                let row = world.client.query_one(sql, &[]).unwrap();
+                row.get::<_, bool>(1).then(|| row.get(0))
+            });
+            assert!(expected.contains(&unconfirmed), "{options:?}: {unconfirmed}");
+        }
     }
 }

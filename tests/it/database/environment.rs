@@ -213,19 +213,25 @@ fn what_psql_would_look_at_and_this_does_not_is_named() {
     assert!(!output.stderr.contains("PGSSLCRL") && output.stderr.contains("PGHOST"), "{output:?}");
 }
 
-/// `transaction_timeout` is among them from PostgreSQL 17 on, which `make matrix` runs.
-#[test]
-fn time_limits_of_the_database_give_way_to_ours() {
-    let mut world = World::new();
-    let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(3.2); return new; end';
-        create trigger slow before insert or update on event_outbox for each row execute function slow()";
-    world.client.batch_execute(slow).unwrap();
-    let limits = "select format('alter database %I set %s = 3000', current_database(), name) from pg_settings
-        where name in ('statement_timeout', 'transaction_timeout')";
-    for row in world.client.query(limits, &[]).unwrap() {
-        world.client.batch_execute(row.get(0)).unwrap();
+/// This test outlasts real timeouts.
+mod slow {
+    use super::*;
+
+    /// `transaction_timeout` is among them from PostgreSQL 17 on, which `make matrix` runs.
+    #[test]
+    fn time_limits_of_the_database_give_way_to_ours() {
+        let mut world = World::new();
+        let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(3.2); return new; end';
+            create trigger slow before insert or update on event_outbox for each row execute function slow()";
+        world.client.batch_execute(slow).unwrap();
+        let limits =
+            "select format('alter database %I set %s = 3000', current_database(), name) from pg_settings
+            where name in ('statement_timeout', 'transaction_timeout')";
+        for row in world.client.query(limits, &[]).unwrap() {
+            world.client.batch_execute(row.get(0)).unwrap();
+        }
+        let event = enqueue(&[("DATABASE_URL", &world.database.url)], 0).stdout;
+        let output = world.outboxd(&["skip", "--id", event.trim()]);
+        assert_eq!((output.code, world.count("SKIPPED")), (Some(0), 1), "{output:?}");
     }
-    let event = enqueue(&[("DATABASE_URL", &world.database.url)], 0).stdout;
-    let output = world.outboxd(&["skip", "--id", event.trim()]);
-    assert_eq!((output.code, world.count("SKIPPED")), (Some(0), 1), "{output:?}");
 }

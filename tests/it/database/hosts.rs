@@ -103,66 +103,71 @@ fn a_server_that_is_closed_for_writing_is_not_used_while_another_does_not_answer
     }
 }
 
-/// It answers, and would even let itself be overruled, but an operator has closed it for writing.
-#[test]
-fn a_server_that_is_closed_for_writing_is_passed_over_and_one_that_becomes_so_is_left() {
-    let server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::new();
-    let open = port(&world.database.url);
-    let mut admin = postgres::Client::connect(&server.url("postgres"), postgres::NoTls).unwrap();
-    admin.batch_execute(&format!("create database {}", world.database.name)).unwrap();
-    init(&server.url(&world.database.name));
-    world.database.url = list(&[server.port(), open], &world.database.name);
-    let queue = world.queue();
-    let relay = world.start(&RUN);
-    let on_first = "select count(*) from pg_stat_activity where application_name = 'outboxd'";
-    wait_until(&format!("it works on the first:\n{relay}"), DEADLINE, || {
-        (admin.query_one(on_first, &[]).unwrap().get::<_, i64>(0) > 0).then_some(())
-    });
-    let id = world.insert(&queue, "{}");
-    admin.batch_execute("alter system set default_transaction_read_only = on").unwrap();
-    admin.batch_execute("select pg_reload_conf()").unwrap();
-    // When its sessions have served their time.
-    wait_until(&format!("it works on the second:\n{relay}"), DEADLINE * 2, || {
-        (world.row(id).status == "PUBLISHED").then_some(())
-    });
-    let id = world.insert(&queue, "{}");
-    world.once(&["--min-age", "0s"], 0);
-    assert_eq!(world.row(id).status, "PUBLISHED");
-}
+/// These tests wait for real timeouts, or for a session's lifetime.
+mod slow {
+    use super::*;
 
-#[test]
-fn a_dead_and_a_silent_server_leave_time_for_the_third() {
-    let silent = Hostile::start(Behaviour::Silent);
-    let mut world = World::new();
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    let hosts = [free_port(), silent.port(), port(&world.database.url)];
-    world.database.url = list(&hosts, &world.database.name);
-    let started = std::time::Instant::now();
-    world.once(&[], 0);
-    assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
-    assert_eq!(world.row(id).status, "PUBLISHED");
-    assert!(silent.accepted() > 0);
-}
+    /// It answers, and would even let itself be overruled, but an operator has closed it for writing.
+    #[test]
+    fn a_server_that_is_closed_for_writing_is_passed_over_and_one_that_becomes_so_is_left() {
+        let server = Postgres::start(&PostgresOptions::default());
+        let mut world = World::new();
+        let open = port(&world.database.url);
+        let mut admin = postgres::Client::connect(&server.url("postgres"), postgres::NoTls).unwrap();
+        admin.batch_execute(&format!("create database {}", world.database.name)).unwrap();
+        init(&server.url(&world.database.name));
+        world.database.url = list(&[server.port(), open], &world.database.name);
+        let queue = world.queue();
+        let relay = world.start(&RUN);
+        let on_first = "select count(*) from pg_stat_activity where application_name = 'outboxd'";
+        wait_until(&format!("it works on the first:\n{relay}"), DEADLINE, || {
+            (admin.query_one(on_first, &[]).unwrap().get::<_, i64>(0) > 0).then_some(())
+        });
+        let id = world.insert(&queue, "{}");
+        admin.batch_execute("alter system set default_transaction_read_only = on").unwrap();
+        admin.batch_execute("select pg_reload_conf()").unwrap();
+        // When its sessions have served their time.
+        wait_until(&format!("it works on the second:\n{relay}"), DEADLINE * 2, || {
+            (world.row(id).status == "PUBLISHED").then_some(())
+        });
+        let id = world.insert(&queue, "{}");
+        world.once(&["--min-age", "0s"], 0);
+        assert_eq!(world.row(id).status, "PUBLISHED");
+    }
 
-#[test]
-fn when_no_server_can_be_used_each_is_named_with_its_reason_within_the_time() {
-    let silent = Hostile::start(Behaviour::Silent);
-    let dead = free_port();
-    let missing = port(&Servers::shared().database().url);
-    let url = list(&[dead, silent.port(), missing], "nowhere");
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url())];
-    let started = std::time::Instant::now();
-    let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
-    assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
-    assert_eq!(output.code, Some(69), "{output:?}");
-    let line = output.stderr.lines().last().unwrap();
-    for expected in [
-        format!("127.0.0.1:{dead} failed: error connecting to server"),
-        format!("127.0.0.1:{} took longer than", silent.port()),
-        "database \"nowhere\" does not exist".into(),
-    ] {
-        assert!(line.contains(&expected), "{expected}: {line}");
+    #[test]
+    fn a_dead_and_a_silent_server_leave_time_for_the_third() {
+        let silent = Hostile::start(Behaviour::Silent);
+        let mut world = World::new();
+        let queue = world.queue();
+        let id = world.insert(&queue, "{}");
+        let hosts = [free_port(), silent.port(), port(&world.database.url)];
+        world.database.url = list(&hosts, &world.database.name);
+        let started = std::time::Instant::now();
+        world.once(&[], 0);
+        assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
+        assert_eq!(world.row(id).status, "PUBLISHED");
+        assert!(silent.accepted() > 0);
+    }
+
+    #[test]
+    fn when_no_server_can_be_used_each_is_named_with_its_reason_within_the_time() {
+        let silent = Hostile::start(Behaviour::Silent);
+        let dead = free_port();
+        let missing = port(&Servers::shared().database().url);
+        let url = list(&[dead, silent.port(), missing], "nowhere");
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url())];
+        let started = std::time::Instant::now();
+        let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
+        assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
+        assert_eq!(output.code, Some(69), "{output:?}");
+        let line = output.stderr.lines().last().unwrap();
+        for expected in [
+            format!("127.0.0.1:{dead} failed: error connecting to server"),
+            format!("127.0.0.1:{} took longer than", silent.port()),
+            "database \"nowhere\" does not exist".into(),
+        ] {
+            assert!(line.contains(&expected), "{expected}: {line}");
+        }
     }
 }

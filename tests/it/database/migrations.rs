@@ -71,20 +71,6 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
 }
 
 #[test]
-fn a_claim_that_waits_for_a_silent_broker_gives_way_to_a_migration() {
-    let mut batch = Batch::unconfirmed(World::new(), &["--publish-timeout", "50s"]);
-    let client = &mut batch.world.client;
-    client
-        .batch_execute("begin; set local lock_timeout = '10s'; create index on event_outbox (event_type)")
-        .unwrap();
-    let noted = client.query("select from event_outbox where last_error like 'unconfirmed%'", &[]).unwrap();
-    assert_eq!(noted.len() as i64, EVENTS);
-    batch.broker.heal();
-    client.batch_execute("commit").unwrap();
-    batch.recovers(EVENTS as usize);
-}
-
-#[test]
 fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
     for has_session in [true, false] {
         let (mut world, proxy) = behind_a_proxy();
@@ -135,4 +121,24 @@ fn a_stop_does_not_wait_for_retention() {
     let relay = Relay::start(config).unwrap();
     wait_for_sessions(&mut world.client, 1, "wait_event = 'PgSleep'");
     assert!(matches!(relay.stop(SOON), Stopped::Ended(_)));
+}
+
+/// This test waits until a claim is old enough to give way.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_claim_that_waits_for_a_silent_broker_gives_way_to_a_migration() {
+        let mut batch = Batch::unconfirmed(World::new(), &["--publish-timeout", "50s"]);
+        let client = &mut batch.world.client;
+        client
+            .batch_execute("begin; set local lock_timeout = '10s'; create index on event_outbox (event_type)")
+            .unwrap();
+        let noted =
+            client.query("select from event_outbox where last_error like 'unconfirmed%'", &[]).unwrap();
+        assert_eq!(noted.len() as i64, EVENTS);
+        batch.broker.heal();
+        client.batch_execute("commit").unwrap();
+        batch.recovers(EVENTS as usize);
+    }
 }

@@ -3,9 +3,7 @@
 
 mod deleting;
 mod distance;
-mod drains;
 mod environment;
-mod frozen;
 mod full_disk;
 mod hosts;
 mod migrations;
@@ -17,7 +15,7 @@ mod refusing_bounds;
 mod repeated_hosts;
 mod restarts;
 mod settling;
-mod silence;
+mod slow;
 mod statements;
 mod tls;
 mod zones;

@@ -113,28 +113,33 @@ fn taken_over(batch: Batch, twice: usize) {
     assert!(surplus <= twice, "{surplus} came twice");
 }
 
-/// In every phase; in the last ones nothing but the end of its grace ends it.
-#[test]
-fn sigterm_ends_a_relay_within_its_grace_in_every_phase() {
-    for phase in ["unsent", "unconfirmed", "settling"] {
-        let Batch { mut world, queue, mut relay, broker } = match phase {
-            "unsent" => Batch::unsent(World::new(), &["--grace", "1s"]),
-            "unconfirmed" => Batch::unconfirmed(World::new(), &["--grace", "1s"]),
-            _ => settling(&["--grace", "1s"]),
-        };
-        let told = std::time::Instant::now();
-        relay.signal("TERM");
-        let ended = relay.wait(DEADLINE);
-        // Without the grace, the relay would wait for its publish_timeout of 15 s.
-        assert!(told.elapsed().as_secs() < 12, "{phase}: {:?}", told.elapsed());
-        assert!([Some(0), Some(75)].contains(&ended.code), "{phase}: {ended:?}");
-        let _ = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap();
-        wait_for_free_rows(&mut world.client);
-        broker.reset();
-        broker.heal();
-        world.once(&["--min-age", "0s"], 0);
-        assert_eq!(world.count("PUBLISHED"), EVENTS + 1, "{phase}");
-        let arrived = world.arrivals(&queue).len() as i64;
-        assert!((EVENTS..=2 * EVENTS).contains(&arrived), "{phase}: {arrived}");
+/// This test waits for the end of the grace in each phase.
+mod slow {
+    use super::*;
+
+    /// In every phase; in the last ones nothing but the end of its grace ends it.
+    #[test]
+    fn sigterm_ends_a_relay_within_its_grace_in_every_phase() {
+        for phase in ["unsent", "unconfirmed", "settling"] {
+            let Batch { mut world, queue, mut relay, broker } = match phase {
+                "unsent" => Batch::unsent(World::new(), &["--grace", "1s"]),
+                "unconfirmed" => Batch::unconfirmed(World::new(), &["--grace", "1s"]),
+                _ => settling(&["--grace", "1s"]),
+            };
+            let told = std::time::Instant::now();
+            relay.signal("TERM");
+            let ended = relay.wait(DEADLINE);
+            // Without the grace, the relay would wait for its publish_timeout of 15 s.
+            assert!(told.elapsed().as_secs() < 12, "{phase}: {:?}", told.elapsed());
+            assert!([Some(0), Some(75)].contains(&ended.code), "{phase}: {ended:?}");
+            let _ = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap();
+            wait_for_free_rows(&mut world.client);
+            broker.reset();
+            broker.heal();
+            world.once(&["--min-age", "0s"], 0);
+            assert_eq!(world.count("PUBLISHED"), EVENTS + 1, "{phase}");
+            let arrived = world.arrivals(&queue).len() as i64;
+            assert!((EVENTS..=2 * EVENTS).contains(&arrived), "{phase}: {arrived}");
+        }
     }
 }

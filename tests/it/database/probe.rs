@@ -97,13 +97,18 @@ fn nothing_is_sent_if_the_server_does_not_support_the_statement() {
     assert_refused(&mut world, &queue, 78, &["0A000", "make it a trigger"]);
 }
 
-#[test]
-fn a_trigger_that_hangs_on_every_row_stops_the_relay_after_its_first_claim() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, 200);
-    let hangs = refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(60)");
-    world.client.batch_execute(&for_every_row(&hangs)).unwrap();
-    world.start(&RUN).wait_for_line("nothing is sent until events can be marked", DEADLINE * 2);
-    assert_eq!(world.broker.queue_len(&queue), 64);
+/// This test waits for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_trigger_that_hangs_on_every_row_stops_the_relay_after_its_first_claim() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 200);
+        let hangs = refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(60)");
+        world.client.batch_execute(&for_every_row(&hangs)).unwrap();
+        world.start(&RUN).wait_for_line("nothing is sent until events can be marked", DEADLINE * 2);
+        assert_eq!(world.broker.queue_len(&queue), 64);
+    }
 }

@@ -13,73 +13,6 @@ use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn a_trigger_that_hangs_on_a_row_costs_neither_the_claim_nor_the_others() {
-    const MANY: i64 = 98;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, MANY / 2);
-    let (bad, lost) = (world.insert(&queue, "{}"), world.insert(&unique("nowhere"), "{}"));
-    world.insert_many(&queue, MANY / 2);
-    let hangs =
-        refusals(bad)[0].replace("raise exception 'not this one'", "perform pg_sleep(60); return new");
-    world
-        .client
-        .batch_execute(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
-        .unwrap();
-    let mut relay = world.start(&RUN);
-    published(&mut world, &relay, MANY);
-    for (words, id) in [("a confirm cannot be written", bad), ("an outcome cannot be written", lost)] {
-        let line = relay.wait_for_line(words, DEADLINE * 2);
-        assert!(line.contains(&format!("id={id} ")) && line.contains("57014"), "{line}");
-    }
-    assert_eq!(lines(&relay, "did not answer") + lines(&relay, "outage"), 0, "{relay}");
-    assert_eq!(world.arrivals(&queue).len() as i64, MANY + 1, "{relay}");
-}
-
-#[test]
-fn what_nobody_can_tell_apart_in_time_is_blamed_on_no_row() {
-    const MANY: usize = 40;
-    let mut world = World::new();
-    let ids: Vec<i64> = (0..MANY).map(|_| world.insert("any", "{}")).collect();
-    // All of them together take longer than a settle has, and a row alone does not.
-    let slow = refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
-    world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    let mut outbox = Outbox::new(config.database, config.claim);
-    let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
-    let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
-    let outcome = |id: &i64| {
-        let is_unsent = id % 4 == 0;
-        (*id, if is_unsent { Settlement::Released } else { Settlement::Published(receipt()) })
-    };
-    let settlements: Vec<_> = ids.iter().map(outcome).collect();
-    let settled = outbox.settle(claimed.claim, settlements).unwrap();
-    let refused = settled.refused;
-    assert!(refused.iter().any(|it| !it.alone), "{refused:?}");
-    assert!(refused.iter().all(|it| it.row % 4 != 0), "{refused:?}");
-    assert_eq!(settled.tally.released as usize, ids.iter().filter(|id| *id % 4 == 0).count());
-    assert_eq!(settled.tally.published as usize + refused.len() + MANY / 4, MANY);
-    for it in refused.iter().filter(|it| !it.alone) {
-        assert_eq!(world.row(it.row).last_error, None);
-    }
-}
-
-#[test]
-fn such_rows_are_told_of_in_one_line() {
-    const MANY: i64 = 40;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, MANY);
-    let slow = refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
-    world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
-    let mut relay = world.start(&RUN);
-    let line = relay.wait_for_line("no time to find which", DEADLINE);
-    assert!(line.contains(" rows=") && line.contains("fix that, or the row"), "{line}");
-    assert_eq!(lines(&relay, "a confirm cannot be written"), 0, "{relay}");
-    assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
-}
-
-#[test]
 fn a_run_does_not_call_unwritten_what_it_has_written_after_all() {
     let mut world = World::new();
     let queue = world.queue();
@@ -180,5 +113,79 @@ fn a_grant_that_is_missing_is_trouble_and_no_rows_fault() {
         });
         assert_eq!(lines(&relay, "cannot be written"), 0, "{relay}");
         assert_eq!(world.arrivals(&queue).len(), 3, "{relay}");
+    }
+}
+
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_trigger_that_hangs_on_a_row_costs_neither_the_claim_nor_the_others() {
+        const MANY: i64 = 98;
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, MANY / 2);
+        let (bad, lost) = (world.insert(&queue, "{}"), world.insert(&unique("nowhere"), "{}"));
+        world.insert_many(&queue, MANY / 2);
+        let hangs =
+            refusals(bad)[0].replace("raise exception 'not this one'", "perform pg_sleep(60); return new");
+        world
+            .client
+            .batch_execute(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
+            .unwrap();
+        let mut relay = world.start(&RUN);
+        published(&mut world, &relay, MANY);
+        for (words, id) in [("a confirm cannot be written", bad), ("an outcome cannot be written", lost)] {
+            let line = relay.wait_for_line(words, DEADLINE * 2);
+            assert!(line.contains(&format!("id={id} ")) && line.contains("57014"), "{line}");
+        }
+        assert_eq!(lines(&relay, "did not answer") + lines(&relay, "outage"), 0, "{relay}");
+        assert_eq!(world.arrivals(&queue).len() as i64, MANY + 1, "{relay}");
+    }
+
+    #[test]
+    fn what_nobody_can_tell_apart_in_time_is_blamed_on_no_row() {
+        const MANY: usize = 40;
+        let mut world = World::new();
+        let ids: Vec<i64> = (0..MANY).map(|_| world.insert("any", "{}")).collect();
+        // All of them together take longer than a settle has, and a row alone does not.
+        let slow =
+            refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
+        world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
+        let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+        let mut outbox = Outbox::new(config.database, config.claim);
+        let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
+        let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
+        let outcome = |id: &i64| {
+            let is_unsent = id % 4 == 0;
+            (*id, if is_unsent { Settlement::Released } else { Settlement::Published(receipt()) })
+        };
+        let settlements: Vec<_> = ids.iter().map(outcome).collect();
+        let settled = outbox.settle(claimed.claim, settlements).unwrap();
+        let refused = settled.refused;
+        assert!(refused.iter().any(|it| !it.alone), "{refused:?}");
+        assert!(refused.iter().all(|it| it.row % 4 != 0), "{refused:?}");
+        assert_eq!(settled.tally.released as usize, ids.iter().filter(|id| *id % 4 == 0).count());
+        assert_eq!(settled.tally.published as usize + refused.len() + MANY / 4, MANY);
+        for it in refused.iter().filter(|it| !it.alone) {
+            assert_eq!(world.row(it.row).last_error, None);
+        }
+    }
+
+    #[test]
+    fn such_rows_are_told_of_in_one_line() {
+        const MANY: i64 = 40;
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, MANY);
+        let slow =
+            refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
+        world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
+        let mut relay = world.start(&RUN);
+        let line = relay.wait_for_line("no time to find which", DEADLINE);
+        assert!(line.contains(" rows=") && line.contains("fix that, or the row"), "{line}");
+        assert_eq!(lines(&relay, "a confirm cannot be written"), 0, "{relay}");
+        assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
     }
 }

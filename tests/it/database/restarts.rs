@@ -33,32 +33,37 @@ fn an_immediate_restart_before_the_confirms_come_costs_nothing_but_time() {
     restarted_by("QUIT");
 }
 
-/// A smart shutdown waits for every session, also for one at rest.
-#[test]
-fn an_idle_relay_does_not_keep_a_server_from_shutting_down_smartly() {
-    shuts_down_smartly(&RUN);
-}
+/// These tests wait for a session's lifetime of 30 s.
+mod slow {
+    use super::*;
 
-#[test]
-fn a_relay_that_listens_does_not_keep_a_server_from_shutting_down_smartly() {
-    shuts_down_smartly(&[&RUN[..], &["--listen"]].concat());
-}
+    /// A smart shutdown waits for every session, also for one at rest.
+    #[test]
+    fn an_idle_relay_does_not_keep_a_server_from_shutting_down_smartly() {
+        shuts_down_smartly(&RUN);
+    }
 
-fn shuts_down_smartly(arguments: &[&str]) {
-    let mut server = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(server.database_from("outbox", init), amqp_url());
-    let queue = world.queue();
-    world.insert(&queue, "{}");
-    let mut relay = world.start(arguments);
-    relay.wait_for_line("claimed=1 published=1", DEADLINE);
-    world.client.query_one(TERMINATE_OTHERS, &[]).unwrap();
-    let elsewhere = Servers::shared().database();
-    world.client = elsewhere.connect();
-    // Waits for a minute at most.
-    server.stop_by("TERM");
-    relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
-    server.restart();
-    world.client = wait_until("a session", DEADLINE, || Some(world.database.connect()));
-    goes_on(&mut world, &queue, &relay);
-    assert_eq!(world.arrivals(&queue).len(), 2);
+    #[test]
+    fn a_relay_that_listens_does_not_keep_a_server_from_shutting_down_smartly() {
+        shuts_down_smartly(&[&RUN[..], &["--listen"]].concat());
+    }
+
+    fn shuts_down_smartly(arguments: &[&str]) {
+        let mut server = Postgres::start(&PostgresOptions::default());
+        let mut world = World::on(server.database_from("outbox", init), amqp_url());
+        let queue = world.queue();
+        world.insert(&queue, "{}");
+        let mut relay = world.start(arguments);
+        relay.wait_for_line("claimed=1 published=1", DEADLINE);
+        world.client.query_one(TERMINATE_OTHERS, &[]).unwrap();
+        let elsewhere = Servers::shared().database();
+        world.client = elsewhere.connect();
+        // Waits for a minute at most.
+        server.stop_by("TERM");
+        relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
+        server.restart();
+        world.client = wait_until("a session", DEADLINE, || Some(world.database.connect()));
+        goes_on(&mut world, &queue, &relay);
+        assert_eq!(world.arrivals(&queue).len(), 2);
+    }
 }

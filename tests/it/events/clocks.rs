@@ -13,46 +13,6 @@ fn state(world: &World, id: i64) -> Value {
 }
 
 #[test]
-fn show_status_and_the_claim_agree_on_times_in_the_future() {
-    let cases = [
-        ("'WAITING', now() + '1 h', null, null, null", "due"),
-        ("'WAITING', 'infinity', null, null, null", "due"),
-        ("'WAITING', '294276-12-31 23:59', null, null, null", "due"),
-        ("'WAITING', now() + '9 min', null, null, null", "young"),
-        ("'WAITING', now() + '1 h', null, now() + '1 h', null", "scheduled"),
-        ("'WAITING', now() + '1 h', now() + '1 h', now() + '1 day', null", "scheduled"),
-        ("'WAITING', now() + '1 h', now() + '1 h', null, null", "due"),
-        ("'WAITING', '2020-01-01', now() + '1 h', now() + '61 min', 'unconfirmed x3: lost'", "due"),
-        ("'FAILED', '2020-01-01', now() + '1 h', now() + '61 min', 'no'", "due"),
-        ("'FAILED', '2020-01-01', 'infinity', null, null", "due"),
-        ("'FAILED', '2020-01-01', now() + '1 h', 'infinity', 'no'", "backing_off"),
-        ("'FAILED', now() + '1 h', now(), now() + '9 min', 'no'", "backing_off"),
-    ];
-    for change in ["", ZONELESS] {
-        let mut world = World::new();
-        world.client.batch_execute(change).unwrap();
-        let queue = world.queue();
-        let columns = "ordering_key, status, created_at, last_retried_at, available_at, last_error";
-        let mut due = Vec::new();
-        for (key, (values, expected)) in cases.into_iter().enumerate() {
-            let head = world.insert_with(&queue, "{}", columns, &format!("{key}, {values}"));
-            let next =
-                world.insert_with(&queue, "{}", "ordering_key, created_at", &format!("{key}, '2020-01-01'"));
-            let behind = if expected == "due" { "due" } else { "held_back" };
-            assert_eq!([state(&world, head), state(&world, next)], [expected, behind], "{values}");
-            due.extend([head, next].map(|id| (id, expected == "due", values)));
-        }
-        let status = json(&world, &["status", "--min-age", "10m"]);
-        let counts = ["due", "younger_than_min_age", "scheduled", "backing_off", "held_back"];
-        assert_eq!(counts.map(|it| &status[it]), [14, 1, 2, 2, 5]);
-        world.once(&["--min-age", "10m"], 0);
-        for (id, is_due, values) in due {
-            assert_eq!(world.row(id).published, is_due, "{values}");
-        }
-    }
-}
-
-#[test]
 fn once_says_that_an_event_is_dated_a_little_ahead_and_holds_others() {
     let mut world = World::new();
     let queue = world.queue();
@@ -91,4 +51,53 @@ fn events_dated_in_the_future_do_not_stop_a_purge() {
     world.client.batch_execute("update event_outbox set created_at = now() + '1 year'").unwrap();
     world.insert_with("t", "{}", "status, created_at, available_at", "'SKIPPED', 'infinity', '2020-01-01'");
     assert_eq!(json(&world, &["purge", "--older-than", "1d"])["changed"], json!(1));
+}
+
+/// This test runs the program many times.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn show_status_and_the_claim_agree_on_times_in_the_future() {
+        let cases = [
+            ("'WAITING', now() + '1 h', null, null, null", "due"),
+            ("'WAITING', 'infinity', null, null, null", "due"),
+            ("'WAITING', '294276-12-31 23:59', null, null, null", "due"),
+            ("'WAITING', now() + '9 min', null, null, null", "young"),
+            ("'WAITING', now() + '1 h', null, now() + '1 h', null", "scheduled"),
+            ("'WAITING', now() + '1 h', now() + '1 h', now() + '1 day', null", "scheduled"),
+            ("'WAITING', now() + '1 h', now() + '1 h', null, null", "due"),
+            ("'WAITING', '2020-01-01', now() + '1 h', now() + '61 min', 'unconfirmed x3: lost'", "due"),
+            ("'FAILED', '2020-01-01', now() + '1 h', now() + '61 min', 'no'", "due"),
+            ("'FAILED', '2020-01-01', 'infinity', null, null", "due"),
+            ("'FAILED', '2020-01-01', now() + '1 h', 'infinity', 'no'", "backing_off"),
+            ("'FAILED', now() + '1 h', now(), now() + '9 min', 'no'", "backing_off"),
+        ];
+        for change in ["", ZONELESS] {
+            let mut world = World::new();
+            world.client.batch_execute(change).unwrap();
+            let queue = world.queue();
+            let columns = "ordering_key, status, created_at, last_retried_at, available_at, last_error";
+            let mut due = Vec::new();
+            for (key, (values, expected)) in cases.into_iter().enumerate() {
+                let head = world.insert_with(&queue, "{}", columns, &format!("{key}, {values}"));
+                let next = world.insert_with(
+                    &queue,
+                    "{}",
+                    "ordering_key, created_at",
+                    &format!("{key}, '2020-01-01'"),
+                );
+                let behind = if expected == "due" { "due" } else { "held_back" };
+                assert_eq!([state(&world, head), state(&world, next)], [expected, behind], "{values}");
+                due.extend([head, next].map(|id| (id, expected == "due", values)));
+            }
+            let status = json(&world, &["status", "--min-age", "10m"]);
+            let counts = ["due", "younger_than_min_age", "scheduled", "backing_off", "held_back"];
+            assert_eq!(counts.map(|it| &status[it]), [14, 1, 2, 2, 5]);
+            world.once(&["--min-age", "10m"], 0);
+            for (id, is_due, values) in due {
+                assert_eq!(world.row(id).published, is_due, "{values}");
+            }
+        }
+    }
 }

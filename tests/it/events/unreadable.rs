@@ -42,28 +42,6 @@ fn ended(world: &mut World) -> Vec<i64> {
 }
 
 #[test]
-fn bytes_without_a_utf8_form_end_their_row_alone_in_any_column() {
-    for encoding in ["SQL_ASCII", "WIN1252"] {
-        let mut world = world_in(encoding);
-        let queue = world.queue();
-        let mut bad = Vec::new();
-        for column in ["payload", "event_id", "event_type", "ordering_key", "exchange", "routing_key"] {
-            world.insert_many(&queue, GOOD);
-            bad.push(odd(&mut world, &queue, &format!("{column} = E'a\\x81'")));
-        }
-        bad.push(odd(&mut world, &queue, "headers = jsonb_build_object('a', E'\\x81')"));
-        let output = world.once(&[], 75);
-        assert_eq!(ended(&mut world), bad, "{output:?}");
-        assert!(output.stderr.contains(&format!("id={} ", bad[0])), "{output:?}");
-        assert_eq!(world.arrivals(&queue).len() as i64, 6 * GOOD);
-        // The dead head of a key that cannot be read is in nobody's way.
-        world.insert_many(&queue, GOOD);
-        world.once(&[], 0);
-        assert_eq!(world.count("PUBLISHED"), 7 * GOOD);
-    }
-}
-
-#[test]
 fn a_good_text_that_the_server_cuts_within_a_character_is_no_fault() {
     let mut world = world_in("SQL_ASCII");
     let queue = world.queue();
@@ -145,4 +123,31 @@ fn a_damaged_value_that_forbids_updates_is_not_blamed_on_a_trigger() {
     world.client.batch_execute(DAMAGE).unwrap();
     let output = world.once(&[], 75);
     assert!(output.stderr.contains("or delete the row"), "{output:?}");
+}
+
+/// This test creates and fills a database for each encoding.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn bytes_without_a_utf8_form_end_their_row_alone_in_any_column() {
+        for encoding in ["SQL_ASCII", "WIN1252"] {
+            let mut world = world_in(encoding);
+            let queue = world.queue();
+            let mut bad = Vec::new();
+            for column in ["payload", "event_id", "event_type", "ordering_key", "exchange", "routing_key"] {
+                world.insert_many(&queue, GOOD);
+                bad.push(odd(&mut world, &queue, &format!("{column} = E'a\\x81'")));
+            }
+            bad.push(odd(&mut world, &queue, "headers = jsonb_build_object('a', E'\\x81')"));
+            let output = world.once(&[], 75);
+            assert_eq!(ended(&mut world), bad, "{output:?}");
+            assert!(output.stderr.contains(&format!("id={} ", bad[0])), "{output:?}");
+            assert_eq!(world.arrivals(&queue).len() as i64, 6 * GOOD);
+            // The dead head of a key that cannot be read is in nobody's way.
+            world.insert_many(&queue, GOOD);
+            world.once(&[], 0);
+            assert_eq!(world.count("PUBLISHED"), 7 * GOOD);
+        }
+    }
 }

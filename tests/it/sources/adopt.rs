@@ -48,30 +48,6 @@ fn the_printed_configuration_sends_only_the_pending_rows() {
 }
 
 #[test]
-fn statuses_are_counted_and_each_recipe_completes_the_file() {
-    let (mut world, queue) = application(
-        "create table outbox (payload text, status text, state int, published bool, sent_at timestamptz,
-            type text default 'QUEUE', attempts int default 0, send_at timestamptz default now());
-        insert into outbox values ('', 'NEW', 0), ('', 'NEW', 0), ('', 'SENT', 2)",
-    );
-    let output = adopt(&world, "outbox");
-    assert!(
-        output.stderr.contains(" 2 with (status, state, published, sent_at is null) = (NEW, 0, null, true)"),
-        "{output:?}"
-    );
-    world.configure(&output.stdout);
-    assert!(world.once(&[], 78).stderr.contains("pending of source 1"));
-
-    let (_, recipes) = include_str!("../../../docs/migrating.md").split_once("| `done` |\n").unwrap();
-    for recipe in recipes.lines().skip(1).take_while(|it| !it.is_empty()) {
-        let cells = Vec::from_iter(recipe.split('`'));
-        world.client.batch_execute("truncate outbox; insert into outbox values ('new', 'NEW', 0)").unwrap();
-        let filled = format!("{}pending = {:?}\ndone = {:?}", output.stdout, cells[1], cells[3]);
-        assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
-    }
-}
-
-#[test]
 fn init_and_check_point_to_adopt_which_avoids_the_taken_name() {
     let (world, queue) = application(
         "create table event_outbox (id serial primary key, topic text, body bytea, sent bool not null default false);
@@ -125,4 +101,38 @@ fn given_up_scheduled_and_tied_rows_are_pointed_out() {
             scheduled_at timestamptz, sent_at timestamptz, permanently_failed bool)",
     );
     super::says(&adopt(&world, "outbox").stderr, &["fill in pending", "not due yet", "the same time"]);
+}
+
+/// This test runs the program many times.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn statuses_are_counted_and_each_recipe_completes_the_file() {
+        let (mut world, queue) = application(
+            "create table outbox (payload text, status text, state int, published bool, sent_at timestamptz,
+                type text default 'QUEUE', attempts int default 0, send_at timestamptz default now());
+            insert into outbox values ('', 'NEW', 0), ('', 'NEW', 0), ('', 'SENT', 2)",
+        );
+        let output = adopt(&world, "outbox");
+        assert!(
+            output
+                .stderr
+                .contains(" 2 with (status, state, published, sent_at is null) = (NEW, 0, null, true)"),
+            "{output:?}"
+        );
+        world.configure(&output.stdout);
+        assert!(world.once(&[], 78).stderr.contains("pending of source 1"));
+
+        let (_, recipes) = include_str!("../../../docs/migrating.md").split_once("| `done` |\n").unwrap();
+        for recipe in recipes.lines().skip(1).take_while(|it| !it.is_empty()) {
+            let cells = Vec::from_iter(recipe.split('`'));
+            world
+                .client
+                .batch_execute("truncate outbox; insert into outbox values ('new', 'NEW', 0)")
+                .unwrap();
+            let filled = format!("{}pending = {:?}\ndone = {:?}", output.stdout, cells[1], cells[3]);
+            assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
+        }
+    }
 }

@@ -90,18 +90,6 @@ fn a_backlog_is_published_while_it_is_moved_in_bounded_batches() {
 }
 
 #[test]
-fn a_turn_that_is_published_while_it_is_moved_keeps_the_order_of_keys() {
-    let mut app = App::new(&[("payload", "id")]);
-    app.sql("insert into app (key) select n % 200 from generate_series(1, 4000) as n");
-    app.once(&[], 0);
-    let (mut arrived, mut written) = (app.bodies(), Vec::from_iter((1..=4000).map(|n| n.to_string())));
-    for bodies in [&mut arrived, &mut written] {
-        bodies.sort_by_key(|it| it.parse::<u32>().unwrap() % 200);
-    }
-    assert!(arrived == written);
-}
-
-#[test]
 fn nothing_is_moved_without_a_broker() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) values ('a')");
@@ -128,4 +116,21 @@ fn a_host_moves_rows_through_a_transaction_pooler() {
     app.sql("update app set body = '2'");
     relay.tick(&Stop::new());
     assert_eq!(app.sorted_bodies(), ["1", "2", "3"]);
+}
+
+/// This test needs a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_turn_that_is_published_while_it_is_moved_keeps_the_order_of_keys() {
+        let mut app = App::new(&[("payload", "id")]);
+        app.sql("insert into app (key) select n % 200 from generate_series(1, 4000) as n");
+        app.once(&[], 0);
+        let (mut arrived, mut written) = (app.bodies(), Vec::from_iter((1..=4000).map(|n| n.to_string())));
+        for bodies in [&mut arrived, &mut written] {
+            bodies.sort_by_key(|it| it.parse::<u32>().unwrap() % 200);
+        }
+        assert!(arrived == written);
+    }
 }

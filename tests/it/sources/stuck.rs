@@ -18,31 +18,6 @@ fn holds_back_its_key(app: &mut App, why: &str) {
 }
 
 #[test]
-fn any_expression_may_fail_on_one_row() {
-    let mut app = App::new(&[]);
-    let event_type = format!("case extra when '1' then '{}' end", app.queue);
-    app.sql("select lo_from_bytea(1, '')");
-    for (key, sql, why) in [
-        ("payload", "body::bytea || lo_get(length(extra))", "`payload` fails"),
-        ("payload", "repeat(body, extra::int)", "`payload` fails"),
-        ("payload", "case extra when '1' then body end", "payload is null"),
-        ("event_type", &event_type, "event_type is null"),
-        ("headers", "'{\"n\": ' || extra || '}'", "`headers` fails"),
-        ("pending", "not sent and extra::int > 0", "`pending` fails"),
-        ("order_by", "extra::int desc, id", "`order_by` fails"),
-        ("done", "sent = extra::bool", "22P02"),
-        ("done", "sent = extra = '1'", "`done` leaves the row pending"),
-    ] {
-        app.configure(&app.source(&[(key, sql)]));
-        holds_back_its_key(&mut app, why);
-    }
-    app.configure(&app.source(&[("ordering_key", "extra::int")]));
-    app.sql(ROWS);
-    says(&app.once(&[], 75).stderr, &["id = '1'", "`ordering_key` fails"]);
-    assert_eq!(app.bodies(), ["a2", "b1", "c1"]);
-}
-
-#[test]
 fn check_names_a_row_whose_time_cannot_be_read() {
     let mut app = App::new(&[("available_at", "extra")]);
     app.sql(ROWS);
@@ -79,20 +54,6 @@ fn a_trigger_may_skip_undo_or_refuse_the_update() {
 }
 
 #[test]
-fn thousands_of_bad_rows_neither_starve_the_rest_nor_flood_the_log() {
-    let mut app = App::new(&[("payload", "body::int")]);
-    app.sql(
-        "insert into app (key, body) values ('k', '1'), ('k', 'x');
-         insert into app (key, body) select (array['k', null, n::text])[n % 3 + 1], (array['0', null, 'x'])[n % 3 + 1]
-         from generate_series(1, 6000) as n;
-         insert into app (body) values ('2')",
-    );
-    let log = app.once(&[], 75).stderr;
-    assert!(log.lines().count() < 50, "{log}");
-    assert_eq!(app.bodies(), ["1", "2"]);
-}
-
-#[test]
 fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
     let mut app = App::new(&[("payload", "(select 'x' from ready)")]);
     app.sql("create table ready (); insert into app (body) select null from generate_series(1, 300)");
@@ -100,4 +61,48 @@ fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
     relay.wait_for_line("payload is null", super::DEADLINE);
     app.sql("insert into ready default values");
     app.await_published(300, &relay);
+}
+
+/// These tests run the program many times, or need a large table.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn any_expression_may_fail_on_one_row() {
+        let mut app = App::new(&[]);
+        let event_type = format!("case extra when '1' then '{}' end", app.queue);
+        app.sql("select lo_from_bytea(1, '')");
+        for (key, sql, why) in [
+            ("payload", "body::bytea || lo_get(length(extra))", "`payload` fails"),
+            ("payload", "repeat(body, extra::int)", "`payload` fails"),
+            ("payload", "case extra when '1' then body end", "payload is null"),
+            ("event_type", &event_type, "event_type is null"),
+            ("headers", "'{\"n\": ' || extra || '}'", "`headers` fails"),
+            ("pending", "not sent and extra::int > 0", "`pending` fails"),
+            ("order_by", "extra::int desc, id", "`order_by` fails"),
+            ("done", "sent = extra::bool", "22P02"),
+            ("done", "sent = extra = '1'", "`done` leaves the row pending"),
+        ] {
+            app.configure(&app.source(&[(key, sql)]));
+            holds_back_its_key(&mut app, why);
+        }
+        app.configure(&app.source(&[("ordering_key", "extra::int")]));
+        app.sql(ROWS);
+        says(&app.once(&[], 75).stderr, &["id = '1'", "`ordering_key` fails"]);
+        assert_eq!(app.bodies(), ["a2", "b1", "c1"]);
+    }
+
+    #[test]
+    fn thousands_of_bad_rows_neither_starve_the_rest_nor_flood_the_log() {
+        let mut app = App::new(&[("payload", "body::int")]);
+        app.sql(
+            "insert into app (key, body) values ('k', '1'), ('k', 'x');
+             insert into app (key, body) select (array['k', null, n::text])[n % 3 + 1], (array['0', null, 'x'])[n % 3 + 1]
+             from generate_series(1, 6000) as n;
+             insert into app (body) values ('2')",
+        );
+        let log = app.once(&[], 75).stderr;
+        assert!(log.lines().count() < 50, "{log}");
+        assert_eq!(app.bodies(), ["1", "2"]);
+    }
 }

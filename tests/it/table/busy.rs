@@ -8,37 +8,6 @@ use crate::harness::{Pooler, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 #[test]
-fn init_names_the_transaction_that_it_waits_for_and_lets_writers_pass() {
-    for (lack, report) in [
-        ("drop index event_outbox_keys", "begin isolation level repeatable read"),
-        ("alter table event_outbox drop last_error", "begin; table event_outbox"),
-    ] {
-        let mut world = World::new();
-        world.client.batch_execute(lack).unwrap();
-        let mut other = world.database.connect();
-        other.batch_execute(report).unwrap();
-        let pid: i32 = other.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
-        let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
-        running.wait_for_line(&format!("waits for session {pid} of postgres"), DEADLINE);
-        let index = "select indexrelid from pg_index where indexrelid = 'event_outbox_keys'::regclass";
-        let first: u32 = world.client.query_one(index, &[]).unwrap().get(0);
-        // For longer than init's lock_timeout.
-        for _ in 0..15 {
-            world
-                .client
-                .batch_execute("begin; lock event_outbox in row exclusive mode nowait; commit")
-                .unwrap();
-            thread::sleep(Duration::from_millis(100));
-        }
-        other.batch_execute("commit").unwrap();
-        let ended = running.wait(DEADLINE);
-        assert_eq!(ended.stdout, "table event_outbox has what it lacked\n", "{ended:?}");
-        let valid: u32 = world.client.query_one(&format!("{index} and indisvalid"), &[]).unwrap().get(0);
-        assert_eq!(valid, first, "the index was built again");
-    }
-}
-
-#[test]
 fn behind_a_session_pooler_init_names_print() {
     let mut world = World::new();
     let port = url::Url::parse(&world.database.url).unwrap().port().unwrap();
@@ -59,5 +28,41 @@ fn functions_that_a_migration_tool_reformatted_are_current() {
         world.client.batch_execute(&applied).unwrap();
         assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
         assert_eq!(world.outboxd(&["init", "--notify"]).stdout, "table event_outbox is complete already\n");
+    }
+}
+
+/// This test outlasts `init`'s lock_timeout.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn init_names_the_transaction_that_it_waits_for_and_lets_writers_pass() {
+        for (lack, report) in [
+            ("drop index event_outbox_keys", "begin isolation level repeatable read"),
+            ("alter table event_outbox drop last_error", "begin; table event_outbox"),
+        ] {
+            let mut world = World::new();
+            world.client.batch_execute(lack).unwrap();
+            let mut other = world.database.connect();
+            other.batch_execute(report).unwrap();
+            let pid: i32 = other.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
+            let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+            running.wait_for_line(&format!("waits for session {pid} of postgres"), DEADLINE);
+            let index = "select indexrelid from pg_index where indexrelid = 'event_outbox_keys'::regclass";
+            let first: u32 = world.client.query_one(index, &[]).unwrap().get(0);
+            // For longer than init's lock_timeout.
+            for _ in 0..15 {
+                world
+                    .client
+                    .batch_execute("begin; lock event_outbox in row exclusive mode nowait; commit")
+                    .unwrap();
+                thread::sleep(Duration::from_millis(100));
+            }
+            other.batch_execute("commit").unwrap();
+            let ended = running.wait(DEADLINE);
+            assert_eq!(ended.stdout, "table event_outbox has what it lacked\n", "{ended:?}");
+            let valid: u32 = world.client.query_one(&format!("{index} and indisvalid"), &[]).unwrap().get(0);
+            assert_eq!(valid, first, "the index was built again");
+        }
     }
 }

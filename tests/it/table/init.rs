@@ -232,45 +232,6 @@ fn the_relay_works_on_a_completed_original_table() {
     assert_eq!((messages[0].id(), messages[0].text()), ("01J00000000000000000000002", "{}"));
 }
 
-#[test]
-fn any_name_that_postgresql_takes_is_taken() {
-    let odd = "My Schema";
-    let longest = format!("{}x", "é".repeat(31));
-    let cases = [
-        ("new.events".to_owned(), "new", "events"),
-        (format!("\"{odd}\".\"odd \"\"table\"\"\""), odd, "odd \"table\""),
-        ("Select".into(), "public", "Select"),
-        (format!("{longest}.{longest}"), &longest, &longest),
-        ("dots.\"a.b; drop table x\"".into(), "dots", "a.b; drop table x"),
-        ("public.\"a $do$ $body$ b\"".into(), "public", "a $do$ $body$ b"),
-        ("\"create index\"".into(), "public", "create index"),
-    ];
-    let database = Servers::shared().database();
-    let mut world = World::on(database, Servers::shared().amqp_url());
-    let queue = world.queue();
-    for (table, schema, name) in cases {
-        let first = init(&world.database, &["--notify", "--table", &table], 0);
-        assert!(first.stdout.contains("is created"), "{first:?}");
-        let second = init(&world.database, &["--notify", "--table", &table], 0);
-        assert!(second.stdout.contains("is complete already"), "{second:?}");
-        let there =
-            "select count(*) from information_schema.tables where table_schema = $1 and table_name = $2";
-        let there: i64 = world.client.query_one(there, &[&schema, &name]).unwrap().get(0);
-        assert_eq!(there, 1, "{table}");
-        let index = "select format('drop index %I.%I', schemaname, indexname) from pg_indexes \
-            where schemaname = $1 and tablename = $2 and indexname like '%_unfinished'";
-        let drop: String = world.client.query_one(index, &[&schema, &name]).unwrap().get(0);
-        world.client.batch_execute(&drop).unwrap();
-        let third = init(&world.database, &["--table", &table], 0);
-        assert!(third.stdout.contains("has what it lacked"), "{third:?}");
-        let event = world.outboxd(&["enqueue", &queue, "--table", &table]);
-        assert_eq!(event.code, Some(0), "{event:?}");
-        let sent = world.once(&["--table", &table, "--min-age", "0s"], 0);
-        assert_eq!(sent.stdout, "claimed 1: published 1\n", "{sent:?}");
-        assert_eq!(world.broker.drain_ready(&queue)[0].id(), event.stdout.trim());
-    }
-}
-
 /// CREATE INDEX CONCURRENTLY leaves an index behind that no query uses and that `if not exists` takes for done.
 #[test]
 fn an_index_whose_build_was_interrupted_is_repaired() {
@@ -416,4 +377,48 @@ fn catalogue(client: &mut Client, table: &str) -> Vec<String> {
         from pg_index where indrelid = to_regclass($1::text)
         order by 1";
     client.query(sql, &[&table]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+/// This test runs the program many times.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn any_name_that_postgresql_takes_is_taken() {
+        let odd = "My Schema";
+        let longest = format!("{}x", "é".repeat(31));
+        let cases = [
+            ("new.events".to_owned(), "new", "events"),
+            (format!("\"{odd}\".\"odd \"\"table\"\"\""), odd, "odd \"table\""),
+            ("Select".into(), "public", "Select"),
+            (format!("{longest}.{longest}"), &longest, &longest),
+            ("dots.\"a.b; drop table x\"".into(), "dots", "a.b; drop table x"),
+            ("public.\"a $do$ $body$ b\"".into(), "public", "a $do$ $body$ b"),
+            ("\"create index\"".into(), "public", "create index"),
+        ];
+        let database = Servers::shared().database();
+        let mut world = World::on(database, Servers::shared().amqp_url());
+        let queue = world.queue();
+        for (table, schema, name) in cases {
+            let first = init(&world.database, &["--notify", "--table", &table], 0);
+            assert!(first.stdout.contains("is created"), "{first:?}");
+            let second = init(&world.database, &["--notify", "--table", &table], 0);
+            assert!(second.stdout.contains("is complete already"), "{second:?}");
+            let there =
+                "select count(*) from information_schema.tables where table_schema = $1 and table_name = $2";
+            let there: i64 = world.client.query_one(there, &[&schema, &name]).unwrap().get(0);
+            assert_eq!(there, 1, "{table}");
+            let index = "select format('drop index %I.%I', schemaname, indexname) from pg_indexes \
+                where schemaname = $1 and tablename = $2 and indexname like '%_unfinished'";
+            let drop: String = world.client.query_one(index, &[&schema, &name]).unwrap().get(0);
+            world.client.batch_execute(&drop).unwrap();
+            let third = init(&world.database, &["--table", &table], 0);
+            assert!(third.stdout.contains("has what it lacked"), "{third:?}");
+            let event = world.outboxd(&["enqueue", &queue, "--table", &table]);
+            assert_eq!(event.code, Some(0), "{event:?}");
+            let sent = world.once(&["--table", &table, "--min-age", "0s"], 0);
+            assert_eq!(sent.stdout, "claimed 1: published 1\n", "{sent:?}");
+            assert_eq!(world.broker.drain_ready(&queue)[0].id(), event.stdout.trim());
+        }
+    }
 }

@@ -31,34 +31,6 @@ fn printed_sql_works_under_any_search_path() {
 }
 
 #[test]
-fn a_sequence_that_is_behind_is_advanced_and_never_set_back() {
-    let unowned = "create sequence ids increment 10; alter table event_outbox alter id drop identity;
-        alter table event_outbox alter id set default nextval('ids')";
-    let domain = "create sequence ids; create domain drawn as bigint default nextval('ids');
-        alter table event_outbox alter id drop identity; alter table event_outbox alter id type drawn";
-    for (setup, copied, is_behind, next) in [
-        ("", 1, true, 2),
-        ("select setval('event_outbox_id_seq', 7)", 500, true, 501),
-        ("select setval('event_outbox_id_seq', 900)", 500, false, 901),
-        ("", -3, false, 1),
-        (domain, 500, true, 501),
-        (unowned, 505, true, 511),
-        (&unowned.replace("'ids'", "'ids'::text"), 505, true, 511),
-        (&unowned.replace("'ids'", "'public.IDS'::text"), 505, true, 511),
-    ] {
-        let mut world = World::new();
-        let sql = format!(
-            "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
-            values ({copied}, 'copied', 't', '')"
-        );
-        world.client.batch_execute(&sql).unwrap();
-        assert_eq!(complaints(&world).contains("warning sequence"), is_behind, "{sql}");
-        assert_eq!(init(&world, 0).contains("what it lacked"), is_behind, "{sql}");
-        assert_eq!(world.insert("t", "{}"), next, "{sql}");
-    }
-}
-
-#[test]
 fn a_sequence_is_not_advanced_to_its_end() {
     let narrow = "create sequence ids; alter table event_outbox alter id drop identity;
         alter table event_outbox alter id type integer, alter id set default nextval('ids')";
@@ -91,4 +63,37 @@ fn a_role_that_may_not_read_the_sequence_is_told_and_sees_the_symptom() {
     assert!(!complaints(&world).contains("sequence"));
     world.client.batch_execute("update event_outbox set created_at = 'yesterday' where id = 2").unwrap();
     assert!(complaints(&world).contains("may be behind: row 1 "));
+}
+
+/// This test runs `check` and `init` on many tables.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_sequence_that_is_behind_is_advanced_and_never_set_back() {
+        let unowned = "create sequence ids increment 10; alter table event_outbox alter id drop identity;
+            alter table event_outbox alter id set default nextval('ids')";
+        let domain = "create sequence ids; create domain drawn as bigint default nextval('ids');
+            alter table event_outbox alter id drop identity; alter table event_outbox alter id type drawn";
+        for (setup, copied, is_behind, next) in [
+            ("", 1, true, 2),
+            ("select setval('event_outbox_id_seq', 7)", 500, true, 501),
+            ("select setval('event_outbox_id_seq', 900)", 500, false, 901),
+            ("", -3, false, 1),
+            (domain, 500, true, 501),
+            (unowned, 505, true, 511),
+            (&unowned.replace("'ids'", "'ids'::text"), 505, true, 511),
+            (&unowned.replace("'ids'", "'public.IDS'::text"), 505, true, 511),
+        ] {
+            let mut world = World::new();
+            let sql = format!(
+                "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
+                values ({copied}, 'copied', 't', '')"
+            );
+            world.client.batch_execute(&sql).unwrap();
+            assert_eq!(complaints(&world).contains("warning sequence"), is_behind, "{sql}");
+            assert_eq!(init(&world, 0).contains("what it lacked"), is_behind, "{sql}");
+            assert_eq!(world.insert("t", "{}"), next, "{sql}");
+        }
+    }
 }

@@ -52,38 +52,6 @@ fn assert_complete(world: &mut World) {
 }
 
 #[test]
-fn init_and_its_printed_sql_complete_every_layout() {
-    let long = "x".repeat(52);
-    let range = format!(
-        r#"range (created_at); alter table event_outbox add primary key (id, created_at), alter status type varchar(9);
-        create schema "Far %s";
-        create table "Far %s"."{long} USING 1" partition of event_outbox for values from (minvalue) to ('2020-01-01');
-        create table "Far %s"."{long} USING 2" partition of event_outbox default partition by hash (id);
-        create table "Far %s".event_outbox partition of "Far %s"."{long} USING 2" for values with (modulus 1, remainder 0)"#
-    );
-    for (sql, warnings) in [(layout().into(), 0), (partitioned_by(HASH), 0), (partitioned_by(&range), 1)] {
-        for prints in [false, true] {
-            let mut world = world_of(&sql);
-            let queue = world.queue();
-            world.insert_many(&queue, 10);
-            if prints {
-                let printed = world.outboxd(&["init", "--print", "--notify"]).stdout;
-                world.client.batch_execute(&(printed + "create index on event_outbox (event_id)")).unwrap();
-            } else {
-                let output = world.outboxd(&["init", "--notify"]);
-                assert_eq!(output.stdout, COMPLETED, "{output:?}");
-            }
-            assert_complete(&mut world);
-            assert!(!world.once(&[], 0).stderr.contains("warn"));
-            assert_eq!((world.count("PUBLISHED"), world.arrivals(&queue).len()), (10, 10));
-            let said = complaints(&world);
-            let of_ranges = said.matches("takes its unfinished events along").count();
-            assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");
-        }
-    }
-}
-
-#[test]
 fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner() {
     let mut world = world_of(layout());
     assert_eq!(init(&world, 0), COMPLETED);
@@ -102,33 +70,6 @@ fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner
     assert_eq!(output.stdout, UNCHANGED, "{output:?}");
     assert_eq!(init(&world, 0), COMPLETED);
     assert_complete(&mut world);
-}
-
-#[test]
-fn init_lets_writers_pass_goes_on_after_an_interruption_and_attaches_an_equal_index() {
-    let mut world = world_of(&partitioned_by(HASH));
-    let own = "create index own on b (id) with (fillfactor = 80) where status in ('WAITING', 'FAILED')";
-    world.client.batch_execute(own).unwrap();
-    let mut report = world.database.connect();
-    report.batch_execute("begin isolation level repeatable read; select").unwrap();
-    let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
-    running.wait_for_line("readers and writers go on", DEADLINE);
-    world.client.batch_execute("set lock_timeout = '5s'").unwrap();
-    world.insert_many("t", 10);
-    let end = "select count(pg_terminate_backend(pid)) from pg_stat_progress_create_index where datname = current_database()";
-    assert_eq!(number(&mut world, end), 1);
-    assert_eq!(running.wait(DEADLINE).code, Some(69));
-    assert!(complaints(&world).contains("its build was interrupted"));
-
-    // An open writer is in the way of the steps that are not concurrent.
-    report.batch_execute("commit; begin; lock only event_outbox in row exclusive mode").unwrap();
-    let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
-    running.wait_for_line("whose transaction uses table", DEADLINE);
-    world.insert_many("t", 10);
-    report.batch_execute("commit").unwrap();
-    assert_eq!(running.wait(DEADLINE).stdout, COMPLETED);
-    assert_complete(&mut world);
-    assert_eq!(number(&mut world, "select count(*) from pg_inherits where inhrelid = 'own'::regclass"), 1);
 }
 
 #[test]
@@ -157,35 +98,6 @@ fn init_finds_values_in_partitions_that_are_too_long_for_an_index() {
     world.client.batch_execute("update event_outbox set ordering_key = null").unwrap();
     assert!(init(&world, 0).contains("event_id that is too long"));
     assert_complete(&mut world);
-}
-
-#[test]
-fn check_looks_at_the_partitions() {
-    let mut world = world_of(layout());
-    init(&world, 0);
-    let large = "insert into event_outbox (event_id, event_type, payload, status)
-        select n, 't', repeat('x', 1500), 'SKIPPED' from generate_series(1, 6000) as n";
-    world.client.batch_execute(large).unwrap();
-    assert_eq!(complaints(&world), "");
-    for (change, words) in [
-        ("drop index event_outbox_unfinished", "may read all 9 MiB"),
-        ("drop table event_outbox_published_default", "no partition takes an event that becomes PUBLISHED"),
-        ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
-        ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not take DEAD"),
-        (
-            "alter table event_outbox_unpublished drop constraint event_outbox_unpublished_pkey",
-            "begins with id",
-        ),
-        (
-            "create function pass() returns trigger language plpgsql as 'begin return new; end';
-            create trigger stamp before insert on event_outbox for each row execute function pass()",
-            "trigger stamp runs at each settle",
-        ),
-    ] {
-        world.client.batch_execute(change).unwrap();
-        let said = complaints(&world);
-        assert!(said.contains(words), "{change}: {said}");
-    }
 }
 
 #[test]
@@ -293,4 +205,107 @@ fn stage_1_tries_again_when_a_row_changes_partition() {
         Stage1::start(Config::new(database, broker).unwrap()).unwrap().publish_now(event_ids, DEADLINE);
     });
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 5).then_some(()));
+}
+
+/// These tests complete many tables, need a large one, or wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn init_and_its_printed_sql_complete_every_layout() {
+        let long = "x".repeat(52);
+        let range = format!(
+            r#"range (created_at); alter table event_outbox add primary key (id, created_at), alter status type varchar(9);
+            create schema "Far %s";
+            create table "Far %s"."{long} USING 1" partition of event_outbox for values from (minvalue) to ('2020-01-01');
+            create table "Far %s"."{long} USING 2" partition of event_outbox default partition by hash (id);
+            create table "Far %s".event_outbox partition of "Far %s"."{long} USING 2" for values with (modulus 1, remainder 0)"#
+        );
+        for (sql, warnings) in [(layout().into(), 0), (partitioned_by(HASH), 0), (partitioned_by(&range), 1)]
+        {
+            for prints in [false, true] {
+                let mut world = world_of(&sql);
+                let queue = world.queue();
+                world.insert_many(&queue, 10);
+                if prints {
+                    let printed = world.outboxd(&["init", "--print", "--notify"]).stdout;
+                    world
+                        .client
+                        .batch_execute(&(printed + "create index on event_outbox (event_id)"))
+                        .unwrap();
+                } else {
+                    let output = world.outboxd(&["init", "--notify"]);
+                    assert_eq!(output.stdout, COMPLETED, "{output:?}");
+                }
+                assert_complete(&mut world);
+                assert!(!world.once(&[], 0).stderr.contains("warn"));
+                assert_eq!((world.count("PUBLISHED"), world.arrivals(&queue).len()), (10, 10));
+                let said = complaints(&world);
+                let of_ranges = said.matches("takes its unfinished events along").count();
+                assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");
+            }
+        }
+    }
+
+    #[test]
+    fn init_lets_writers_pass_goes_on_after_an_interruption_and_attaches_an_equal_index() {
+        let mut world = world_of(&partitioned_by(HASH));
+        let own = "create index own on b (id) with (fillfactor = 80) where status in ('WAITING', 'FAILED')";
+        world.client.batch_execute(own).unwrap();
+        let mut report = world.database.connect();
+        report.batch_execute("begin isolation level repeatable read; select").unwrap();
+        let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+        running.wait_for_line("readers and writers go on", DEADLINE);
+        world.client.batch_execute("set lock_timeout = '5s'").unwrap();
+        world.insert_many("t", 10);
+        let end = "select count(pg_terminate_backend(pid)) from pg_stat_progress_create_index where datname = current_database()";
+        assert_eq!(number(&mut world, end), 1);
+        assert_eq!(running.wait(DEADLINE).code, Some(69));
+        assert!(complaints(&world).contains("its build was interrupted"));
+
+        // An open writer is in the way of the steps that are not concurrent.
+        report.batch_execute("commit; begin; lock only event_outbox in row exclusive mode").unwrap();
+        let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+        running.wait_for_line("whose transaction uses table", DEADLINE);
+        world.insert_many("t", 10);
+        report.batch_execute("commit").unwrap();
+        assert_eq!(running.wait(DEADLINE).stdout, COMPLETED);
+        assert_complete(&mut world);
+        assert_eq!(
+            number(&mut world, "select count(*) from pg_inherits where inhrelid = 'own'::regclass"),
+            1
+        );
+    }
+
+    #[test]
+    fn check_looks_at_the_partitions() {
+        let mut world = world_of(layout());
+        init(&world, 0);
+        let large = "insert into event_outbox (event_id, event_type, payload, status)
+            select n, 't', repeat('x', 1500), 'SKIPPED' from generate_series(1, 6000) as n";
+        world.client.batch_execute(large).unwrap();
+        assert_eq!(complaints(&world), "");
+        for (change, words) in [
+            ("drop index event_outbox_unfinished", "may read all 9 MiB"),
+            (
+                "drop table event_outbox_published_default",
+                "no partition takes an event that becomes PUBLISHED",
+            ),
+            ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
+            ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not take DEAD"),
+            (
+                "alter table event_outbox_unpublished drop constraint event_outbox_unpublished_pkey",
+                "begins with id",
+            ),
+            (
+                "create function pass() returns trigger language plpgsql as 'begin return new; end';
+                create trigger stamp before insert on event_outbox for each row execute function pass()",
+                "trigger stamp runs at each settle",
+            ),
+        ] {
+            world.client.batch_execute(change).unwrap();
+            let said = complaints(&world);
+            assert!(said.contains(words), "{change}: {said}");
+        }
+    }
 }

@@ -10,30 +10,6 @@ use crate::world::World;
 const PAYLOAD: &str = "{ \"é\": [1.50, \"\\\\\"] }";
 
 #[test]
-fn every_type_of_payload_is_written_and_relayed() {
-    for (kind, using) in [
-        ("text", "payload"),
-        ("varchar(200)", "payload"),
-        ("json", "payload::json"),
-        ("jsonb", "payload::jsonb"),
-        ("bytea", "convert_to(payload, 'UTF8')"),
-    ] {
-        let mut world = World::new();
-        let queue = world.queue();
-        let sql = format!("alter table event_outbox alter column payload type {kind} using {using}");
-        world.client.batch_execute(&sql).unwrap();
-        assert_eq!(world.outboxd(&["init"]).code, Some(0));
-        append_one(&mut world.client, &NewEvent::new(&queue).payload(PAYLOAD));
-        world.client.execute("select outbox_append($1, $2)", &[&queue, &PAYLOAD]).unwrap();
-        world.once(&["--min-age", "0s"], 0);
-        let expected = if kind == "jsonb" { "{\"é\": [1.50, \"\\\\\"]}" } else { PAYLOAD };
-        let arrived = world.broker.drain_ready(&queue);
-        let arrived: Vec<_> = arrived.iter().map(|message| message.text()).collect();
-        assert_eq!(arrived, [expected, expected], "{kind}");
-    }
-}
-
-#[test]
 fn a_column_that_was_changed_since_init_says_what_to_do() {
     let mut world = World::new();
     let sql = "alter table event_outbox alter column payload type jsonb using payload::jsonb";
@@ -144,4 +120,33 @@ fn insert_and_execute_are_all_that_a_role_needs() {
     world.client.batch_execute("reset role").unwrap();
     assert_eq!(world.count("WAITING"), 2);
     world.client.batch_execute(&format!("drop owned by \"{role}\"; drop role \"{role}\"")).unwrap();
+}
+
+/// This test runs `init` and the relay on many tables.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn every_type_of_payload_is_written_and_relayed() {
+        for (kind, using) in [
+            ("text", "payload"),
+            ("varchar(200)", "payload"),
+            ("json", "payload::json"),
+            ("jsonb", "payload::jsonb"),
+            ("bytea", "convert_to(payload, 'UTF8')"),
+        ] {
+            let mut world = World::new();
+            let queue = world.queue();
+            let sql = format!("alter table event_outbox alter column payload type {kind} using {using}");
+            world.client.batch_execute(&sql).unwrap();
+            assert_eq!(world.outboxd(&["init"]).code, Some(0));
+            append_one(&mut world.client, &NewEvent::new(&queue).payload(PAYLOAD));
+            world.client.execute("select outbox_append($1, $2)", &[&queue, &PAYLOAD]).unwrap();
+            world.once(&["--min-age", "0s"], 0);
+            let expected = if kind == "jsonb" { "{\"é\": [1.50, \"\\\\\"]}" } else { PAYLOAD };
+            let arrived = world.broker.drain_ready(&queue);
+            let arrived: Vec<_> = arrived.iter().map(|message| message.text()).collect();
+            assert_eq!(arrived, [expected, expected], "{kind}");
+        }
+    }
 }

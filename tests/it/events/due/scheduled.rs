@@ -51,86 +51,6 @@ fn analysed() -> (World, String) {
 }
 
 #[test]
-fn keys_and_failures_read_few_pages_whatever_the_statistics_say() {
-    let (mut world, queue) = analysed();
-    schedule(&mut world, &queue, 30_000, "ordering_key", "n");
-    for event_type in [&*queue, &queue, &queue, "no queue takes it"] {
-        world.insert_with(event_type, "{}", "ordering_key", "'k'");
-    }
-    let (summary, share) = once(&mut world, &["--batch-rows", "2", "--on-dead", "skip"], 75);
-    assert!(summary.contains("published 3, failed 1") && share < 0.5, "{share} {summary}");
-}
-
-#[test]
-fn a_poll_reads_few_pages_whatever_the_statistics_say() {
-    let (mut world, queue) = analysed();
-    schedule(&mut world, &queue, 25_000, "ordering_key, expired_at", "n, now() + interval '1 year'");
-    schedule(&mut world, &queue, 25_000, "status, fail_count, last_retried_at", "'FAILED', 1, now()");
-    for round in 0..2 {
-        let (summary, share) = once(&mut world, &[], 0);
-        assert!(summary.starts_with("0 due; many scheduled") && share < 0.07, "{share} {summary}");
-        let changes = format!(
-            "update event_outbox set available_at = now() where id in (3000 + {round}, 30000 + {round});
-             update event_outbox set available_at = null where id in (4000 + {round}, 40000 + {round});
-             update event_outbox set expired_at = now() where id in (5000 + {round}, 50000 + {round})"
-        );
-        world.client.batch_execute(&changes).unwrap();
-        world.insert(&queue, "{}");
-        let (summary, share) = once(&mut world, &[], 0);
-        assert!(share < 0.2, "{share} {summary}");
-        assert_eq!((world.arrivals(&queue).len(), world.count("EXPIRED")), (5, 2 * round + 2), "{summary}");
-        world.client.batch_execute("analyze event_outbox").unwrap();
-    }
-    let summary: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
-    assert_eq!([&summary["not_due"]["scheduled"], &summary["not_due"]["backing_off"]], [24_994; 2]);
-}
-
-#[test]
-fn a_running_relay_notices_that_many_events_are_scheduled_now() {
-    let (mut world, queue) = analysed();
-    schedule(&mut world, &queue, 20_000, "status", "'SKIPPED'");
-    let ((), share) = share_read(&mut world, |world| {
-        let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
-        assert!(relay.tick(&Stop::new()).trouble.is_none());
-        // The pages of this statement stay out of the count.
-        let sql =
-            "set track_counts = off; update event_outbox set status = 'WAITING' where status = 'SKIPPED';
-            reset track_counts; select pg_sleep(1)";
-        world.client.batch_execute(sql).unwrap();
-        assert!(relay.tick(&Stop::new()).trouble.is_none());
-    });
-    assert!(share < 0.2, "{share}");
-}
-
-#[test]
-fn a_blocked_key_is_looked_up_once_however_many_events_wait_behind_it() {
-    let (mut world, queue) = analysed();
-    schedule(&mut world, &queue, 10_000, "status", "'WAITING'");
-    world.insert_with(&queue, "{}", "ordering_key, status", "'k', 'DEAD'");
-    world.insert_many(&queue, 4000);
-    world.client.batch_execute("update event_outbox set ordering_key = 'k' where id > 12001").unwrap();
-    world.client.batch_execute("vacuum event_outbox").unwrap();
-    let (summary, share) = once(&mut world, &[], 0);
-    assert!(summary.starts_with("0 due; many scheduled") && share < 1.0, "{share} {summary}");
-}
-
-#[test]
-fn more_due_events_than_a_claim_looks_up_are_all_found() {
-    let mut world = World::new();
-    schedule(&mut world, "any", 18_000, "status", "'WAITING'");
-    // They end unsent, which is quick. Their times run against their ids.
-    let ago = "now() - id * interval '1 s'";
-    for (round, due_at) in [(1, "null"), (2, ago), (3, "available_at")] {
-        let sql = format!(
-            "update event_outbox set available_at = {due_at}, expired_at = {ago} where id % 3 = {round} - 1 and id > 900"
-        );
-        world.client.batch_execute(&sql).unwrap();
-        world.once(&[], 0);
-        assert_eq!(world.count("EXPIRED"), round * 5700, "{due_at}");
-    }
-}
-
-#[test]
 fn a_scheduled_event_holds_its_key_back_until_it_is_due() {
     let mut world = World::new();
     let queue = world.queue();
@@ -176,4 +96,93 @@ fn a_table_without_the_indexes_works_and_its_owner_adds_them() {
     assert_eq!(world.once(&[], 0).stdout.trim(), "0 due; 600 scheduled for later");
     assert_eq!(world.outboxd(&["init"]).code, Some(0));
     assert!(world.once(&[], 0).stdout.starts_with("0 due; many scheduled"));
+}
+
+/// These tests need large tables.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn keys_and_failures_read_few_pages_whatever_the_statistics_say() {
+        let (mut world, queue) = analysed();
+        schedule(&mut world, &queue, 30_000, "ordering_key", "n");
+        for event_type in [&*queue, &queue, &queue, "no queue takes it"] {
+            world.insert_with(event_type, "{}", "ordering_key", "'k'");
+        }
+        let (summary, share) = once(&mut world, &["--batch-rows", "2", "--on-dead", "skip"], 75);
+        assert!(summary.contains("published 3, failed 1") && share < 0.5, "{share} {summary}");
+    }
+
+    #[test]
+    fn a_poll_reads_few_pages_whatever_the_statistics_say() {
+        let (mut world, queue) = analysed();
+        schedule(&mut world, &queue, 25_000, "ordering_key, expired_at", "n, now() + interval '1 year'");
+        schedule(&mut world, &queue, 25_000, "status, fail_count, last_retried_at", "'FAILED', 1, now()");
+        for round in 0..2 {
+            let (summary, share) = once(&mut world, &[], 0);
+            assert!(summary.starts_with("0 due; many scheduled") && share < 0.07, "{share} {summary}");
+            let changes = format!(
+                "update event_outbox set available_at = now() where id in (3000 + {round}, 30000 + {round});
+                 update event_outbox set available_at = null where id in (4000 + {round}, 40000 + {round});
+                 update event_outbox set expired_at = now() where id in (5000 + {round}, 50000 + {round})"
+            );
+            world.client.batch_execute(&changes).unwrap();
+            world.insert(&queue, "{}");
+            let (summary, share) = once(&mut world, &[], 0);
+            assert!(share < 0.2, "{share} {summary}");
+            assert_eq!(
+                (world.arrivals(&queue).len(), world.count("EXPIRED")),
+                (5, 2 * round + 2),
+                "{summary}"
+            );
+            world.client.batch_execute("analyze event_outbox").unwrap();
+        }
+        let summary: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
+        assert_eq!([&summary["not_due"]["scheduled"], &summary["not_due"]["backing_off"]], [24_994; 2]);
+    }
+
+    #[test]
+    fn a_running_relay_notices_that_many_events_are_scheduled_now() {
+        let (mut world, queue) = analysed();
+        schedule(&mut world, &queue, 20_000, "status", "'SKIPPED'");
+        let ((), share) = share_read(&mut world, |world| {
+            let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
+            assert!(relay.tick(&Stop::new()).trouble.is_none());
+            // The pages of this statement stay out of the count.
+            let sql =
+                "set track_counts = off; update event_outbox set status = 'WAITING' where status = 'SKIPPED';
+                reset track_counts; select pg_sleep(1)";
+            world.client.batch_execute(sql).unwrap();
+            assert!(relay.tick(&Stop::new()).trouble.is_none());
+        });
+        assert!(share < 0.2, "{share}");
+    }
+
+    #[test]
+    fn more_due_events_than_a_claim_looks_up_are_all_found() {
+        let mut world = World::new();
+        schedule(&mut world, "any", 18_000, "status", "'WAITING'");
+        // They end unsent, which is quick. Their times run against their ids.
+        let ago = "now() - id * interval '1 s'";
+        for (round, due_at) in [(1, "null"), (2, ago), (3, "available_at")] {
+            let sql = format!(
+                "update event_outbox set available_at = {due_at}, expired_at = {ago} where id % 3 = {round} - 1 and id > 900"
+            );
+            world.client.batch_execute(&sql).unwrap();
+            world.once(&[], 0);
+            assert_eq!(world.count("EXPIRED"), round * 5700, "{due_at}");
+        }
+    }
+
+    #[test]
+    fn a_blocked_key_is_looked_up_once_however_many_events_wait_behind_it() {
+        let (mut world, queue) = analysed();
+        schedule(&mut world, &queue, 10_000, "status", "'WAITING'");
+        world.insert_with(&queue, "{}", "ordering_key, status", "'k', 'DEAD'");
+        world.insert_many(&queue, 4000);
+        world.client.batch_execute("update event_outbox set ordering_key = 'k' where id > 12001").unwrap();
+        world.client.batch_execute("vacuum event_outbox").unwrap();
+        let (summary, share) = once(&mut world, &[], 0);
+        assert!(summary.starts_with("0 due; many scheduled") && share < 1.0, "{share} {summary}");
+    }
 }

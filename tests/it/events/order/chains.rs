@@ -24,42 +24,6 @@ fn a_chain_longer_than_a_batch_leaves_in_one_run() {
     }
 }
 
-/// The chain comes first in the table, and pays a round trip per event.
-#[test]
-fn events_without_a_key_do_not_wait_for_a_long_chain() {
-    let (mut world, proxy, queue) = behind_proxy();
-    proxy.delay(Direction::ToClient, Duration::from_millis(2));
-    let chain = insert_chain(&mut world.client, &queue, Some("k"), 2000);
-    let loose = insert_chain(&mut world.client, &queue, None, 2000);
-    let output = world.once(&[], 0);
-    assert!(output.stdout.starts_with("claimed 4000: published 4000\n"), "{output:?}");
-    let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
-    assert_eq!(verdict, Verdict { received: 4000, twice: 0, compared: 1999 });
-    let last = "select max(published_at) < (select max(published_at) from event_outbox where id = any($1)), \
-         extract(epoch from (select max(published_at) from event_outbox where id = any($1)) \
-             - max(published_at))::float8 \
-         from event_outbox where id = any($2)";
-    let row = world.client.query_one(last, &[&chain, &loose]).unwrap();
-    let (before, ahead): (bool, f64) = (row.get(0), row.get(1));
-    assert!(before, "the last of the others came {ahead} s before the last of the chain");
-}
-
-#[test]
-fn many_keys_keep_their_order_interleaved_and_one_after_the_other() {
-    for grouped in [false, true] {
-        let mut world = World::new();
-        let queue = world.queue();
-        let keys: Vec<String> =
-            (0..3000).map(|n| format!("key {}", if grouped { n / 10 } else { n % 300 })).collect();
-        let keys: Vec<Option<&str>> = keys.iter().map(|it| Some(it.as_str())).collect();
-        insert_keys(&mut world.client, &queue, &keys);
-        let output = world.once(&[], 0);
-        assert!(output.stdout.starts_with("claimed 3000: published 3000\n"), "{output:?}");
-        let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
-        assert_eq!(verdict, Verdict { received: 3000, twice: 0, compared: 2700 });
-    }
-}
-
 /// Keys are compared by their bytes, and are no text of SQL or of an array.
 #[test]
 fn odd_keys_are_keys_of_their_own() {
@@ -105,32 +69,6 @@ fn keys_that_a_collation_takes_for_equal_are_different_keys() {
     assert_eq!(world.count("WAITING"), 3);
 }
 
-#[test]
-fn sigterm_in_a_long_chain_hands_the_rest_back_in_order() {
-    const EVENTS: i64 = 600;
-    let (mut world, proxy, queue) = behind_proxy();
-    proxy.delay(Direction::ToClient, Duration::from_millis(20));
-    let chain = insert_chain(&mut world.client, &queue, Some("k"), EVENTS);
-    let mut relay = world.start(&["--interval", "1h", "--grace", "10s"]);
-    wait_until(&format!("some are published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") > 10).then_some(())
-    });
-    relay.signal("TERM");
-    let ended = relay.wait(DEADLINE);
-    assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
-    assert!(!ended.stderr.contains("level=warn ") && !ended.stderr.contains("level=error "), "{ended:?}");
-    let first = arrived(&mut world, &queue);
-    assert!(first.len() < chain.len(), "all were sent before the signal");
-    assert_eq!(first, chain[..first.len()]);
-    assert_eq!(world.count("PUBLISHED"), first.len() as i64);
-    let touched =
-        "select count(*) from event_outbox where status = 'WAITING' and last_retried_at is not null";
-    assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);
-    proxy.heal();
-    world.once(&[], 0);
-    assert_eq!(arrived(&mut world, &queue), chain[first.len()..]);
-}
-
 /// The byte bound cuts chains, and leaves keys out that a claim was asked for.
 #[test]
 fn chains_of_large_events_keep_their_order_within_the_byte_bound() {
@@ -147,4 +85,71 @@ fn chains_of_large_events_keep_their_order_within_the_byte_bound() {
     assert!(output.stdout.starts_with("claimed 90: published 90\n"), "{output:?}");
     let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
     assert_eq!(verdict, Verdict { received: 90, twice: 0, compared: 81 });
+}
+
+/// These tests need thousands of events, or a round trip for each event of a long chain.
+mod slow {
+    use super::*;
+
+    /// The chain comes first in the table, and pays a round trip per event.
+    #[test]
+    fn events_without_a_key_do_not_wait_for_a_long_chain() {
+        let (mut world, proxy, queue) = behind_proxy();
+        proxy.delay(Direction::ToClient, Duration::from_millis(2));
+        let chain = insert_chain(&mut world.client, &queue, Some("k"), 2000);
+        let loose = insert_chain(&mut world.client, &queue, None, 2000);
+        let output = world.once(&[], 0);
+        assert!(output.stdout.starts_with("claimed 4000: published 4000\n"), "{output:?}");
+        let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
+        assert_eq!(verdict, Verdict { received: 4000, twice: 0, compared: 1999 });
+        let last = "select max(published_at) < (select max(published_at) from event_outbox where id = any($1)), \
+             extract(epoch from (select max(published_at) from event_outbox where id = any($1)) \
+                 - max(published_at))::float8 \
+             from event_outbox where id = any($2)";
+        let row = world.client.query_one(last, &[&chain, &loose]).unwrap();
+        let (before, ahead): (bool, f64) = (row.get(0), row.get(1));
+        assert!(before, "the last of the others came {ahead} s before the last of the chain");
+    }
+
+    #[test]
+    fn sigterm_in_a_long_chain_hands_the_rest_back_in_order() {
+        const EVENTS: i64 = 600;
+        let (mut world, proxy, queue) = behind_proxy();
+        proxy.delay(Direction::ToClient, Duration::from_millis(20));
+        let chain = insert_chain(&mut world.client, &queue, Some("k"), EVENTS);
+        let mut relay = world.start(&["--interval", "1h", "--grace", "10s"]);
+        wait_until(&format!("some are published:\n{relay}"), DEADLINE, || {
+            (world.count("PUBLISHED") > 10).then_some(())
+        });
+        relay.signal("TERM");
+        let ended = relay.wait(DEADLINE);
+        assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
+        assert!(!ended.stderr.contains("level=warn ") && !ended.stderr.contains("level=error "), "{ended:?}");
+        let first = arrived(&mut world, &queue);
+        assert!(first.len() < chain.len(), "all were sent before the signal");
+        assert_eq!(first, chain[..first.len()]);
+        assert_eq!(world.count("PUBLISHED"), first.len() as i64);
+        let touched =
+            "select count(*) from event_outbox where status = 'WAITING' and last_retried_at is not null";
+        assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);
+        proxy.heal();
+        world.once(&[], 0);
+        assert_eq!(arrived(&mut world, &queue), chain[first.len()..]);
+    }
+
+    #[test]
+    fn many_keys_keep_their_order_interleaved_and_one_after_the_other() {
+        for grouped in [false, true] {
+            let mut world = World::new();
+            let queue = world.queue();
+            let keys: Vec<String> =
+                (0..3000).map(|n| format!("key {}", if grouped { n / 10 } else { n % 300 })).collect();
+            let keys: Vec<Option<&str>> = keys.iter().map(|it| Some(it.as_str())).collect();
+            insert_keys(&mut world.client, &queue, &keys);
+            let output = world.once(&[], 0);
+            assert!(output.stdout.starts_with("claimed 3000: published 3000\n"), "{output:?}");
+            let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
+            assert_eq!(verdict, Verdict { received: 3000, twice: 0, compared: 2700 });
+        }
+    }
 }

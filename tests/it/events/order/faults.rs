@@ -98,24 +98,6 @@ fn a_connection_that_is_reset_again_and_again_changes_no_order() {
 }
 
 #[test]
-fn confirms_that_are_lost_change_no_order() {
-    let mut scene = Scene::new(&["--publish-timeout", "3s"]);
-    for _ in 0..2 {
-        scene.loses(Direction::ToClient);
-    }
-    scene.ends_well();
-}
-
-#[test]
-fn messages_that_are_lost_are_sent_before_their_followers() {
-    let mut scene = Scene::new(&["--publish-timeout", "3s"]);
-    for _ in 0..2 {
-        scene.loses(Direction::ToServer);
-    }
-    scene.ends_well();
-}
-
-#[test]
 fn claims_that_are_lost_change_no_order() {
     let mut scene = Scene::new(&[]);
     let terminate = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
@@ -129,33 +111,56 @@ fn claims_that_are_lost_change_no_order() {
     scene.ends_well();
 }
 
-/// Another relay takes its rows over, and sends them all. When it wakes up it must not go on where it stood.
-#[test]
-fn a_relay_that_wakes_up_does_not_go_on_with_a_chain_that_it_lost() {
-    let mut scene = Scene::new(&["--claim-max-idle", "5s"]);
-    scene.goes_on();
-    scene.relay.signal("STOP");
-    scene.lengthen_chains();
-    let free = "select from event_outbox for no key update nowait";
-    wait_until("the server has ended its claims", DEADLINE, || scene.world.client.query(free, &[]).ok());
-    // Dead events show who sends: had the frozen one gone on behind them, they were overtaken.
-    let block = "with head as (select min(id) as id from event_outbox \
-             where status = 'WAITING' and ordering_key is not null and last_retried_at is null \
-             group by ordering_key) \
-         update event_outbox set status = 'DEAD', available_at = null from head where event_outbox.id = head.id";
-    let blocked = scene.world.client.execute(block, &[]).unwrap();
-    assert_eq!(blocked, 3);
-    let before = scene.world.count("PUBLISHED");
-    scene.relay.signal("CONT");
-    // It sends what has no key, and goes on living.
-    wait_until(&format!("those without a key:\n{}", scene.relay), DEADLINE, || {
-        let open = "select count(*) from event_outbox where status = 'WAITING' and ordering_key is null";
-        (scene.world.client.query_one(open, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
-    });
-    let keyed = scene.world.count("PUBLISHED");
-    assert!(keyed >= before);
-    let fixed = "update event_outbox set status = 'WAITING' where status = 'DEAD'";
-    // Those whose confirm was in hand when it was frozen are PUBLISHED meanwhile, which is right.
-    scene.world.client.execute(fixed, &[]).unwrap();
-    scene.ends_well();
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn confirms_that_are_lost_change_no_order() {
+        let mut scene = Scene::new(&["--publish-timeout", "3s"]);
+        for _ in 0..2 {
+            scene.loses(Direction::ToClient);
+        }
+        scene.ends_well();
+    }
+
+    #[test]
+    fn messages_that_are_lost_are_sent_before_their_followers() {
+        let mut scene = Scene::new(&["--publish-timeout", "3s"]);
+        for _ in 0..2 {
+            scene.loses(Direction::ToServer);
+        }
+        scene.ends_well();
+    }
+
+    /// Another relay takes its rows over, and sends them all. When it wakes up it must not go on where it stood.
+    #[test]
+    fn a_relay_that_wakes_up_does_not_go_on_with_a_chain_that_it_lost() {
+        let mut scene = Scene::new(&["--claim-max-idle", "5s"]);
+        scene.goes_on();
+        scene.relay.signal("STOP");
+        scene.lengthen_chains();
+        let free = "select from event_outbox for no key update nowait";
+        wait_until("the server has ended its claims", DEADLINE, || scene.world.client.query(free, &[]).ok());
+        // Dead events show who sends: had the frozen one gone on behind them, they were overtaken.
+        let block = "with head as (select min(id) as id from event_outbox \
+                 where status = 'WAITING' and ordering_key is not null and last_retried_at is null \
+                 group by ordering_key) \
+             update event_outbox set status = 'DEAD', available_at = null from head where event_outbox.id = head.id";
+        let blocked = scene.world.client.execute(block, &[]).unwrap();
+        assert_eq!(blocked, 3);
+        let before = scene.world.count("PUBLISHED");
+        scene.relay.signal("CONT");
+        // It sends what has no key, and goes on living.
+        wait_until(&format!("those without a key:\n{}", scene.relay), DEADLINE, || {
+            let open = "select count(*) from event_outbox where status = 'WAITING' and ordering_key is null";
+            (scene.world.client.query_one(open, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
+        });
+        let keyed = scene.world.count("PUBLISHED");
+        assert!(keyed >= before);
+        let fixed = "update event_outbox set status = 'WAITING' where status = 'DEAD'";
+        // Those whose confirm was in hand when it was frozen are PUBLISHED meanwhile, which is right.
+        scene.world.client.execute(fixed, &[]).unwrap();
+        scene.ends_well();
+    }
 }

@@ -5,11 +5,10 @@ pub mod oracle;
 mod chains;
 mod channel_errors;
 mod claims;
-mod consistent_hash;
 mod faults;
 mod heads;
 mod relays;
-mod storm;
+mod slow;
 mod times;
 
 use std::collections::HashMap;

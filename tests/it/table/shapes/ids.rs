@@ -30,34 +30,6 @@ fn world_with(change: &str) -> (World, String) {
 }
 
 #[test]
-fn unfinished_twins_end_unsent_and_a_finished_twin_stops_nothing() {
-    for (change, other, batch) in [
-        (NO_KEY, "event_outbox", "1"),
-        (&format!("{NO_KEY}, add primary key (id, created_at)"), "event_outbox", "100"),
-        ("add x int; create table child () inherits (event_outbox)", "child", "3"),
-    ] {
-        let (mut world, queue) = world_with(change);
-        let rows = "(1, 'a', 'WAITING', 'k'), (2, 'c', 'WAITING', null), (3, 'e', 'WAITING', 'k'),
-            (4, 'g', 'WAITING', 'k'), (5, 'h', 'WAITING', 'm'), (6, 'j', 'WAITING', null)";
-        write(&mut world, "event_outbox", &queue, rows);
-        let twins = "(1, 'b', 'SKIPPED', 'k'), (2, 'd', 'WAITING', null), (3, 'f', 'FAILED', 'k'), (5, 'i', 'DEAD', 'n')";
-        write(&mut world, other, &queue, twins);
-        assert!(complaints(&world).contains("share the id 2"), "{change}");
-        let output = world.once(&["--batch-rows", batch], 75);
-        assert!(output.stderr.contains("has the same id"), "{output:?}");
-        assert_eq!(states(&mut world), "aP bS cD dD eD fD gW hD iD jP", "{change}: {output:?}");
-        assert_eq!(world.arrivals(&queue).len(), 2);
-
-        init(&world, 0);
-        let sql = "update event_outbox set id = default where event_id in ('d', 'f', 'i')";
-        world.client.batch_execute(sql).unwrap();
-        world.outboxd(&["retry", "--all"]);
-        world.once(&[], 0);
-        assert_eq!(world.arrivals(&queue).len(), 7);
-    }
-}
-
-#[test]
 fn a_twin_that_comes_after_the_claim_is_not_marked() {
     let (mut world, queue) = world_with(NO_KEY);
     write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
@@ -119,4 +91,37 @@ fn rows_without_an_id_are_named_and_stop_no_others() {
     }
     assert!(world.once(&[], 0).stderr.contains("with a null id are not sent (1)"));
     assert_eq!(world.arrivals(&queue), ["b"]);
+}
+
+/// This test runs the program many times.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn unfinished_twins_end_unsent_and_a_finished_twin_stops_nothing() {
+        for (change, other, batch) in [
+            (NO_KEY, "event_outbox", "1"),
+            (&format!("{NO_KEY}, add primary key (id, created_at)"), "event_outbox", "100"),
+            ("add x int; create table child () inherits (event_outbox)", "child", "3"),
+        ] {
+            let (mut world, queue) = world_with(change);
+            let rows = "(1, 'a', 'WAITING', 'k'), (2, 'c', 'WAITING', null), (3, 'e', 'WAITING', 'k'),
+                (4, 'g', 'WAITING', 'k'), (5, 'h', 'WAITING', 'm'), (6, 'j', 'WAITING', null)";
+            write(&mut world, "event_outbox", &queue, rows);
+            let twins = "(1, 'b', 'SKIPPED', 'k'), (2, 'd', 'WAITING', null), (3, 'f', 'FAILED', 'k'), (5, 'i', 'DEAD', 'n')";
+            write(&mut world, other, &queue, twins);
+            assert!(complaints(&world).contains("share the id 2"), "{change}");
+            let output = world.once(&["--batch-rows", batch], 75);
+            assert!(output.stderr.contains("has the same id"), "{output:?}");
+            assert_eq!(states(&mut world), "aP bS cD dD eD fD gW hD iD jP", "{change}: {output:?}");
+            assert_eq!(world.arrivals(&queue).len(), 2);
+
+            init(&world, 0);
+            let sql = "update event_outbox set id = default where event_id in ('d', 'f', 'i')";
+            world.client.batch_execute(sql).unwrap();
+            world.outboxd(&["retry", "--all"]);
+            world.once(&[], 0);
+            assert_eq!(world.arrivals(&queue).len(), 7);
+        }
+    }
 }

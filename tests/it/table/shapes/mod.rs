@@ -66,31 +66,6 @@ fn apply_fixes(world: &mut World, said: &str) {
 }
 
 #[test]
-fn what_forbids_the_relays_writes_is_refused_untouched_with_a_statement_that_mends_it() {
-    let mut world = World::new();
-    for (change, words) in [
-        ("add check (status ~ '^(WAIT|FAIL|PUB)')", "does not take DEAD, EXPIRED"),
-        ("add check (status = lower(status)) not valid", "does not take WAITING, FAILED"),
-        ("alter status type nested", "does not take DEAD (domain nested"),
-        ("alter status type three using null", "does not take DEAD, EXPIRED"),
-        ("alter status type char(7)", "does not take PUBLISHED"),
-        ("add foreign key (status) references states", "does not take DEAD, EXPIRED"),
-        ("drop status, add status text generated always as ('WAITING') stored", "generated"),
-        ("add last_error text not null default ''", "last_error: it takes no null"),
-        ("add last_error required default ''", "last_error: domain required"),
-        ("add check (status <> 'DEAD' and payload is not null)", "as DEAD"),
-    ] {
-        table(&mut world, change);
-        let before = objects(&mut world);
-        let (refused, checked) = (init(&world, 78), complaints(&world));
-        assert!(refused.contains(words) && checked.contains(words), "{change}: {refused}{checked}");
-        assert_eq!(objects(&mut world), before, "{change}");
-        apply_fixes(&mut world, &refused);
-        assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
-    }
-}
-
-#[test]
 fn what_init_cannot_complete_is_left_untouched() {
     let mut world = World::new();
     for (change, words) in [
@@ -116,65 +91,6 @@ fn what_init_cannot_complete_is_left_untouched() {
         let refused = init(&world, 78);
         assert!(refused.contains(words), "{change}: {refused}");
         assert_eq!(objects(&mut world), before, "{change}");
-    }
-}
-
-#[test]
-fn what_hinders_only_appends_or_rare_writes_is_a_warning() {
-    let mut world = World::new();
-    for (change, words) in [
-        ("alter id drop default", "column id: it has no default"),
-        ("drop constraint event_outbox_pkey, add unique (id, event_id)", "covers id alone"),
-        ("alter status set default 'PENDING'", "PENDING"),
-        ("add version int not null", "column version: it is required"),
-        ("add tenant required", "column tenant: domain required"),
-        ("alter event_id type varchar(20)", "too short, so the append function"),
-        ("alter expired_at set not null", "column expired_at: it takes no null"),
-        ("alter last_retried_at set not null, alter last_retried_at set default now()", "retry fails"),
-        ("add last_error tiny", "fewer than 64"),
-        ("add sent date, add check (status <> 'PUBLISHED' or sent is not null)", "as PUBLISHED"),
-        ("add sent bool not null default false, add check (sent = (status = 'PUBLISHED'))", "as PUBLISHED"),
-        ("add tenant text, add check (status = 'WAITING' or tenant is not null)", "or the application"),
-        (
-            "add x int; create table a () inherits (event_outbox);
-            create table b (check (status <> 'DEAD')) inherits (a)",
-            "DEAD (constraint b_status_check forbids the row in child table b)",
-        ),
-        ("add check (fail_count < 3)", "some events as DEAD"),
-        (
-            "add sent date, add check (status <> 'PUBLISHED' or sent is not null);
-            create trigger t before update on event_outbox for each row execute function stamp()",
-            "unless a trigger",
-        ),
-    ] {
-        table(&mut world, change);
-        let (warned, checked) = (init(&world, 0), complaints(&world));
-        assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
-        apply_fixes(&mut world, &checked);
-        assert_eq!(init(&world, 0), "table event_outbox is complete already\n", "{change}");
-        assert_eq!(world.outboxd(&["enqueue", "t"]).code, Some(0), "{change}");
-    }
-}
-
-#[test]
-fn harmless_constraints_and_types_draw_no_complaint() {
-    let mut world = World::new();
-    let queue = world.queue();
-    for change in [
-        "add check (status not in ('WAITING', 'PUBLISHED') or payload is not null),
-            add check (last_retried_at > created_at), add check (event_type like 'type%')",
-        "alter status type text collate ci, alter event_type type text collate ci,
-            add check (status in ('waiting', 'failed', 'published', 'dead', 'expired', 'skipped'))",
-        "alter status type tiny, alter status set default 'WAITING',
-            alter payload type required, add last_error varchar(255)",
-        "rename to t; create schema app; create table app.event_outbox (like t including all);
-            do $$ begin execute format('alter database %I set search_path = public, app', current_database()); end $$",
-    ] {
-        table(&mut world, change);
-        assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
-        world.outboxd(&["enqueue", &queue]);
-        assert_eq!(complaints(&world), "", "{change}");
-        assert_eq!(world.once(&["--min-age", "0s"], 0).stdout, "claimed 1: published 1\n", "{change}");
     }
 }
 
@@ -223,23 +139,6 @@ fn the_optional_index_does_not_fail_init() {
 }
 
 #[test]
-fn the_limits_of_the_role_do_not_end_init() {
-    let mut world = World::new();
-    table(&mut world, "add x int");
-    let sql = "create function slow() returns event_trigger language plpgsql as $$
-            begin perform pg_sleep(3.2) where to_regproc('outbox_lock_keys') is null; end $$;
-        create event trigger slow on ddl_command_end when tag in ('CREATE FUNCTION') execute function slow();
-        do $$ declare it text; begin
-            for it in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop
-                execute format('alter database %I set %s = 3000', current_database(), it);
-            end loop;
-            execute format('alter database %I set default_transaction_read_only = on', current_database());
-        end $$";
-    world.client.batch_execute(sql).unwrap();
-    init(&world, 0);
-}
-
-#[test]
 fn check_names_rows_without_a_status_and_from_the_future() {
     let mut world = World::new();
     table(&mut world, "add x int");
@@ -250,35 +149,6 @@ fn check_names_rows_without_a_status_and_from_the_future() {
     let said = complaints(&world);
     for words in ["status is null or unknown: 2", "show row:0", "in the future: 1", "show row:-4"] {
         assert!(said.contains(words), "{words}: {said}");
-    }
-}
-
-#[test]
-fn check_names_unreadable_rows_and_does_not_fail_over_them() {
-    for encoding in ["SQL_ASCII", "WIN1252"] {
-        let (database, other) = (Servers::shared().database(), Servers::shared().database());
-        let (name, mut admin) = (&database.name, other.connect());
-        admin.batch_execute(&format!("drop database {name}")).unwrap();
-        admin
-            .batch_execute(&format!(
-                "create database {name} encoding '{encoding}' locale 'C' template template0"
-            ))
-            .unwrap();
-        let mut world = World::on(database, Servers::shared().amqp_url());
-        init(&world, 0);
-        world.insert_many("t", 1500);
-        let sql = r"insert into event_outbox (id, event_id, event_type, payload, status) overriding system value values
-            (-1, 'type', E'\x81', '', 'WAITING'), (2000, 'body', 't', E'\x81', 'FAILED'),
-            (2001, E'\x81', 't', '', 'DEAD'), (2002, 'sent', 't', E'\x81', 'PUBLISHED')";
-        world.client.batch_execute(sql).unwrap();
-        let said = complaints(&world);
-        for words in ["row -1 (event \"type\")", "row 2000 (event \"body\")", "row 2001"] {
-            assert!(said.contains(words), "{encoding}, {words}: {said}");
-        }
-        assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
-        // The relay can do without last_error.
-        world.client.batch_execute(r"update event_outbox set last_error = E'\x81' where id = 9").unwrap();
-        assert!(!complaints(&world).contains("row 9 "));
     }
 }
 
@@ -297,5 +167,143 @@ fn an_overload_and_a_sequence_that_ends_or_falls_are_named() {
         table(&mut world, change);
         let (warned, checked) = (init(&world, 0), complaints(&world));
         assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
+    }
+}
+
+/// These tests run `init` and `check` on many tables, or outlast real timeouts.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn what_hinders_only_appends_or_rare_writes_is_a_warning() {
+        let mut world = World::new();
+        for (change, words) in [
+            ("alter id drop default", "column id: it has no default"),
+            ("drop constraint event_outbox_pkey, add unique (id, event_id)", "covers id alone"),
+            ("alter status set default 'PENDING'", "PENDING"),
+            ("add version int not null", "column version: it is required"),
+            ("add tenant required", "column tenant: domain required"),
+            ("alter event_id type varchar(20)", "too short, so the append function"),
+            ("alter expired_at set not null", "column expired_at: it takes no null"),
+            ("alter last_retried_at set not null, alter last_retried_at set default now()", "retry fails"),
+            ("add last_error tiny", "fewer than 64"),
+            ("add sent date, add check (status <> 'PUBLISHED' or sent is not null)", "as PUBLISHED"),
+            (
+                "add sent bool not null default false, add check (sent = (status = 'PUBLISHED'))",
+                "as PUBLISHED",
+            ),
+            ("add tenant text, add check (status = 'WAITING' or tenant is not null)", "or the application"),
+            (
+                "add x int; create table a () inherits (event_outbox);
+                create table b (check (status <> 'DEAD')) inherits (a)",
+                "DEAD (constraint b_status_check forbids the row in child table b)",
+            ),
+            ("add check (fail_count < 3)", "some events as DEAD"),
+            (
+                "add sent date, add check (status <> 'PUBLISHED' or sent is not null);
+                create trigger t before update on event_outbox for each row execute function stamp()",
+                "unless a trigger",
+            ),
+        ] {
+            table(&mut world, change);
+            let (warned, checked) = (init(&world, 0), complaints(&world));
+            assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
+            apply_fixes(&mut world, &checked);
+            assert_eq!(init(&world, 0), "table event_outbox is complete already\n", "{change}");
+            assert_eq!(world.outboxd(&["enqueue", "t"]).code, Some(0), "{change}");
+        }
+    }
+
+    #[test]
+    fn harmless_constraints_and_types_draw_no_complaint() {
+        let mut world = World::new();
+        let queue = world.queue();
+        for change in [
+            "add check (status not in ('WAITING', 'PUBLISHED') or payload is not null),
+                add check (last_retried_at > created_at), add check (event_type like 'type%')",
+            "alter status type text collate ci, alter event_type type text collate ci,
+                add check (status in ('waiting', 'failed', 'published', 'dead', 'expired', 'skipped'))",
+            "alter status type tiny, alter status set default 'WAITING',
+                alter payload type required, add last_error varchar(255)",
+            "rename to t; create schema app; create table app.event_outbox (like t including all);
+                do $$ begin execute format('alter database %I set search_path = public, app', current_database()); end $$",
+        ] {
+            table(&mut world, change);
+            assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
+            world.outboxd(&["enqueue", &queue]);
+            assert_eq!(complaints(&world), "", "{change}");
+            assert_eq!(world.once(&["--min-age", "0s"], 0).stdout, "claimed 1: published 1\n", "{change}");
+        }
+    }
+
+    #[test]
+    fn the_limits_of_the_role_do_not_end_init() {
+        let mut world = World::new();
+        table(&mut world, "add x int");
+        let sql = "create function slow() returns event_trigger language plpgsql as $$
+                begin perform pg_sleep(3.2) where to_regproc('outbox_lock_keys') is null; end $$;
+            create event trigger slow on ddl_command_end when tag in ('CREATE FUNCTION') execute function slow();
+            do $$ declare it text; begin
+                for it in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop
+                    execute format('alter database %I set %s = 3000', current_database(), it);
+                end loop;
+                execute format('alter database %I set default_transaction_read_only = on', current_database());
+            end $$";
+        world.client.batch_execute(sql).unwrap();
+        init(&world, 0);
+    }
+
+    #[test]
+    fn check_names_unreadable_rows_and_does_not_fail_over_them() {
+        for encoding in ["SQL_ASCII", "WIN1252"] {
+            let (database, other) = (Servers::shared().database(), Servers::shared().database());
+            let (name, mut admin) = (&database.name, other.connect());
+            admin.batch_execute(&format!("drop database {name}")).unwrap();
+            admin
+                .batch_execute(&format!(
+                    "create database {name} encoding '{encoding}' locale 'C' template template0"
+                ))
+                .unwrap();
+            let mut world = World::on(database, Servers::shared().amqp_url());
+            init(&world, 0);
+            world.insert_many("t", 1500);
+            let sql = r"insert into event_outbox (id, event_id, event_type, payload, status) overriding system value values
+                (-1, 'type', E'\x81', '', 'WAITING'), (2000, 'body', 't', E'\x81', 'FAILED'),
+                (2001, E'\x81', 't', '', 'DEAD'), (2002, 'sent', 't', E'\x81', 'PUBLISHED')";
+            world.client.batch_execute(sql).unwrap();
+            let said = complaints(&world);
+            for words in ["row -1 (event \"type\")", "row 2000 (event \"body\")", "row 2001"] {
+                assert!(said.contains(words), "{encoding}, {words}: {said}");
+            }
+            assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
+            // The relay can do without last_error.
+            world.client.batch_execute(r"update event_outbox set last_error = E'\x81' where id = 9").unwrap();
+            assert!(!complaints(&world).contains("row 9 "));
+        }
+    }
+
+    #[test]
+    fn what_forbids_the_relays_writes_is_refused_untouched_with_a_statement_that_mends_it() {
+        let mut world = World::new();
+        for (change, words) in [
+            ("add check (status ~ '^(WAIT|FAIL|PUB)')", "does not take DEAD, EXPIRED"),
+            ("add check (status = lower(status)) not valid", "does not take WAITING, FAILED"),
+            ("alter status type nested", "does not take DEAD (domain nested"),
+            ("alter status type three using null", "does not take DEAD, EXPIRED"),
+            ("alter status type char(7)", "does not take PUBLISHED"),
+            ("add foreign key (status) references states", "does not take DEAD, EXPIRED"),
+            ("drop status, add status text generated always as ('WAITING') stored", "generated"),
+            ("add last_error text not null default ''", "last_error: it takes no null"),
+            ("add last_error required default ''", "last_error: domain required"),
+            ("add check (status <> 'DEAD' and payload is not null)", "as DEAD"),
+        ] {
+            table(&mut world, change);
+            let before = objects(&mut world);
+            let (refused, checked) = (init(&world, 78), complaints(&world));
+            assert!(refused.contains(words) && checked.contains(words), "{change}: {refused}{checked}");
+            assert_eq!(objects(&mut world), before, "{change}");
+            apply_fixes(&mut world, &refused);
+            assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use super::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, signal, wait_for_free_rows};
+use crate::database::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, signal, wait_for_free_rows};
 use crate::harness::{Direction, Postgres, PostgresOptions, wait_until};
 use crate::world::{DEADLINE, World, init};
 

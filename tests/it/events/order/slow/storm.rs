@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use postgres::Client;
 
-use super::oracle::{Oracle, Verdict};
-use super::{Road, set};
+use crate::events::order::oracle::{Oracle, Verdict};
+use crate::events::order::{Road, set};
 use crate::harness::{Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 

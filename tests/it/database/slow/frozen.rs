@@ -1,7 +1,7 @@
 //! A relay that is frozen in the middle of a batch loses it to another one, and what it does when it wakes up changes
 //! nothing that was decided since.
 
-use super::{Batch, EVENTS, RUN, goes_on, wait_for_free_rows};
+use crate::database::{Batch, EVENTS, RUN, goes_on, wait_for_free_rows};
 use crate::harness::{Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 

@@ -1,0 +1,5 @@
+//! These tests wait for real timeouts, or for long drains.
+
+mod drains;
+mod frozen;
+mod silence;
