@@ -51,12 +51,13 @@ lint: ## run clippy, and check the documentation and its examples
 
 compat: ## run the tests of what was released, also with the earlier relays; needs the git history
 	@sh tests/prerequisites.sh compat
-	$(CARGO) test --locked --test it -- --include-ignored released::
+	$(CARGO) test --locked --test it -- released::
+	$(CARGO) test --locked --test compat -- --skip harness::
 
 # Always as a patch release: before 1.0 the tool lets a minor version break anything. Cargo.toml switches some lints off.
 semver: ## compare the public API with that of the last release; needs cargo-semver-checks
 	@$(CARGO) semver-checks --version || { echo "run: cargo install --locked cargo-semver-checks"; exit 1; }
-	$(CARGO) semver-checks --baseline-rev ccd660d --release-type patch --default-features
+	$(CARGO) semver-checks --baseline-rev bc84988 --release-type patch --default-features
 
 # Without optimisation, as all tests are: arithmetic is checked. PROFILE=release for the binary as it is used.
 chaos: prepare ## prove it under random faults: SECONDS_MAX=180 SEED=7, both as you like

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{RELEASES, frozen, world};
+use super::releases::{RELEASES, frozen, world};
 use crate::harness::{Output, Proc, wait_until};
 use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-const COMMANDS: [&str; 14] = [
+const COMMANDS: [&str; 15] = [
     "init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge", "config",
-    "audit", "replay",
+    "audit", "replay", "adopt",
 ];
 
 /// Fails over what a release had in this part of its surface, and `found` lacks.
@@ -171,41 +171,46 @@ impl Shown {
     }
 }
 
-#[test]
-fn fields_metrics_and_exit_codes_with_servers_are_there() {
-    let mut shown = Shown { world: world(), found: BTreeSet::new() };
-    shown.tell("status without a table", &["status"]);
-    shown.tell("init", &["init"]);
-    shown.tell("init again", &["init"]);
-    shown.tell("init --notify", &["init", "--notify"]);
-    shown.tell("init --inbox", &["init", "--inbox"]);
+/// This test runs over twenty commands, and waits for the broker to refuse a login.
+mod slow {
+    use super::*;
 
-    let enqueue = ["enqueue", "nobody.wants", "{}", "--ordering-key", "k"];
-    let more = ["--headers", r#"{"a": 1}"#, "--expires-in", "1h"];
-    let event = shown.tell("enqueue", &[&enqueue[..], &more].concat());
-    let event = event.trim_end();
-    let more = ["--delay", "1s", "--exchange", "", "--routing-key", "x"];
-    shown.tell("enqueue later", &[&enqueue[..], &more].concat());
-    shown.tell("enqueue too much", &["enqueue", &"x".repeat(300)]);
+    #[test]
+    fn fields_metrics_and_exit_codes_with_servers_are_there() {
+        let mut shown = Shown { world: world(), found: BTreeSet::new() };
+        shown.tell("status without a table", &["status"]);
+        shown.tell("init", &["init"]);
+        shown.tell("init again", &["init"]);
+        shown.tell("init --notify", &["init", "--notify"]);
+        shown.tell("init --inbox", &["init", "--inbox"]);
 
-    shown.tell("once --dry-run", &["once", "--dry-run"]);
-    shown.tell("once refused", &["once", "--json"]);
-    shown.tell("once idle", &["once", "--json", "--max-duration", "5s", "--max-events", "5"]);
-    shown.tell("status --json", &["status", "--json"]);
-    shown.tell("check --json", &["check", "--json"]);
-    shown.tell("list", &["list", "--json", "--limit", "1"]);
-    shown.tell("show", &["show", event, "--json", "--payload"]);
-    shown.tell("show nothing", &["show", "99999999"]);
-    shown.tell("retry --dry-run", &["retry", "--status", "dead", "--dry-run", "--json"]);
-    shown.tell("retry", &["retry", "--id", event, "--json", "--rate", "5"]);
-    shown.tell("skip", &["skip", "--id", event, "--json", "--reason", "by hand"]);
-    shown.tell("skip nothing said", &["skip"]);
-    shown.tell("purge", &["purge", "--older-than", "0s", "--json"]);
-    shown.tell("purge nothing", &["purge", "--id", "99999999", "--older-than", "0s", "--json"]);
+        let enqueue = ["enqueue", "nobody.wants", "{}", "--ordering-key", "k"];
+        let more = ["--headers", r#"{"a": 1}"#, "--expires-in", "1h"];
+        let event = shown.tell("enqueue", &[&enqueue[..], &more].concat());
+        let event = event.trim_end();
+        let more = ["--delay", "1h", "--exchange", "", "--routing-key", "x"];
+        shown.tell("enqueue later", &[&enqueue[..], &more].concat());
+        shown.tell("enqueue too much", &["enqueue", &"x".repeat(300)]);
 
-    shown.watch();
-    shown.world.amqp_url = shown.world.amqp_url.replace("//guest:guest@", "//guest:wrong@");
-    assert!(shown.world.amqp_url.contains("wrong"));
-    shown.tell("wrong password", &["once"]);
-    holds("served", &shown.found);
+        shown.tell("once --dry-run", &["once", "--dry-run"]);
+        shown.tell("once refused", &["once", "--json"]);
+        shown.tell("once idle", &["once", "--json", "--max-duration", "1h", "--max-events", "5"]);
+        shown.tell("status --json", &["status", "--json"]);
+        shown.tell("check --json", &["check", "--json"]);
+        shown.tell("list", &["list", "--json", "--limit", "1"]);
+        shown.tell("show", &["show", event, "--json", "--payload"]);
+        shown.tell("show nothing", &["show", "99999999"]);
+        shown.tell("retry --dry-run", &["retry", "--status", "dead", "--dry-run", "--json"]);
+        shown.tell("retry", &["retry", "--id", event, "--json", "--rate", "5"]);
+        shown.tell("skip", &["skip", "--id", event, "--json", "--reason", "by hand"]);
+        shown.tell("skip nothing said", &["skip"]);
+        shown.tell("purge", &["purge", "--older-than", "0s", "--json"]);
+        shown.tell("purge nothing", &["purge", "--id", "99999999", "--older-than", "0s", "--json"]);
+
+        shown.watch();
+        shown.world.amqp_url = shown.world.amqp_url.replace("//guest:guest@", "//guest:wrong@");
+        assert!(shown.world.amqp_url.contains("wrong"));
+        shown.tell("wrong password", &["once"]);
+        holds("served", &shown.found);
+    }
 }

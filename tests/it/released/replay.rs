@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::command_line::fields;
-use super::{frozen, world};
+use super::releases::{frozen, world};
 use crate::harness::Proc;
 use crate::world::{DEADLINE, OUTBOXD, World};
 

@@ -1,147 +1,15 @@
-//! The frozen tables, with a row of each status and kind, and the original one of nine columns: today's relay works on them
-//! before and after today's `init`, and the relays of earlier releases on what that `init` leaves.
+//! Today's relay works on the frozen tables and on the original one of nine columns, before and after today's `init`, and
+//! with the frozen configuration file.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use serde_json::Value;
-
-use super::{RELEASES, Release, built, frozen, world};
-use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World};
-
-/// The rows that leave in the first run.
-const LEAVE: [&str; 6] =
-    ["resent", "unconfirmed", "unconfirmed thrice", "waiting", "with a deadline", "written by hand"];
-
-/// The others, and what they are after it.
-const STAY: [(&str, &str); 7] = [
-    ("published", "PUBLISHED"),
-    ("dead", "DEAD"),
-    ("behind the dead one", "WAITING"),
-    ("scheduled", "WAITING"),
-    ("failed", "FAILED"),
-    ("skipped", "SKIPPED"),
-    ("expired", "EXPIRED"),
-];
-
-/// Nine columns, and a row of each kind that they can tell apart; the event ids say what becomes of them.
-const ORIGINAL: &str = "
-    create table event_outbox (
-        id bigserial primary key, event_id varchar(26) not null unique, event_type varchar(100) not null,
-        payload text not null, status varchar(20) not null default 'WAITING',
-        created_at timestamptz not null default now(), last_retried_at timestamptz, expired_at timestamptz,
-        fail_count integer not null default 0);
-    insert into event_outbox (event_id, event_type, payload, status, created_at, expired_at, fail_count) values
-        ('was sent', 't', '{}', 'PUBLISHED', now() - interval '1 day', null, 0),
-        ('leaves', 't', '{}', 'WAITING', now() - interval '1 hour', null, 0),
-        ('leaves in time', 't', '{}', 'WAITING', now() - interval '1 hour', now() + interval '1 day', 0),
-        ('leaves late', 't', '{}', 'FAILED', now() - interval '1 hour', null, 2),
-        ('is over', 't', '{}', 'WAITING', now() - interval '1 hour', now() - interval '1 minute', 0),
-        ('is given up', 't', '{}', 'FAILED', now() - interval '1 hour', null, 3)";
-
-/// An outbox, and the relay that works on it.
-struct Scene<'a> {
-    world: World,
-    relay: &'a Path,
-    /// The event ids of the rows, by what they are.
-    rows: BTreeMap<String, String>,
-}
-
-impl Scene<'_> {
-    /// The frozen table, just restored.
-    fn restored(release: &Release) -> Scene<'static> {
-        let world = world();
-        // A session of its own: the file sets the search path.
-        world.database.connect().batch_execute(&frozen(release.table)).unwrap();
-        world.broker.declare_queue("t", &[]);
-        world.configure("min_age = \"0s\"");
-        Scene {
-            world,
-            relay: Path::new(OUTBOXD),
-            rows: serde_json::from_str(&frozen("0.1.0/table-v1.json")).unwrap(),
-        }
-    }
-
-    /// The table of the pattern's original description, and what an application of that time left in it.
-    fn original() -> Scene<'static> {
-        let world = world();
-        world.database.connect().batch_execute(ORIGINAL).unwrap();
-        world.broker.declare_queue("t", &[]);
-        world.configure("min_age = \"0s\"");
-        Scene { world, relay: Path::new(OUTBOXD), rows: BTreeMap::new() }
-    }
-
-    fn run(&self, arguments: &[&str], code: i32) -> String {
-        let environment =
-            [("DATABASE_URL", self.world.database.url.as_str()), ("AMQP_URL", &self.world.amqp_url)];
-        let arguments = [arguments, &["--config", self.world.config_path()]].concat();
-        let output = Proc::run(self.relay, &arguments, &environment, DEADLINE);
-        assert_eq!(output.code, Some(code), "{:?} {arguments:?}: {output:?}", self.relay);
-        output.stdout
-    }
-
-    fn after_init(self) -> Self {
-        self.run(&["init", "--notify"], 0);
-        self.run(&["init", "--inbox"], 0);
-        self
-    }
-
-    fn json(&self, arguments: &[&str], code: i32) -> Value {
-        serde_json::from_str(&self.run(&[arguments, &["--json"]].concat(), code)).unwrap()
-    }
-
-    fn status(&self, event_id: &str) -> String {
-        self.json(&["show", event_id], 0)["status"].as_str().unwrap().into()
-    }
-
-    /// Everything that the frozen table promises of a relay that works on it.
-    fn opens_whole(&mut self) {
-        let counts = &self.json(&["status"], 0)["counts"];
-        let counts =
-            ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"].map(|it| counts[it].as_u64());
-        assert_eq!(counts, [7, 3, 1, 1, 1, 1].map(Some));
-        // The one error is about a type for which there is no queue, on purpose: nothing of the table's.
-        let check = self.json(&["check"], 78);
-        let findings = check["findings"].as_array().unwrap().iter();
-        let errors: Vec<&Value> =
-            findings.filter(|it| it["state"] == "error").map(|it| &it["item"]).collect();
-        assert_eq!(errors, ["route"], "{check:#}");
-
-        // 75: the one that was retried finds no queue again.
-        assert_eq!(self.json(&["once"], 75)["published"], LEAVE.len());
-        for (row, status) in LEAVE.map(|row| (row, "PUBLISHED")).into_iter().chain(STAY) {
-            assert_eq!(self.status(&self.rows[row]), status, "{row}");
-        }
-        let mut arrived = self.world.arrivals("t");
-        let mut sent = LEAVE.map(|row| self.rows[row].clone());
-        arrived.sort();
-        sent.sort();
-        assert_eq!(arrived, sent);
-
-        self.run(&["skip", "--id", &self.rows["dead"]], 0);
-        self.run(&["once"], 0);
-        assert_eq!(self.world.arrivals("t"), [self.rows["behind the dead one"].as_str()]);
-        let new = self.run(&["enqueue", "t", "{}"], 0);
-        self.run(&["once"], 0);
-        assert_eq!(self.world.arrivals("t"), [new.trim_end()]);
-        self.run(&["purge", "--older-than", "0s"], 0);
-        assert_eq!(self.world.count("PUBLISHED"), 0);
-    }
-}
+use super::releases::RELEASES;
+use super::scene::{Scene, works_on_an_original_table_after_init};
+use crate::world::OUTBOXD;
 
 #[test]
-fn the_table_of_each_release_opens_whole_as_it_is() {
-    for release in &RELEASES {
-        Scene::restored(release).opens_whole();
-    }
-}
-
-#[test]
-fn the_table_of_each_release_opens_whole_after_init() {
-    for release in &RELEASES {
-        Scene::restored(release).after_init().opens_whole();
-    }
+fn the_table_of_the_first_release_opens_whole_as_it_is() {
+    Scene::restored(&RELEASES[0]).opens_whole();
 }
 
 #[test]
@@ -150,61 +18,25 @@ fn an_original_table_is_left_alone_until_init_and_then_opens_whole() {
 }
 
 #[test]
-#[ignore = "needs the git history: make compat"]
-fn earlier_relays_work_on_each_released_table_after_todays_init() {
-    for (own, relay) in RELEASES.iter().zip(built::relays()) {
-        for release in &RELEASES {
-            let mut scene = Scene { relay, ..Scene::restored(release).after_init() };
-            // Applications call `init` at their start, also with a role that owns nothing. On a later release's
-            // table, `init` puts its own append function back, and needs the owner for that.
-            if release.commit == own.commit {
-                let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
-                scene.run(&["init", "--database-url", &reader], 0);
-            }
-            scene.opens_whole();
+fn a_released_configuration_with_sources_headers_and_bodies_sends_the_same_messages() {
+    Scene::empty().after_init().relays_as_configured();
+}
+
+/// These tests run over twenty commands on the table of each release.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_table_of_each_later_release_opens_whole_as_it_is() {
+        for release in &RELEASES[1..] {
+            Scene::restored(release).opens_whole();
         }
     }
-}
 
-#[test]
-#[ignore = "needs the git history: make compat"]
-fn earlier_relays_work_on_a_table_that_todays_init_created() {
-    for relay in built::relays() {
-        let today = Scene { world: world(), relay: Path::new(OUTBOXD), rows: BTreeMap::new() }.after_init();
-        let queue = today.world.queue();
-        let first = today.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
-        let scene = Scene { relay, ..today }.after_init();
-        let second = scene.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
-        scene.run(&["once", "--min-age", "0s"], 0);
-        assert_eq!(scene.world.arrivals(&queue), [first.trim_end(), second.trim_end()]);
+    #[test]
+    fn the_table_of_each_release_opens_whole_after_init() {
+        for release in &RELEASES {
+            Scene::restored(release).after_init().opens_whole();
+        }
     }
-}
-
-#[test]
-#[ignore = "needs the git history: make compat"]
-fn earlier_relays_work_on_an_original_table_after_todays_init() {
-    built::relays().iter().for_each(|relay| works_on_an_original_table_after_init(relay));
-}
-
-fn works_on_an_original_table_after_init(relay: &Path) {
-    let mut scene = Scene::original();
-    scene.run(&["once"], 78);
-    assert_eq!(["WAITING", "FAILED", "PUBLISHED"].map(|it| scene.world.count(it)), [3, 2, 1]);
-    scene.run(&["init", "--notify"], 0);
-    scene.relay = relay;
-    // 75: one is given up.
-    scene.run(&["once"], 75);
-    let sql = "select event_id::text, status::text from event_outbox order by id";
-    let rows = scene.world.client.query(sql, &[]).unwrap();
-    let rows: Vec<(&str, &str)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-    let expected = [
-        ("was sent", "PUBLISHED"),
-        ("leaves", "PUBLISHED"),
-        ("leaves in time", "PUBLISHED"),
-        ("leaves late", "PUBLISHED"),
-        ("is over", "EXPIRED"),
-        ("is given up", "DEAD"),
-    ];
-    assert_eq!(rows, expected, "{}", relay.display());
-    assert_eq!(scene.world.arrivals("t").len(), 3);
 }

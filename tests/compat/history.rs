@@ -1,0 +1,48 @@
+//! Builds the relays of earlier releases from the git history, with the dependencies that were compiled for the tests.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::LazyLock;
+
+use crate::cargo::{ROOT, SCRATCH, build_example, run, target};
+use crate::releases::RELEASES;
+
+/// The relay of each release, in the order of `RELEASES`.
+pub fn relays() -> &'static [PathBuf] {
+    static RELAYS: LazyLock<Vec<PathBuf>> =
+        LazyLock::new(|| RELEASES.iter().map(|it| relay(it.commit)).collect());
+    &RELAYS
+}
+
+fn relay(commit: &str) -> PathBuf {
+    let name = format!("outboxd-{commit}");
+    let folder = Path::new(SCRATCH).join(&name);
+    check_out(commit, &folder);
+    // With today's version, its library would overwrite today's in the target folder.
+    let version = format!("0.0.0-{commit}");
+    let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
+    let manifest = manifest.replacen(env!("CARGO_PKG_VERSION"), &version, 1);
+    let (package, _targets) = manifest.split_once("\n[[").unwrap();
+    // The dependencies of an example have the same features as those of the tests.
+    let example = format!("[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"");
+    fs::write(folder.join("Cargo.toml"), format!("{package}\n{example}\n[workspace]\n")).unwrap();
+    fs::copy(Path::new(ROOT).join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
+    build_example(&folder, &name);
+    let program = target().join("debug/examples").join(name);
+    assert_eq!(run(Command::new(&program).arg("--version")), Ok(format!("outboxd {version}\n")));
+    program
+}
+
+/// The files get the commit's time, so a second run compiles nothing.
+fn check_out(commit: &str, folder: &Path) {
+    fs::create_dir_all(folder).unwrap();
+    let archive = folder.join("sources.tar");
+    let mut git = Command::new("git");
+    run(git.args(["-C", ROOT, "archive", "-o"]).arg(&archive).arg(commit)).unwrap_or_else(|said| {
+        panic!(
+            "commit {commit} is not in the history; use a full clone, or run: git fetch --unshallow\n{said}"
+        )
+    });
+    run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(folder)).unwrap();
+}

@@ -1,0 +1,67 @@
+//! `make compat`: the relays of earlier releases work on what today's `init` leaves, so going back is safe. They are built
+//! from the git history.
+
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
+#![allow(clippy::print_stderr, dead_code, unreachable_pub)]
+
+#[path = "../it/released/cargo.rs"]
+mod cargo;
+#[path = "../it/harness/mod.rs"]
+mod harness;
+mod history;
+#[path = "../it/released/messages.rs"]
+mod messages;
+#[path = "../it/released/releases.rs"]
+mod releases;
+#[path = "../it/released/scene.rs"]
+mod scene;
+#[path = "../it/world.rs"]
+mod world;
+
+use history::relays;
+use releases::RELEASES;
+use scene::{Scene, works_on_an_original_table_after_init};
+
+#[test]
+fn earlier_relays_work_on_each_released_table_after_todays_init() {
+    for (own, relay) in RELEASES.iter().zip(relays()) {
+        for release in &RELEASES {
+            let mut scene = Scene { relay, ..Scene::restored(release).after_init() };
+            // Applications call `init` at their start, also with a role that owns nothing. On a later release's
+            // table, `init` puts its own append function back, and needs the owner for that.
+            if release.commit == own.commit {
+                let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
+                scene.run(&["init", "--database-url", &reader], 0);
+            }
+            scene.opens_whole();
+        }
+    }
+}
+
+#[test]
+fn earlier_relays_work_on_a_table_that_todays_init_created() {
+    for relay in relays() {
+        let today = Scene::empty().after_init();
+        let queue = today.world.queue();
+        let first = today.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
+        let scene = Scene { relay, ..today }.after_init();
+        let second = scene.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
+        scene.run(&["once", "--min-age", "0s"], 0);
+        assert_eq!(scene.world.arrivals(&queue), [first.trim_end(), second.trim_end()]);
+    }
+}
+
+#[test]
+fn earlier_relays_work_on_an_original_table_after_todays_init() {
+    relays().iter().for_each(|relay| works_on_an_original_table_after_init(relay));
+}
+
+/// On its own table, this shows that the frozen messages are those of the release.
+#[test]
+fn earlier_relays_send_the_frozen_messages_from_their_own_table_and_from_todays() {
+    let first_with_sources = RELEASES.iter().position(|it| it.commit == "bc84988").unwrap();
+    for relay in &relays()[first_with_sources..] {
+        Scene { relay, ..Scene::empty() }.after_init().relays_as_configured();
+        Scene { relay, ..Scene::empty().after_init() }.relays_as_configured();
+    }
+}

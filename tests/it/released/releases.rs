@@ -1,0 +1,34 @@
+//! The releases, their frozen files, and servers to try those on.
+
+use std::fs;
+
+use crate::harness::{Servers, rabbit, unique};
+use crate::world::World;
+
+pub const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+
+/// A release, and its files in `FROZEN`.
+pub struct Release {
+    pub commit: &'static str,
+    pub surface: &'static str,
+    pub table: &'static str,
+}
+
+pub const RELEASES: [Release; 3] = [
+    Release { commit: "b8339dc", surface: "0.1.0/surface.json", table: "0.1.0/table-v1.sql" },
+    Release { commit: "ccd660d", surface: "ccd660d/surface.json", table: "ccd660d/table-v2.sql" },
+    Release { commit: "bc84988", surface: "bc84988/surface.json", table: "bc84988/table-v3.sql" },
+];
+
+pub fn frozen(file: &str) -> String {
+    fs::read_to_string(format!("{FROZEN}/{file}")).unwrap()
+}
+
+/// An empty database, and a virtual host of its own: what is frozen knows its queues by their names.
+pub fn world() -> World {
+    let rabbit = rabbit();
+    let place = unique("released");
+    rabbit.add_vhost(&place);
+    rabbit.set_permissions(&place, "guest", [".*", ".*", ".*"]);
+    World::on(Servers::shared().database(), &rabbit.url().replace("%2F", &place))
+}

@@ -1,0 +1,175 @@
+//! A relay of any release at work on a frozen table, on the original one of nine columns, or with the frozen configuration.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde_json::Value;
+
+use super::messages;
+use super::releases::{Release, frozen, world};
+use crate::harness::Proc;
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+/// The rows that leave in the first run.
+const LEAVE: [&str; 6] =
+    ["resent", "unconfirmed", "unconfirmed thrice", "waiting", "with a deadline", "written by hand"];
+
+/// The others, and what they are after it.
+const STAY: [(&str, &str); 7] = [
+    ("published", "PUBLISHED"),
+    ("dead", "DEAD"),
+    ("behind the dead one", "WAITING"),
+    ("scheduled", "WAITING"),
+    ("failed", "FAILED"),
+    ("skipped", "SKIPPED"),
+    ("expired", "EXPIRED"),
+];
+
+/// Nine columns, and a row of each kind that they can tell apart; the event ids say what becomes of them.
+const ORIGINAL: &str = "
+    create table event_outbox (
+        id bigserial primary key, event_id varchar(26) not null unique, event_type varchar(100) not null,
+        payload text not null, status varchar(20) not null default 'WAITING',
+        created_at timestamptz not null default now(), last_retried_at timestamptz, expired_at timestamptz,
+        fail_count integer not null default 0);
+    insert into event_outbox (event_id, event_type, payload, status, created_at, expired_at, fail_count) values
+        ('was sent', 't', '{}', 'PUBLISHED', now() - interval '1 day', null, 0),
+        ('leaves', 't', '{}', 'WAITING', now() - interval '1 hour', null, 0),
+        ('leaves in time', 't', '{}', 'WAITING', now() - interval '1 hour', now() + interval '1 day', 0),
+        ('leaves late', 't', '{}', 'FAILED', now() - interval '1 hour', null, 2),
+        ('is over', 't', '{}', 'WAITING', now() - interval '1 hour', now() - interval '1 minute', 0),
+        ('is given up', 't', '{}', 'FAILED', now() - interval '1 hour', null, 3)";
+
+/// An outbox, and the relay that works on it.
+pub struct Scene<'a> {
+    pub world: World,
+    pub relay: &'a Path,
+    /// The event ids of the rows, by what they are.
+    pub rows: BTreeMap<String, String>,
+}
+
+impl Scene<'_> {
+    /// An empty database.
+    pub fn empty() -> Scene<'static> {
+        Scene { world: world(), relay: Path::new(OUTBOXD), rows: BTreeMap::new() }
+    }
+
+    /// The frozen table, just restored.
+    pub fn restored(release: &Release) -> Scene<'static> {
+        let world = world();
+        // A session of its own: the file sets the search path.
+        world.database.connect().batch_execute(&frozen(release.table)).unwrap();
+        world.broker.declare_queue("t", &[]);
+        world.configure("min_age = \"0s\"");
+        Scene {
+            world,
+            relay: Path::new(OUTBOXD),
+            rows: serde_json::from_str(&frozen("0.1.0/table-v1.json")).unwrap(),
+        }
+    }
+
+    /// The table of the pattern's original description, and what an application of that time left in it.
+    fn original() -> Scene<'static> {
+        let world = world();
+        world.database.connect().batch_execute(ORIGINAL).unwrap();
+        world.broker.declare_queue("t", &[]);
+        world.configure("min_age = \"0s\"");
+        Scene { world, relay: Path::new(OUTBOXD), rows: BTreeMap::new() }
+    }
+
+    pub fn run(&self, arguments: &[&str], code: i32) -> String {
+        let environment =
+            [("DATABASE_URL", self.world.database.url.as_str()), ("AMQP_URL", &self.world.amqp_url)];
+        let arguments = [arguments, &["--config", self.world.config_path()]].concat();
+        let output = Proc::run(self.relay, &arguments, &environment, DEADLINE);
+        assert_eq!(output.code, Some(code), "{:?} {arguments:?}: {output:?}", self.relay);
+        output.stdout
+    }
+
+    pub fn after_init(self) -> Self {
+        self.run(&["init", "--notify"], 0);
+        self.run(&["init", "--inbox"], 0);
+        self
+    }
+
+    fn json(&self, arguments: &[&str], code: i32) -> Value {
+        serde_json::from_str(&self.run(&[arguments, &["--json"]].concat(), code)).unwrap()
+    }
+
+    fn status(&self, event_id: &str) -> String {
+        self.json(&["show", event_id], 0)["status"].as_str().unwrap().into()
+    }
+
+    /// Everything that the frozen table promises of a relay that works on it.
+    pub fn opens_whole(&mut self) {
+        let counts = &self.json(&["status"], 0)["counts"];
+        let counts =
+            ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"].map(|it| counts[it].as_u64());
+        assert_eq!(counts, [7, 3, 1, 1, 1, 1].map(Some));
+        // The one error is about a type for which there is no queue, on purpose: nothing of the table's.
+        let check = self.json(&["check"], 78);
+        let findings = check["findings"].as_array().unwrap().iter();
+        let errors: Vec<&Value> =
+            findings.filter(|it| it["state"] == "error").map(|it| &it["item"]).collect();
+        assert_eq!(errors, ["route"], "{check:#}");
+
+        // 75: the one that was retried finds no queue again.
+        assert_eq!(self.json(&["once"], 75)["published"], LEAVE.len());
+        for (row, status) in LEAVE.map(|row| (row, "PUBLISHED")).into_iter().chain(STAY) {
+            assert_eq!(self.status(&self.rows[row]), status, "{row}");
+        }
+        let mut arrived = self.world.arrivals("t");
+        let mut sent = LEAVE.map(|row| self.rows[row].clone());
+        arrived.sort();
+        sent.sort();
+        assert_eq!(arrived, sent);
+
+        self.run(&["skip", "--id", &self.rows["dead"]], 0);
+        self.run(&["once"], 0);
+        assert_eq!(self.world.arrivals("t"), [self.rows["behind the dead one"].as_str()]);
+        let new = self.run(&["enqueue", "t", "{}"], 0);
+        self.run(&["once"], 0);
+        assert_eq!(self.world.arrivals("t"), [new.trim_end()]);
+        self.run(&["purge", "--older-than", "0s"], 0);
+        assert_eq!(self.world.count("PUBLISHED"), 0);
+    }
+
+    /// Runs the frozen configuration file on its sources. The outbox must be there, and empty.
+    pub fn relays_as_configured(&mut self) {
+        const MESSAGES: &str = "bc84988/configuration/messages.json";
+        self.world.configure(&frozen("bc84988/configuration/outboxd.toml"));
+        self.world.client.batch_execute(&frozen("bc84988/configuration/sources.sql")).unwrap();
+        messages::declare_queues(&self.world, MESSAGES);
+        self.world.broker.bind("billing", "amq.topic", "order.#");
+
+        self.run(&["once"], 0);
+        messages::assert_arrived(&self.world, MESSAGES);
+        assert_eq!(["PUBLISHED", "WAITING", "EXPIRED"].map(|it| self.world.count(it)), [5, 1, 1]);
+        let pending = "select id from outbox_messages where processed_at is null \
+            union all select id::text from tenant_a.outbox union all select id::text from tenant_b.outbox";
+        assert_eq!(self.world.client.query(pending, &[]).unwrap().len(), 0);
+    }
+}
+
+pub fn works_on_an_original_table_after_init(relay: &Path) {
+    let mut scene = Scene::original();
+    scene.run(&["once"], 78);
+    assert_eq!(["WAITING", "FAILED", "PUBLISHED"].map(|it| scene.world.count(it)), [3, 2, 1]);
+    scene.run(&["init", "--notify"], 0);
+    scene.relay = relay;
+    // 75: one is given up.
+    scene.run(&["once"], 75);
+    let sql = "select event_id::text, status::text from event_outbox order by id";
+    let rows = scene.world.client.query(sql, &[]).unwrap();
+    let rows: Vec<(&str, &str)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
+    let expected = [
+        ("was sent", "PUBLISHED"),
+        ("leaves", "PUBLISHED"),
+        ("leaves in time", "PUBLISHED"),
+        ("leaves late", "PUBLISHED"),
+        ("is over", "EXPIRED"),
+        ("is given up", "DEAD"),
+    ];
+    assert_eq!(rows, expected, "{}", relay.display());
+    assert_eq!(scene.world.arrivals("t").len(), 3);
+}

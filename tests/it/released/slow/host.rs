@@ -1,0 +1,59 @@
+//! The frozen programs compile as they are, and what they assert is true.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::harness::Proc;
+use crate::released::cargo::{ROOT, SCRATCH, build_example, run, target};
+use crate::released::messages;
+use crate::released::releases::{FROZEN, world};
+use crate::world::{DEADLINE, World};
+
+/// A release's host, with the edition and the two dependencies of its manifest. As a package of its own, it would make cargo
+/// compile today's crate a second time.
+fn compile(release: &str) -> PathBuf {
+    let program = Path::new(SCRATCH).join(format!("released-host-{release}"));
+    let records = build_example(Path::new(ROOT), "embed");
+    let externs = |name: &'static str| {
+        let libraries = records.iter().filter(move |it| it["target"]["name"] == name);
+        libraries.map(move |it| format!("--extern={name}={}", it["filenames"][0].as_str().unwrap()))
+    };
+    let mut errors = String::new();
+    // A build script has a serde_json of its own, and the records do not say which is the crate's.
+    for serde_json in externs("serde_json") {
+        let mut rustc = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+        rustc.args(["--edition=2021", &format!("{FROZEN}/{release}/host/src/main.rs"), "-o"]).arg(&program);
+        rustc.arg("-L").arg(target().join("debug/deps")).args(externs("outboxd")).arg(serde_json);
+        match run(&mut rustc) {
+            Ok(_) => return program,
+            Err(said) => errors += &said,
+        }
+    }
+    panic!("the host of {release} does not compile any more:\n{errors}");
+}
+
+fn host_works(release: &str, program: &Path, world: &World) {
+    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let output = Proc::run(program, &[], &environment, DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(output.stdout, format!("the host of {release} works\n"));
+}
+
+#[test]
+fn a_program_of_the_first_release_compiles_and_works() {
+    let program = compile("0.1.0");
+    let world = world();
+    world.broker.declare_queue("order.paid", &[]);
+    host_works("0.1.0", &program, &world);
+}
+
+#[test]
+fn a_program_that_uses_the_builder_compiles_and_sends_the_same_messages() {
+    const MESSAGES: &str = "bc84988/host/messages.json";
+    let program = compile("bc84988");
+    let world = world();
+    messages::declare_queues(&world, MESSAGES);
+    host_works("bc84988", &program, &world);
+    messages::assert_arrived(&world, MESSAGES);
+}

@@ -1,0 +1,3 @@
+//! These tests run the compiler.
+
+mod host;
