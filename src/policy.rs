@@ -10,20 +10,21 @@ use std::time::Duration;
 use crate::confirm::Receipt;
 use crate::event::Outcome;
 use crate::last_error;
+use crate::reason::Attempt;
 use crate::row::Row;
 use crate::settings::Settings;
 
 #[doc(hidden)]
-pub use crate::compat::event::{end, settlement};
+pub use crate::compat::event::{end, goes_alone, is_risky, settlement};
 #[doc(hidden)]
 pub use crate::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
 };
-pub(crate) use rules::end_unsent;
+pub(crate) use rules::{Suspicion, end_unsent, suspicion};
 #[doc(hidden)]
-pub use rules::{frees_key, frees_key_when_written, goes_alone, is_risky, unwritten};
+pub use rules::{frees_key, frees_key_when_written, unwritten};
 
-/// After this many attempts in a row without a confirm, an event backs off.
+/// After this many attempts in a row without a confirm, an event backs off, unless the last one was shared with others.
 const BACKOFF_AFTER: u32 = 3;
 
 /// What a row becomes.
@@ -73,11 +74,11 @@ impl Settlement {
     }
 }
 
-/// What an outcome makes of its event.
-pub(crate) fn decide(event: &Row, outcome: Outcome, config: &Settings) -> Settlement {
+/// What an attempt makes of its event.
+pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settlement {
     let (fail_count, before) = (event.fail_count, event.last_error.as_deref());
     let text = |why| last_error::keeping_doubt(before, why);
-    match outcome {
+    match attempt.outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
         Outcome::Refused(why) => refused(fail_count, text(why), config),
         // A nack is back-pressure. It is not counted, so it never makes an event DEAD. Its back-off doubles each
@@ -89,11 +90,12 @@ pub(crate) fn decide(event: &Row, outcome: Outcome, config: &Settings) -> Settle
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
         Outcome::Unknown(why) => {
             let in_a_row = unconfirmed_in_a_row(before).saturating_add(1);
-            // It may be what ends the connection. However short the back-off, the others need time on a new one.
+            // Events that shared a lost connection go again at once, in smaller groups, until one is in flight alone.
+            let backs_off = in_a_row >= BACKOFF_AFTER && !attempt.is_shared;
+            // That event may be what ends the connection. However short the back-off, the others need time on a new one.
             let least = Duration::from_secs(in_a_row.min(10).into());
             Settlement::Unconfirmed {
-                backoff: (in_a_row >= BACKOFF_AFTER)
-                    .then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
+                backoff: backs_off.then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
                 reason: last_error::unconfirmed(in_a_row, &why),
             }
         }

@@ -9,25 +9,31 @@ pub(crate) struct Attempt {
     pub(crate) outcome: Outcome,
     /// None when the event was confirmed or not sent.
     pub(crate) reason: Option<Reason>,
+    /// Whether other messages were in flight too when the connection was lost. Any of them may have been the cause.
+    pub(crate) is_shared: bool,
 }
 
 impl Attempt {
-    pub(crate) const UNSENT: Self = Self { outcome: Outcome::Unsent, reason: None };
+    pub(crate) const UNSENT: Self = Self::new(Outcome::Unsent, None);
+
+    pub(crate) const fn new(outcome: Outcome, reason: Option<Reason>) -> Self {
+        Self { outcome, reason, is_shared: false }
+    }
 
     pub(crate) fn confirmed(receipt: Receipt) -> Self {
-        Self { outcome: Outcome::Confirmed(receipt), reason: None }
+        Self::new(Outcome::Confirmed(receipt), None)
     }
 
     pub(crate) fn refused(reason: Reason, text: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Refused(text.into()), reason: Some(reason) }
+        Self::new(Outcome::Refused(text.into()), Some(reason))
     }
 
     pub(crate) fn busy(text: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Busy(text.into()), reason: Some(Reason::Nacked) }
+        Self::new(Outcome::Busy(text.into()), Some(Reason::Nacked))
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Invalid(text.into()), reason: Some(Reason::Invalid) }
+        Self::new(Outcome::Invalid(text.into()), Some(Reason::Invalid))
     }
 
     /// Why it did not end in a confirm.
@@ -39,7 +45,7 @@ impl Attempt {
     }
 
     pub(crate) fn unknown(reason: Reason, text: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Unknown(text.into()), reason: Some(reason) }
+        Self::new(Outcome::Unknown(text.into()), Some(reason))
     }
 }
 

@@ -6,10 +6,12 @@ use crate::config::Retry;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::{Event, Outcome, Payload};
+use crate::last_error;
 use crate::outbox::{
     self, Area, Batch, Chain, Claim, Late, LateConfirm, Left, Outbox, Settled, Store, Wanted,
 };
 use crate::policy::{self, Settlement};
+use crate::reason::Attempt;
 use crate::row::{Row, Version};
 use crate::settings::Settings;
 
@@ -83,7 +85,17 @@ pub struct LostClaim {
 
 /// What an outcome makes of its event.
 pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
-    policy::decide(&Row::from(event.clone()), outcome, &retry.over(Settings::defaults()))
+    policy::decide(&Row::from(event.clone()), Attempt::new(outcome, None), &retry.over(Settings::defaults()))
+}
+
+/// Whether the event's last attempt ended without a confirm. A host that makes its own jobs sends such an event alone.
+pub fn goes_alone(event: &Event) -> bool {
+    last_error::unconfirmed_in_a_row(event.last_error.as_deref()) > 0
+}
+
+/// Whether an event may have ended the connection that it was last sent on. A slow confirm is no sign of that.
+pub fn is_risky(event: &Event) -> bool {
+    goes_alone(event) && !last_error::timed_out(event.last_error.as_deref())
 }
 
 /// The settlement of an event that must not be sent.

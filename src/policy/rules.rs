@@ -1,4 +1,4 @@
-//! The decisions before and after an attempt: what ends unsent, what goes alone, and what frees a key. Pure.
+//! The decisions before and after an attempt: what ends unsent, what is a suspect, and what frees a key. Pure.
 
 use std::time::Duration;
 
@@ -43,15 +43,25 @@ pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool 
     frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
 }
 
-/// Whether an event goes with no other message in flight on its channel. It does after an attempt without a confirm:
-/// one of the messages in flight may have caused that, and sending each alone finds it.
-pub fn goes_alone(event: &Event) -> bool {
-    last_error::unconfirmed_in_a_row(event.last_error.as_deref()) > 0
+/// Why an event is sent apart from the others, as a suspect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Suspicion {
+    /// Its confirm did not come in time. Its destination may confirm nothing, and would fill the ordinary windows.
+    NoConfirm,
+    /// It was in flight on several lost connections in a row, and may be what ends them.
+    EndsConnection,
 }
 
-/// Whether an event may have ended the connection that it was last sent on. A slow confirm is no sign of that.
-pub fn is_risky(event: &Event) -> bool {
-    goes_alone(event) && !last_error::timed_out(event.last_error.as_deref())
+/// What the event's earlier attempts make it a suspect of.
+pub(crate) fn suspicion(event: &Event) -> Option<Suspicion> {
+    let last_error = event.last_error.as_deref();
+    match last_error::unconfirmed_in_a_row(last_error) {
+        0 => None,
+        _ if last_error::timed_out(last_error) => Some(Suspicion::NoConfirm),
+        // One lost connection is nearly always an outage, so its events are sent again at full speed.
+        1 => None,
+        _ => Some(Suspicion::EndsConnection),
+    }
 }
 
 /// The settlement of a confirmed event that the table refuses to mark PUBLISHED. It has no back-off, which would hold

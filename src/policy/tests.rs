@@ -5,6 +5,7 @@ use crate::config::{OnDead, Retry};
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Event;
 use crate::last_error::in_doubt;
+use crate::reason::Reason;
 
 const RETRY: Retry =
     Retry { max_failures: 3, backoff_base: Duration::from_secs(30), backoff_max: Duration::from_secs(100) };
@@ -85,6 +86,33 @@ fn attempts_without_a_confirm_are_counted_in_a_row_and_back_off_from_the_third()
     }
     for other in [None, Some(""), Some("NO_ROUTE"), Some("unconfirmed xx: y")] {
         assert_eq!(unconfirmed_in_a_row(other), 0, "{other:?}");
+    }
+}
+
+#[test]
+fn events_that_shared_a_lost_connection_are_counted_and_do_not_back_off() {
+    let row = Row::from(event(0, Some("unconfirmed x7: connection lost: reset")));
+    let shared =
+        Attempt { is_shared: true, ..Attempt::unknown(Reason::Connection, "connection lost: reset") };
+    let expected = "unconfirmed x8: connection lost: reset; it may have been delivered and is sent again";
+    assert_eq!(
+        decide(&row, shared, &Settings::defaults()),
+        Settlement::Unconfirmed { backoff: None, reason: expected.into() }
+    );
+}
+
+#[test]
+fn an_event_is_a_suspect_after_a_missing_confirm_or_two_lost_connections() {
+    for (last_error, expected) in [
+        (None, None),
+        (Some("NO_ROUTE"), None),
+        (Some("unconfirmed x1: connection lost: reset"), None),
+        (Some("unconfirmed x2: connection lost: reset"), Some(Suspicion::EndsConnection)),
+        (Some("unconfirmed x1: connection lost: no confirm within 30s"), Some(Suspicion::NoConfirm)),
+        (Some("unconfirmed x3: no confirm within 60s, alone"), Some(Suspicion::NoConfirm)),
+        (Some("re-sent by hand; was DEAD: unconfirmed x2: connection lost"), None),
+    ] {
+        assert_eq!(suspicion(&event(0, last_error)), expected, "{last_error:?}");
     }
 }
 

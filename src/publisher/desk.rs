@@ -9,6 +9,7 @@ use crate::event::Outcome;
 use crate::reason::{Attempt, Reason};
 
 use super::screen::{Exchanges, Presence};
+use super::suspects::SuspectWindow;
 use super::wire::ChannelError;
 use super::{Heard, Job, JobId};
 
@@ -27,8 +28,10 @@ pub(super) struct Desk {
     on_trial: bool,
     /// To be sent, in this order.
     backlog: VecDeque<Job>,
-    /// To be sent one at a time, because one of them may end a channel or a connection.
+    /// To be sent on a channel of their own, because one of them may end a channel or a connection.
     suspects: VecDeque<Job>,
+    /// The window that the next trial begins with.
+    suspect_window: SuspectWindow,
     /// All jobs without an outcome: backlog, suspects, and what the lanes have.
     outstanding: BTreeSet<JobId>,
     /// Given up as unknown; their confirm may still come.
@@ -44,9 +47,10 @@ impl Desk {
     /// Takes jobs over.
     pub(super) fn take(&mut self, jobs: Vec<Job>) {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
-        let (alone, others): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| job.alone);
-        self.careful |= alone.iter().any(|job| job.risky);
-        self.suspects.extend(alone);
+        let (suspects, others): (Vec<_>, Vec<_>) =
+            jobs.into_iter().partition(|job| job.is_suspect || job.alone);
+        self.careful |= suspects.iter().any(|job| job.risky);
+        self.suspects.extend(suspects);
         self.backlog.extend(others);
     }
 
@@ -75,21 +79,32 @@ impl Desk {
         None
     }
 
-    /// The jobs to be tried one at a time, if a trial is to begin now.
-    pub(super) fn begin_trial(&mut self) -> Vec<Job> {
+    /// The suspects and their window, if a trial is to begin now.
+    pub(super) fn begin_trial(&mut self) -> Option<(Vec<Job>, SuspectWindow)> {
         // A message that may end the connection waits until no other is in flight.
         if !self.open || self.on_trial || (self.careful && self.is_sending()) {
-            return Vec::new();
+            return None;
         }
+        // Taken also when there are no suspects, so that later ones begin with a window of one.
+        let window = std::mem::take(&mut self.suspect_window);
         self.on_trial = !self.suspects.is_empty();
-        std::mem::take(&mut self.suspects).into()
+        self.on_trial.then(|| (std::mem::take(&mut self.suspects).into(), window))
     }
 
-    /// The trial is over; `rest` was not tried.
-    pub(super) fn end_trial(&mut self, rest: impl IntoIterator<Item = Job>) {
+    /// The trial is over. The next one begins with the `untried` suspects, and with this window.
+    pub(super) fn end_trial(&mut self, untried: Vec<Job>, window: SuspectWindow) {
         self.on_trial = false;
-        self.suspects.extend(rest);
+        self.suspect_window = window;
+        self.try_first(untried);
         self.careful &= !self.suspects.is_empty();
+    }
+
+    /// Puts suspects before those that wait already, and keeps their order.
+    fn try_first(&mut self, suspects: Vec<Job>) {
+        self.careful |= suspects.iter().any(|job| job.risky);
+        for job in suspects.into_iter().rev() {
+            self.suspects.push_front(job);
+        }
     }
 
     /// Takes back what no lane has taken, to be sent first.
@@ -132,6 +147,7 @@ impl Desk {
             return self.decide(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
         }
         let by_name = in_flight.iter().any(named);
+        let mut suspects = Vec::new();
         for job in in_flight {
             // Given up on already: nobody waits for it any more.
             if !self.outstanding.contains(&job.id) {
@@ -145,9 +161,10 @@ impl Desk {
                     true => exchanges.known.insert(exchange, unusable()),
                     false => exchanges.known.remove(&exchange),
                 };
-                self.suspects.push_back(job.again());
+                suspects.push(Job { is_suspect: true, ..job.again() });
             }
         }
+        self.try_first(suspects);
     }
 
     /// Hands back the jobs that no lane has, and a trial's `untried` ones. One that was sent before is unknown.
@@ -176,9 +193,10 @@ impl Desk {
     pub(super) fn lose(&mut self, reason: Reason, why: &str) {
         self.open = false;
         self.late.clear();
+        let is_shared = self.outstanding.len() > 1;
+        let attempt = Attempt { is_shared, ..Attempt::unknown(reason, format!("connection lost: {why}")) };
         for id in std::mem::take(&mut self.outstanding) {
-            self.heard
-                .push_back(Heard::Attempt(id, Attempt::unknown(reason, format!("connection lost: {why}"))));
+            self.heard.push_back(Heard::Attempt(id, attempt.clone()));
         }
     }
 

@@ -93,7 +93,9 @@ impl Lane {
                 }
             }
             let fits = |job: &mut Job| {
-                self.ledger.is_empty() || self.bytes + job.message.body.len() <= self.window_bytes
+                let has_room =
+                    self.ledger.is_empty() || self.bytes + job.message.body.len() <= self.window_bytes;
+                has_room && job.may_join(&self.ledger)
             };
             let Some(mut job) = self.held.take_if(fits) else { return Ok(()) };
             if job.id.claim < self.shared.void_below.load(Ordering::Relaxed) {
@@ -112,7 +114,11 @@ impl Lane {
     }
 
     fn wants_more(&self) -> bool {
-        let window = if self.duty == Duty::Trial { 1 } else { self.shared.window.load(Ordering::Relaxed) };
+        let ordinary = self.shared.window.load(Ordering::Relaxed);
+        let window = match self.duty {
+            Duty::Window => ordinary,
+            Duty::Trial(window) => window.limit(ordinary),
+        };
         !self.feed_ended && self.held.is_none() && self.ledger.len() < window
     }
 
@@ -139,6 +145,9 @@ impl Lane {
             }
         }
         *self.shared.last_confirm() = self.waiting_since;
+        if let Duty::Trial(window) = &mut self.duty {
+            *window = window.after_answers(answered.len());
+        }
         if !answered.is_empty() {
             let _ = self.shared.updates.send(Update::Answered(self.number, answered, times));
         }

@@ -11,6 +11,7 @@
 //! | `screen.rs` | checks before sending: the exchange exists, the headers fit a frame |
 //! | `returns.rs` | which message the broker returned, and what to do about it |
 //! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
+//! | `suspects.rs` | how many suspects are sent at once |
 //! | `nacks.rs` | a channel that nacks for ever is replaced |
 //! | `state.rs` | open, blocked by an alarm, or lost |
 //! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a connection |
@@ -34,6 +35,7 @@ mod screen;
 mod session;
 mod socket;
 mod state;
+mod suspects;
 mod term;
 #[cfg(feature = "tls")]
 mod tls;
@@ -54,11 +56,12 @@ pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table}
 
 use std::time::{Duration, Instant};
 
-use crate::confirm::{Receipt, Verdict};
+use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::event::{Event, Outcome};
+use crate::last_error;
 use crate::message::{Message, POSSIBLE_DUPLICATE};
+use crate::policy::{self, Suspicion};
 use crate::reason::{Attempt, Reason};
-use crate::{last_error, policy};
 
 /// How long to wait for the broker's goodbye in [`Session::close`].
 pub const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -81,8 +84,11 @@ pub struct Job {
     pub message: Message,
     /// Whether it goes with no other message in flight on its channel.
     pub alone: bool,
-    /// Whether it goes with no other message in flight at all: it may be what ended an earlier connection.
+    /// Whether the other channels wait while it is in flight, because it may be what ended an earlier connection. This
+    /// counts only for a message that goes `alone` or is a suspect.
     pub risky: bool,
+    /// Whether it goes on the suspects' channel: see `suspects.rs`.
+    is_suspect: bool,
     /// Whether it was sent before and may have arrived.
     in_doubt: bool,
     /// Whether the broker has nacked it on this connection.
@@ -94,13 +100,32 @@ pub struct Job {
 impl Job {
     /// A message to publish, in a window with others.
     pub fn new(id: JobId, message: Message) -> Self {
-        Self { id, message, alone: false, risky: false, in_doubt: false, was_nacked: false, sent_at: None }
+        Self {
+            id,
+            message,
+            alone: false,
+            risky: false,
+            is_suspect: false,
+            in_doubt: false,
+            was_nacked: false,
+            sent_at: None,
+        }
     }
 
     /// The job for an event of this claim.
     pub(crate) fn of(claim: u64, event: &Event, message: Message) -> Self {
         let job = Self::new(JobId { claim, row: event.id }, message);
-        Self { alone: policy::goes_alone(event), risky: policy::is_risky(event), ..job }
+        match policy::suspicion(event) {
+            None => job,
+            Some(Suspicion::NoConfirm) => Self { is_suspect: true, ..job },
+            Some(Suspicion::EndsConnection) => Self { is_suspect: true, risky: true, ..job },
+        }
+    }
+
+    /// Whether the message may be published on a channel whose unconfirmed messages are in `ledger`.
+    fn may_join(&self, ledger: &Ledger<Self>) -> bool {
+        // A message that goes alone is the only one in its ledger, so the first one tells.
+        ledger.outstanding().next().is_none_or(|first| !first.alone && !self.alone)
     }
 
     /// Marks the message as a possible duplicate, before it is sent again.

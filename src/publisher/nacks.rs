@@ -140,10 +140,10 @@ impl Session {
         (self.feed, self.fed) = (Some(feed), fed);
         self.last_update = Instant::now();
         // A trial goes on with a new channel too.
-        let untried = self.trial.iter().flat_map(|it| it.try_iter()).map(|job| Job { alone: true, ..job });
-        self.desk.take(untried.collect());
-        // The broker has answered them, so they do not end connections.
-        self.desk.take(jobs.into_iter().map(|job| Job { risky: false, ..job.again() }).collect());
+        self.desk.take(self.trial.iter().flat_map(|it| it.try_iter()).collect());
+        // The broker has answered these jobs, so they end neither a channel nor a connection.
+        let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.again() };
+        self.desk.take(jobs.into_iter().map(cleared).collect());
         self.flow();
         true
     }

@@ -1,7 +1,8 @@
 //! What a session does when a channel is closed, a confirm does not come, or the connection is lost.
 //!
 //! The broker closes a channel over one message and does not say which. All that were unconfirmed on it are suspects.
-//! A trial sends them one at a time, so that only the guilty one is refused.
+//! A trial sends them on a channel of their own, in groups whose size `suspects.rs` decides. A message is refused only
+//! when it was the only one in flight, so only the guilty one is.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use crate::reason::{Attempt, Reason};
 
 use super::client::ANSWER_LIMIT;
 use super::lane::{Duty, ExitCause, LaneExit};
+use super::suspects::SuspectWindow;
 use super::wire::{self, Closed};
 use super::{Job, Session, State};
 
@@ -56,14 +58,21 @@ impl Session {
         self.lanes -= 1;
         match duty {
             Duty::Window => self.desk.put_back(held.into_iter().collect()),
-            Duty::Trial => {
-                let untried = self.trial.take();
-                self.desk.end_trial(held.into_iter().chain(untried.iter().flat_map(Receiver::try_iter)));
+            Duty::Trial(window) => {
+                let window = match cause {
+                    ExitCause::Closed(_) => window.after_close(in_flight.len()),
+                    // A destination that confirms nothing can hold up the connection, so it gets few messages again.
+                    ExitCause::Stalled => SuspectWindow::default(),
+                    _ => window,
+                };
+                let feed = self.trial.take();
+                let untried = held.into_iter().chain(feed.iter().flat_map(Receiver::try_iter));
+                self.desk.end_trial(untried.collect(), window);
             }
         }
         match (cause, duty) {
             _ if matches!(self.state, State::Lost(_)) => {}
-            (ExitCause::Finished, Duty::Trial) => {}
+            (ExitCause::Finished, Duty::Trial(_)) => {}
             // `nacks.rs` has ended its feed.
             (ExitCause::Finished, Duty::Window) => self.add_lane(duty, self.fed.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
@@ -77,9 +86,9 @@ impl Session {
                     self.add_lane(duty, self.fed.clone());
                 }
             }
-            // Only this message waits for its confirm, so the connection is kept for the others.
-            (ExitCause::Stalled, Duty::Trial) => {
-                let why = format!("no confirm within {:?}, alone", 2 * timeout);
+            // Only suspects wait for their confirms, so the connection is kept for the other messages.
+            (ExitCause::Stalled, Duty::Trial(_)) => {
+                let why = format!("no confirm within {:?}, on a separate channel", 2 * timeout);
                 for job in in_flight {
                     self.desk.decide(job.id, Attempt::unknown(Reason::NoConfirm, &why));
                 }
@@ -97,10 +106,7 @@ impl Session {
 
     /// Starts a trial, if there are suspects and the desk lets them go.
     pub(super) fn try_suspects(&mut self) {
-        let suspects = self.desk.begin_trial();
-        if suspects.is_empty() {
-            return;
-        }
+        let Some((suspects, window)) = self.desk.begin_trial() else { return };
         let (feed, fed) = unbounded();
         for job in suspects {
             // A missing exchange shows without a trial.
@@ -111,10 +117,10 @@ impl Session {
             }
         }
         if fed.is_empty() {
-            return self.desk.end_trial([]);
+            return self.desk.end_trial(Vec::new(), SuspectWindow::default());
         }
         self.trial = Some(fed.clone());
-        self.add_lane(Duty::Trial, fed);
+        self.add_lane(Duty::Trial(window), fed);
     }
 
     fn add_lane(&mut self, duty: Duty, feed: Receiver<Job>) {

@@ -46,7 +46,7 @@ pub struct Session {
     /// Both ends of the queue that the lanes take jobs from. Dropping the sender ends the lanes.
     pub(super) feed: Option<Sender<Job>>,
     pub(super) fed: Receiver<Job>,
-    /// The queue of the lane that sends suspects one at a time, while there is one.
+    /// The queue of the lane that sends suspects, while there is one.
     pub(super) trial: Option<Receiver<Job>>,
     pub(super) updates: Receiver<Update>,
     pub(super) last_update: Instant,

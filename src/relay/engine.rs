@@ -21,8 +21,12 @@ use super::report::Report;
 use super::{Stop, Tick, Trouble};
 use link::Link;
 
-/// How often a tick replaces a connection that is lost under way. The events that were in flight go alone on the next one.
-const RECONNECTS: u32 = 3;
+/// How often a tick replaces a connection that is lost under way. The search for a message that ends connections at least
+/// halves the suspects before that message with each one, so this is enough for the largest windows.
+const RECONNECTS_MAX: u32 = 16;
+
+/// How many connections in a row a tick replaces that were lost before they published anything.
+const IN_VAIN_MAX: u32 = 3;
 
 /// How long late confirms are waited for before their events are claimed again. They come all at once when an alarm ends.
 const LATE_MAX: Duration = Duration::from_secs(2);
@@ -91,9 +95,13 @@ impl<T: Store, B: Broker> Engine<T, B> {
     ) -> Tick {
         let began = clock::now();
         let mut end = first(self, cursor);
-        for _ in 0..RECONNECTS {
+        let (mut published, mut in_vain) = (0, 0);
+        for _ in 0..RECONNECTS_MAX {
+            in_vain = if self.report.published() > published { 0 } else { in_vain + 1 };
+            published = self.report.published();
+            let may_go_on = end.is_err() && in_vain <= IN_VAIN_MAX && !stop.requested();
             match self.link.connection.as_mut().map(Connection::state) {
-                Some(State::Lost(reason)) if end.is_err() && !stop.requested() => {
+                Some(State::Lost(reason)) if may_go_on => {
                     self.leases.budget.refund(self.report.reconnecting(reason));
                 }
                 _ => break,

@@ -70,8 +70,9 @@ impl Flight {
     }
 
     fn decide(&mut self, row: Box<Row>, attempt: Attempt, config: &Settings) {
-        let settlement = policy::decide(&row, attempt.outcome, config);
-        self.record(row, settlement, attempt.reason, config);
+        let reason = attempt.reason;
+        let settlement = policy::decide(&row, attempt, config);
+        self.record(row, settlement, reason, config);
     }
 
     fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::confirm::Ledger;
+use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::wire::Closed;
 use crate::publisher::{Job, Session};
 
@@ -21,8 +22,8 @@ const PATIENCE: u32 = 8;
 pub(crate) enum Duty {
     /// It keeps a window of messages in flight.
     Window,
-    /// It sends suspects one at a time.
-    Trial,
+    /// It sends suspects, within a window of their own.
+    Trial(SuspectWindow),
 }
 
 /// Why a lane exited, and the jobs that it still had.
@@ -82,7 +83,7 @@ impl Session {
         let timeout = match duty {
             Duty::Window => self.config.publish_timeout,
             // Twice the time, so that a slow message is not taken for the guilty one.
-            Duty::Trial => 2 * self.config.publish_timeout,
+            Duty::Trial(_) => 2 * self.config.publish_timeout,
         };
         self.last_lane += 1;
         let asked = Instant::now();

@@ -11,6 +11,7 @@ use super::broker::{Broker, Nature};
 use crate::publisher::desk::Desk;
 use crate::publisher::lane::attempt;
 use crate::publisher::screen::{Exchanges, Presence};
+use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::wire::ChannelError;
 use crate::publisher::{Heard, Job, State};
 
@@ -24,19 +25,20 @@ pub(crate) struct Lane {
     last_tag: u64,
     verdicts: Vec<(u64, bool, String)>,
     returns: Vec<(u64, String)>,
-    window: usize,
+    /// Only the suspects' lane has one.
+    suspect_window: Option<SuspectWindow>,
     last_news: u64,
 }
 
 impl Lane {
-    fn new(window: usize, now: u64) -> Self {
+    fn new(suspect_window: Option<SuspectWindow>, now: u64) -> Self {
         Self {
             ledger: Ledger::default(),
             wire: VecDeque::new(),
             last_tag: 0,
             verdicts: Vec::new(),
             returns: Vec::new(),
-            window,
+            suspect_window,
             last_news: now,
         }
     }
@@ -81,7 +83,7 @@ impl Connection {
             state: State::Open,
             exchanges: Exchanges::default(),
             feed: VecDeque::new(),
-            lanes: (0..workers).map(|_| Lane::new(window, now)).collect(),
+            lanes: (0..workers).map(|_| Lane::new(None, now)).collect(),
             trial: None,
             void_below: 0,
             window,
@@ -138,11 +140,7 @@ impl Connection {
 
     /// What `session.rs` does after everything that may have changed something.
     pub(crate) fn flow(&mut self, broker: &mut Broker, now: u64) {
-        loop {
-            let jobs = self.desk.begin_trial();
-            if jobs.is_empty() {
-                break;
-            }
+        while let Some((jobs, window)) = self.desk.begin_trial() {
             let mut queue = VecDeque::new();
             for job in jobs {
                 match self.find_exchange(broker, &job.message).refusal() {
@@ -151,10 +149,10 @@ impl Connection {
                 }
             }
             if !queue.is_empty() {
-                self.trial = Some((Lane::new(1, now), queue));
+                self.trial = Some((Lane::new(Some(window), now), queue));
                 break;
             }
-            self.desk.end_trial([]);
+            self.desk.end_trial(Vec::new(), SuspectWindow::default());
         }
         while let Some(job) = self.desk.next(|exchange| self.exchanges.refusal(exchange)) {
             self.feed.push_back(job);
@@ -228,7 +226,7 @@ impl Connection {
     fn publish(&mut self, broker: &mut Broker, number: usize, now: u64) {
         let void_below = self.void_below;
         if let Some(lane) = self.lanes.get_mut(number) {
-            if lane.ledger.len() < lane.window {
+            if lane.ledger.len() < self.window {
                 if let Some(job) = self.feed.pop_front().filter(|job| job.id.claim >= void_below) {
                     self.has_published = true;
                     broker.sent.push((self.relay, job.message.message_id.clone()));
@@ -238,7 +236,9 @@ impl Connection {
             return;
         }
         let Some((lane, queue)) = &mut self.trial else { return };
-        if lane.ledger.is_empty() {
+        let window = lane.suspect_window.unwrap();
+        let has_room = lane.ledger.len() < window.limit(self.window);
+        if queue.front().map_or(lane.ledger.is_empty(), |job| has_room && job.may_join(&lane.ledger)) {
             match queue.pop_front() {
                 Some(job) if job.id.claim >= void_below => {
                     self.has_published = true;
@@ -248,7 +248,7 @@ impl Connection {
                 Some(_) => {}
                 None => {
                     self.trial = None;
-                    self.desk.end_trial([]);
+                    self.desk.end_trial(Vec::new(), window);
                     self.flow(broker, now);
                 }
             }
@@ -291,24 +291,23 @@ impl Connection {
 
     /// What the broker had decided on the channel and not told is never told.
     fn close_channel(&mut self, broker: &mut Broker, number: usize, code: u16, text: &str, now: u64) {
-        let window = self.window;
         let (mut lane, queue) = match self.lanes.get_mut(number) {
-            Some(lane) => (std::mem::replace(lane, Lane::new(window, now)), None),
+            Some(lane) => (std::mem::replace(lane, Lane::new(None, now)), None),
             None => match self.trial.take() {
                 Some((lane, queue)) => (lane, Some(queue)),
                 None => return,
             },
         };
         broker.copies_max += u64::try_from(lane.ledger.len()).unwrap();
+        if let (Some(queue), Some(window)) = (queue, lane.suspect_window) {
+            self.desk.end_trial(queue.into(), window.after_close(lane.ledger.len()));
+        }
         self.desk.blame(
             lane.ledger.abandon(),
             &ChannelError { code, text: text.into() },
             &mut self.exchanges,
         );
         self.take_back_unsent();
-        if let Some(queue) = queue {
-            self.desk.end_trial(queue);
-        }
         self.flow(broker, now);
     }
 
@@ -344,6 +343,7 @@ impl Connection {
             lane.ledger.returned(|job| job.message.message_id == id, "NO_ROUTE");
         }
         let verdicts = if ack { lane.ledger.ack(tag, multiple) } else { lane.ledger.nack(tag, multiple) };
+        lane.suspect_window = lane.suspect_window.map(|window| window.after_answers(verdicts.len()));
         let outcomes = verdicts.into_iter().map(|(job, verdict)| (job.id, attempt(&job, verdict)));
         self.last_confirm = now;
         self.desk.answered(outcomes.collect());
@@ -365,15 +365,13 @@ impl Connection {
             return self.lose(broker, "no confirm within publish_timeout");
         }
         if let Some((mut lane, queue)) = self.trial.take_if(|(lane, _)| is_stalled(lane, 2 * timeout)) {
+            broker.copies_max += u64::try_from(lane.ledger.len()).unwrap();
             for job in lane.ledger.abandon() {
-                self.desk.decide(
-                    job.id,
-                    Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time, alone"),
-                );
+                self.desk
+                    .decide(job.id, Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time"));
             }
             broker.ghosts.extend(lane.wire.into_iter().map(|(_, message)| message));
-            broker.copies_max += 1;
-            self.desk.end_trial(queue);
+            self.desk.end_trial(queue.into(), SuspectWindow::default());
             self.flow(broker, now);
         }
     }

@@ -119,7 +119,7 @@ fn plan(event: &mut Row, config: &Settings) -> Plan {
     let payload = event.take_payload();
     let unsent = match (end_unsent(event, config), Message::of(event, payload, &config.routing)) {
         (Some(ended), _) => ended,
-        (None, Err(attempt)) => decide(event, attempt.outcome, config),
+        (None, Err(attempt)) => decide(event, attempt, config),
         (None, Ok(Message { exchange, routing_key, .. })) => return Plan::Publish { exchange, routing_key },
     };
     match unsent {

@@ -176,6 +176,11 @@ impl Report {
         again
     }
 
+    /// How many events the present tick has published.
+    pub(super) fn published(&self) -> u64 {
+        self.tally.published
+    }
+
     /// A try to use the servers has ended, with this error or without one.
     pub(super) fn tried(&mut self, error: Option<Error>) {
         let lines = self.health.update(error, self.broker == Condition::Usable);

@@ -25,8 +25,7 @@ use std::thread;
 
 use world::World;
 
-/// How many histories are played. All of them take 39 s of one core's time in the debug build, so about 20 s on two slow
-/// cores that have nothing else to do.
+/// How many histories are played, unless `SIM_SEEDS` says otherwise. `make test` plays a tenth of them.
 const SEEDS: u64 = 10_000;
 
 /// What all histories came to.

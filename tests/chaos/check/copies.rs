@@ -7,7 +7,7 @@
 //! event's writing and the moment at which it became PUBLISHED, after which nobody may send it, or shortly before. The second bound is on all events together: each fault may
 //! cost what is in flight where it strikes.
 //!
-//! In flight is, for a relay that loses its connection to the broker, `workers` x `window`, one that is tried alone, and
+//! In flight is, for a relay that loses its connection to the broker, `workers` x `window`, half a window of suspects, and
 //! one for each further connection that goes the same way: a fresh one sends a single message until it is answered. For a
 //! relay that dies, freezes or loses its claims it is all that it may have claimed: four claims. That is coarse: claims
 //! are seldom full, and most of what a lost claim had confirmed is written before anyone else claims it. Faults that cost
@@ -113,7 +113,7 @@ fn claims(settings: &Settings) -> u64 {
 }
 
 fn window(settings: &Settings) -> u64 {
-    settings.workers * settings.window + 1
+    settings.workers * settings.window + settings.window / 2
 }
 
 fn millis(time: Duration) -> Millis {
@@ -184,9 +184,9 @@ mod tests {
         late.receipts.iter_mut().for_each(|(_, receipt)| receipt.at += 60_000);
         assert_eq!(broken(vec![late], vec![fault("DatabaseKill", 100, 900)]), "I3");
         // Each event is within its bound, all together are not: relay 1 has a window of 16.
-        assert_eq!(bound(&[reset()]), 16 + 1 + 4);
+        assert_eq!(bound(&[reset()]), 16 + 8 + 4);
         let many = |count: usize| (0..count).map(|n| twice(&format!("{n}"))).collect();
-        assert_eq!(broken(many(21), vec![reset()]), "");
-        assert_eq!(broken(many(22), vec![reset()]), "I3");
+        assert_eq!(broken(many(28), vec![reset()]), "");
+        assert_eq!(broken(many(29), vec![reset()]), "I3");
     }
 }

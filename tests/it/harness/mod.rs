@@ -42,7 +42,7 @@ pub use self::process::{Output, Proc};
 pub use self::proxy::{Direction, Proxy};
 pub use self::rabbit::{Rabbit, RabbitOptions};
 pub use self::server::free_port;
-pub use self::wait::wait_until;
+pub use self::wait::{poll, wait_until};
 
 /// A PostgreSQL server for the tests that somebody else runs; its user must be allowed to create databases.
 const DATABASE_VARIABLE: &str = "OUTBOXD_TEST_DATABASE_URL";

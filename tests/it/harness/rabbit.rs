@@ -215,6 +215,14 @@ impl Rabbit {
         );
     }
 
+    /// The broker closes the user's channel over a message to this topic exchange that has another routing key.
+    pub fn allow_only_topic(&self, user: &str, exchange: &str, routing_key: &str) {
+        self.administer(
+            "rabbit_auth_backend_internal:set_topic_permissions",
+            &[user, "/", exchange, &format!("^{routing_key}$"), "^$"],
+        );
+    }
+
     /// Calls the function behind a command of `rabbitmqctl`, which saves that tool's start.
     fn administer(&self, function: &str, texts: &[&str]) {
         let texts: Vec<_> = texts.iter().map(|it| format!("list_to_binary({:?})", it.as_bytes())).collect();

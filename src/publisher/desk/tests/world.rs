@@ -60,8 +60,9 @@ impl World {
             };
             self.natures.insert(key, self.broker.nature(&message));
             let mut job = Job::new(key, message);
-            job.alone = self.chance.one_in(6);
-            job.risky = job.alone && self.chance.one_in(2);
+            job.alone = self.chance.one_in(12);
+            job.is_suspect = self.chance.one_in(4);
+            job.risky = (job.alone || job.is_suspect) && self.chance.one_in(2);
             job
         });
         let jobs = jobs.collect();

@@ -35,9 +35,8 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
     let queue = world.queue();
     let (mut reader, stderr) = full();
     let urls = Urls { amqp: amqp_url, ..Urls::of(&world) };
-    // All events must be sent before the timeout ends the connection, because no other can be opened.
-    let hasty = ["--publish-timeout", "8s", "--batch-rows", "4000", "--window", "4000", "-v"];
-    let arguments = [&["run"], &QUICK[..], &hasty].concat();
+    let wide = ["--publish-timeout", "10m", "--batch-rows", "4000", "--window", "4000", "-v"];
+    let arguments = [&["run"], &QUICK[..], &wide].concat();
     let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &arguments, &urls.and(&[]));
     // Enough for claims of full size.
     world.insert_many(&queue, 300);
@@ -46,17 +45,12 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
     // No confirm comes: at this level that is a line per event, more than wait for a reader.
     proxy.swallow(Direction::ToClient, true);
     world.insert_many(&queue, EVENTS);
-    let sent = "select count(*) from event_outbox where last_error like 'unconfirmed%'";
-    wait_until(&format!("they are unconfirmed:\n{relay}"), DEADLINE, || {
-        (world.client.query_one(sent, &[]).unwrap().get::<_, i64>(0) == EVENTS).then_some(())
+    wait_until("the broker has them all", DEADLINE, || {
+        (i64::from(world.broker.queue_len(&queue)) == EVENTS + 300).then_some(())
     });
+    proxy.reset();
     proxy.heal();
-    // Events whose connection was lost are sent one at a time, so each part gets a deadline of its own.
-    for count in (300..=EVENTS + 300).step_by(500) {
-        wait_until(&format!("{count} are published"), DEADLINE, || {
-            (world.count("PUBLISHED") >= count).then_some(())
-        });
-    }
+    all_published(&mut world, &relay, EVENTS + 300);
 
     let reading = thread::spawn(move || {
         let mut told = String::new();

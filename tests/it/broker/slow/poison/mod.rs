@@ -65,7 +65,7 @@ fn writer(pattern: &str) -> (String, String) {
 /// A user who may use no topic on this exchange but `allowed`.
 fn user_for_topic(exchange: &str, allowed: &str) -> String {
     let (user, url) = writer(".*");
-    narrow().ctl(&["set_topic_permissions", &user, exchange, &format!("^{allowed}$"), "^$"]);
+    narrow().allow_only_topic(&user, exchange, allowed);
     url
 }
 

@@ -51,7 +51,7 @@ fn headers_larger_than_the_brokers_frame_are_refused_at_once() {
 
 /// The broker closes the channel while the client is in the middle of a later message.
 #[test]
-fn a_refused_message_costs_no_connection_and_at_most_a_window_of_copies() {
+fn a_refused_message_costs_no_connection_and_at_most_two_windows_of_duplicates() {
     const WINDOW: usize = 64;
     let (_, plain) = writer("^amq.default$");
     let tls = plain
@@ -75,7 +75,7 @@ fn a_refused_message_costs_no_connection_and_at_most_a_window_of_copies() {
             assert_eq!(states(&mut world, &queue), [("FAILED".into(), 1, 3), ("PUBLISHED".into(), 0, 597)]);
             assert_eq!(saying(&mut world, &queue, &[code]), 3);
             let copies = surplus(&world, &queue, 597);
-            assert!(copies <= 3 * WINDOW, "{code}: {copies}");
+            assert!(copies <= 3 * 2 * WINDOW, "{code}: {copies}");
         }
     }
 }

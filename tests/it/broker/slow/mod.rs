@@ -1,0 +1,3 @@
+//! These tests start a broker of their own.
+
+mod poison;
