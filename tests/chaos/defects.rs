@@ -33,11 +33,16 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "policy.rs",
-        "match outcome {",
-        r#"let outcome = match outcome {
-            Outcome::Unknown(reason) if crate::defect("outage-counted") => Outcome::Refused(reason),
-            other => other,
+        "match attempt.outcome {",
+        r#"let attempt = match attempt.outcome {
+            Outcome::Unknown(reason) if crate::defect("outage-counted") => Attempt::new(Outcome::Refused(reason), None),
+            _ => attempt,
         };"#,
+    ),
+    (
+        "publisher/mod.rs",
+        "match policy::suspicion(event) {",
+        r#"if crate::defect("resends-alone") && policy::goes_alone(event) { return Self { alone: true, ..job }; }"#,
     ),
     (
         "outbox/claim/order.rs",

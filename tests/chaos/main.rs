@@ -26,6 +26,7 @@
 #[path = "../it/harness/mod.rs"]
 mod harness;
 
+mod backlog;
 // Its tests are run by the target `checker`.
 #[allow(dead_code, unused_imports)]
 mod check;

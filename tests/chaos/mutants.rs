@@ -19,6 +19,9 @@ const SECONDS: u64 = 30;
 /// The defect that needs `retention = "0s"`.
 const DELETES_UNCONFIRMED: &str = "deletes-unconfirmed";
 
+/// The defect that needs a backlog.
+const RESENDS_ALONE: &str = "resends-alone";
+
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
 struct Mutant {
@@ -32,7 +35,7 @@ struct Mutant {
 }
 
 /// The last one is the relay as it is, under the faults of all the others: it must not be caught.
-const MUTANTS: [Mutant; 12] = [
+const MUTANTS: [Mutant; 13] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -123,6 +126,14 @@ const MUTANTS: [Mutant; 12] = [
         long_percent: 0,
     },
     Mutant {
+        name: RESENDS_ALONE,
+        what: "the events of a lost connection are sent again one at a time",
+        breaks: &["I17"],
+        kinds: &[BrokerRoad(Reset)],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
         name: "none",
         what: "no defect",
         breaks: &[],
@@ -158,6 +169,7 @@ pub fn all(seed: u64) -> ExitCode {
         let began = Instant::now();
         let plan = Plan {
             kinds: mutant.kinds.to_vec(),
+            cuts_backlog: mutant.name == RESENDS_ALONE || mutant.breaks.is_empty(),
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,
             table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },

@@ -6,6 +6,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use crate::backlog::cut_far_from_the_broker;
 use crate::check::report::{Report, kinds_least};
 use crate::check::{Change, Facts, Logs, Violations};
 use crate::cluster::NODE_FAULTS;
@@ -37,6 +38,8 @@ pub struct Plan {
     /// How long faults go on.
     pub faults: Duration,
     pub kinds: Vec<Kind>,
+    /// Whether a backlog is cut before the other faults begin.
+    pub cuts_backlog: bool,
     pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
@@ -60,6 +63,7 @@ impl Plan {
             seed,
             faults,
             kinds: Kind::all(),
+            cuts_backlog: true,
             table: Table::Plain,
             nodes: 1,
             hands: 2,
@@ -77,6 +81,7 @@ impl Plan {
     pub fn cluster(seed: u64, faults: Duration) -> Plan {
         Plan {
             kinds: NODE_FAULTS.map(Kind::BrokerNode).to_vec(),
+            cuts_backlog: false,
             nodes: NODES,
             hands: 1,
             pause_ms: (3000, 5000),
@@ -160,6 +165,9 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         scope.spawn(|| fleet.watch(&healed, &end_watching));
 
         thread::sleep(CALM);
+        if plan.cuts_backlog {
+            cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed));
+        }
         if plan.kinds.contains(&Kind::Migration) {
             // Once alone, so that each run has waits of writers which no other fault excuses.
             let (kind, start) = (Kind::Migration.name(), migrate(world, Duration::from_secs(2)));

@@ -110,6 +110,9 @@ pub const BY_RUST: &str = "kept.by_rust";
 pub const SOURCE_KEYS: u64 = 3;
 pub const BY_SOURCE: &str = "kept.by_source";
 
+/// The type of the events that are written at once, as a backlog.
+pub const OF_BACKLOG: &str = "kept.of_backlog";
+
 /// How the names of keys begin that have events among the others which cannot be sent, and which an operator has to skip.
 pub const TROUBLED: &str = "troubled-";
 

@@ -14,8 +14,8 @@ use crate::dice::Dice;
 use crate::harness::{Direction, Proxy};
 use crate::ledger::{Attempt, Entry, Fate, Ledger, Outcome, now};
 use crate::setting::{
-    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, SOURCE_KEYS,
-    TROUBLED, TROUBLED_KEYS, UNLOCKED_KEYS, VOLATILE,
+    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, OF_BACKLOG, PAYLOAD_MAX,
+    SOURCE_KEYS, TROUBLED, TROUBLED_KEYS, UNLOCKED_KEYS, VOLATILE,
 };
 use crate::world::{World, connect};
 
@@ -291,6 +291,18 @@ impl Writer<'_> {
             _ => Draft { headers_odd: true, ..unsendable },
         }
     }
+}
+
+/// Commits so many small events without a key, in transaction number `tx`.
+pub fn write_backlog(client: &mut Client, ledger: &Ledger, tx: u64, count: u64) -> Fallible<()> {
+    let address = (KEPT, OF_BACKLOG.into(), KEPT);
+    let draft = Draft { address, ..Draft::to(KEPT, Fate::Kept, 0, 0) }.of_type(OF_BACKLOG);
+    let mut transaction = client.transaction()?;
+    let attempts = (0..count).map(|n| draft.insert(&mut transaction, n, tx).map(Entry::Attempt));
+    ledger.append(&attempts.collect::<Fallible<Vec<_>>>()?);
+    transaction.commit()?;
+    ledger.append(&[Entry::Ended { tx, outcome: Outcome::Committed, at: now() }]);
+    Ok(())
 }
 
 impl Draft {

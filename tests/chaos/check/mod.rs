@@ -19,8 +19,10 @@
 //! | I14 | `outboxd audit` names exactly what was published and not handled | `audit` |
 //! | I15 | beside a migration no writer waits for long | `waits` |
 //! | I16 | each row of the source becomes exactly one event | `moves` |
+//! | I17 | soon after a fault its backlog is gone | `backlog` |
 
 pub mod audit;
+pub mod backlog;
 pub mod changes;
 pub mod copies;
 pub mod delivery;
@@ -160,6 +162,7 @@ impl Facts {
         audit::judge(self, &mut violations);
         moves::judge(self, &mut violations);
         waits::judge(self, &mut violations);
+        backlog::judge(self, &mut violations);
         violations
     }
 

@@ -10,7 +10,7 @@ use super::copies::{bound, copies};
 use super::delivery::is_kept;
 use super::order::compared;
 use super::processes::memory;
-use super::{Change, Facts, Violations, recovery, waits};
+use super::{Change, Facts, Violations, backlog, recovery, waits};
 
 /// How many kinds of faults a run has to meet, of so many that could be drawn; one that met fewer proves too little.
 pub fn kinds_least(kinds: usize) -> usize {
@@ -51,6 +51,8 @@ pub struct Report {
     pub longest_end_ms: u64,
     /// The longest wait of a writer beside a migration, in milliseconds.
     pub longest_wait_ms: u64,
+    /// The longest time from the end of a fault until its backlog was gone or another fault struck, in milliseconds.
+    pub longest_backlog_ms: u64,
     /// Of each relay: its memory before the first fault, and at rest after the last one, in KiB.
     pub memory: Vec<(u64, u64)>,
     pub failovers: Vec<Failover>,
@@ -72,6 +74,7 @@ impl Report {
             bound: bound(&facts.faults),
             compared: compared(facts),
             longest_wait_ms: waits::beside_migrations(facts).map(|(from, to)| to - from).max().unwrap_or(0),
+            longest_backlog_ms: facts.faults.iter().map(|it| backlog::lasted(facts, it)).max().unwrap_or(0),
             unhandled: facts.audits.iter().map(|audit| audit.missing.len()).sum(),
             failovers: facts.failovers.clone(),
             memory: (0..RELAYS).filter_map(|relay| memory(relay, facts)).collect(),
@@ -175,6 +178,7 @@ impl fmt::Display for Report {
         writeln!(f, "unhandled    {:>7}   named by `outboxd audit`", self.unhandled)?;
         writeln!(f, "stuck        {:>7}", self.stuck)?;
         writeln!(f, "writers      waited at most {} ms beside a migration", self.longest_wait_ms)?;
+        writeln!(f, "backlogs     outlasted their fault by at most {} ms", self.longest_backlog_ms)?;
         let ends: Vec<String> = self.ends.iter().map(|(end, count)| format!("{count} {end}")).collect();
         writeln!(
             f,

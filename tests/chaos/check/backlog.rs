@@ -1,0 +1,78 @@
+//! I17: soon after a fault, the events that were written until its end are published.
+
+use crate::ledger::{Fate, Fault, Millis};
+use crate::setting::TROUBLED;
+
+use super::{Event, Facts, Violations};
+
+/// It covers the relays' timeouts and back-offs, and a slow machine.
+pub const GONE_WITHIN: Millis = 20_000;
+
+pub fn judge(facts: &Facts, violations: &mut Violations) {
+    for fault in &facts.faults {
+        let lasted = lasted(facts, fault);
+        if lasted > GONE_WITHIN {
+            let Fault { kind, healed, .. } = fault;
+            violations
+                .add("I17", format!("{lasted} ms after {kind} ended at {healed}, its backlog was not gone"));
+        }
+    }
+}
+
+/// How long the backlog lasted after the end of a fault. Only the time until another fault is under way counts.
+pub fn lasted(facts: &Facts, fault: &Fault) -> Millis {
+    let backlog = facts.events.values().filter(|event| event.attempt.at <= fault.healed && is_free(event));
+    // I1 and I4 judge the events that were never published.
+    let gone = backlog.filter_map(published_at).max().unwrap_or(0);
+    let later_faults = facts.faults.iter().filter(|other| other.healed > fault.healed);
+    let disturbed = later_faults.map(|other| other.start).min().unwrap_or(Millis::MAX);
+    gone.min(disturbed).saturating_sub(fault.healed)
+}
+
+/// Whether the event needs nothing but the relays: no operator, and no exchange that comes and goes.
+fn is_free(event: &Event) -> bool {
+    event.attempt.fate == Fate::Kept
+        && !event.attempt.key.as_ref().is_some_and(|key| key.starts_with(TROUBLED))
+}
+
+fn published_at(event: &Event) -> Option<Millis> {
+    event
+        .changes
+        .iter()
+        .find(|change| change.new_status.as_deref() == Some("PUBLISHED"))
+        .map(|change| change.at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::samples::{event, verdict};
+    use super::*;
+
+    /// An event that was written at 1000 is published at 30,000.
+    fn late(fate: Fate, faults: &[(Millis, Millis)]) -> String {
+        let mut event = event("a", fate).published();
+        event.changes[1].at = 30_000;
+        let fault = |&(start, healed)| Fault { kind: "BrokerKill".into(), relay: None, start, healed };
+        let facts = Facts {
+            events: [("a".into(), event)].into(),
+            faults: faults.iter().map(fault).collect(),
+            ..Facts::default()
+        };
+        verdict(judge, &facts)
+    }
+
+    #[test]
+    fn a_backlog_that_outlasts_its_fault_for_long_is_found() {
+        assert_eq!(late(Fate::Kept, &[(900, 2000)]), "I17");
+        assert_eq!(late(Fate::Kept, &[(900, 2000), (25_000, 26_000)]), "I17");
+        assert_eq!(late(Fate::Kept, &[(900, 11_000)]), "");
+    }
+
+    #[test]
+    fn another_fault_and_events_that_are_not_its_backlog_are_no_violation() {
+        assert_eq!(late(Fate::Kept, &[(900, 2000), (15_000, 16_000)]), "");
+        assert_eq!(late(Fate::Kept, &[(900, 2000), (1500, 25_000)]), "");
+        assert_eq!(late(Fate::Kept, &[(100, 200)]), "");
+        assert_eq!(late(Fate::Brittle, &[(900, 2000)]), "");
+    }
+}
