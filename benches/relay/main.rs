@@ -27,6 +27,7 @@ mod database;
 mod idle;
 mod latency;
 mod order;
+mod recovery;
 mod scheduled;
 mod settings;
 mod size;
@@ -45,7 +46,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 12] = [
+const GROUPS: [(&str, &str, Measure); 13] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
@@ -56,6 +57,7 @@ const GROUPS: [(&str, &str, Measure); 12] = [
     ("audit", "Audit and replay", audit::measure),
     ("order", "Ordering keys", order::measure),
     ("backlog", "New events beside a backlog", backlog::measure),
+    ("recovery", "After a lost connection", recovery::measure),
     ("settings", "Settings", settings::measure),
     ("sources", "Sources", sources::measure),
 ];

@@ -40,6 +40,11 @@ impl Rounds {
         Self(self.0.iter().zip(&other.0).map(|(one, other)| one / other).collect())
     }
 
+    /// The difference within each round.
+    pub fn minus(&self, other: &Self) -> Self {
+        Self(self.0.iter().zip(&other.0).map(|(one, other)| one - other).collect())
+    }
+
     pub fn median(&self) -> f64 {
         self.percentile(50)
     }

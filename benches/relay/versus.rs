@@ -2,13 +2,12 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use crate::harness::{Direction, Proc, Proxy};
+use crate::harness::Proc;
 use crate::process::Run;
 use crate::rounds::{Rounds, in_turns};
 use crate::table::{Table, at_least, at_most, count, number, spread};
-use crate::world::{Events, OUTBOXD, PAYLOAD_BYTES, World, write_file};
+use crate::world::{Events, OUTBOXD, PAYLOAD_BYTES, World, delayed, write_file};
 
 const ROUNDS: usize = 5;
 const PACKAGES: [&str; 2] = ["pg@8", "amqplib@2"];
@@ -127,20 +126,6 @@ fn drains(world: &World, shape: &Shape, events: &Events, script: &Path) -> [Vec<
         assert_eq!(world.number(&format!("select count(*) from {table} where status <> 'PUBLISHED'")), 0.0);
         run
     })
-}
-
-/// A URL of the same server at a distance. It works as long as the proxy lives.
-fn delayed(url: &str, round_trip_ms: u64) -> (String, Option<Proxy>) {
-    if round_trip_ms == 0 {
-        return (url.into(), None);
-    }
-    let mut url = url::Url::parse(url).unwrap();
-    let proxy = Proxy::to(url.port().unwrap());
-    for direction in [Direction::ToServer, Direction::ToClient] {
-        proxy.delay(direction, Duration::from_millis(round_trip_ms) / 2);
-    }
-    url.set_port(Some(proxy.port())).unwrap();
-    (url.into(), Some(proxy))
 }
 
 /// The loop's script, with its packages beside it.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outboxd::config::Config;
 use sha2::{Digest, Sha256};
 
-use crate::harness::{AmqpValue, Cluster, Database, Postgres, Proc, Servers, wait_until};
+use crate::harness::{AmqpValue, Cluster, Database, Direction, Postgres, Proc, Proxy, Servers, wait_until};
 use crate::process::Run;
 use crate::rounds::scaled;
 
@@ -138,9 +138,14 @@ impl<'a> World<'a> {
 
     /// Fails unless the queue gets exactly so many messages.
     pub fn expect_messages(&self, count: usize) {
+        assert_eq!(self.messages(count), count);
+    }
+
+    /// Waits until the queue has at least so many messages, and returns their number.
+    pub fn messages(&self, least: usize) -> usize {
         let broker = self.servers.broker();
-        let arrived = || Some(broker.queue_len(QUEUE) as usize).filter(|it| *it >= count);
-        assert_eq!(wait_until("all messages are in the queue", SOON, arrived), count);
+        let arrived = || Some(broker.queue_len(QUEUE) as usize).filter(|it| *it >= least);
+        wait_until("all messages are in the queue", SOON, arrived)
     }
 
     pub fn outboxd(&self, arguments: &[&str]) -> Proc {
@@ -166,6 +171,20 @@ impl<'a> World<'a> {
         self.expect_messages(1);
         relay
     }
+}
+
+/// A URL of the same server at a distance. It works as long as the proxy lives.
+pub fn delayed(url: &str, round_trip_ms: u64) -> (String, Option<Proxy>) {
+    if round_trip_ms == 0 {
+        return (url.into(), None);
+    }
+    let mut url = url::Url::parse(url).unwrap();
+    let proxy = Proxy::to(url.port().unwrap());
+    for direction in [Direction::ToServer, Direction::ToClient] {
+        proxy.delay(direction, Duration::from_millis(round_trip_ms) / 2);
+    }
+    url.set_port(Some(proxy.port())).unwrap();
+    (url.into(), Some(proxy))
 }
 
 /// Hex text, which hardly compresses. Events can share it, since neither server compresses across them.
