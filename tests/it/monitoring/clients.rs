@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::{exchange, get, response, shown, wait_for_status};
 use crate::harness::{Proc, wait_until};
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// How long an answer may take beside hostile clients. Waiting for their timeouts would take 15 s or more.
 const SOON: Duration = Duration::from_secs(10);
@@ -158,10 +158,19 @@ fn an_address_that_is_taken_or_not_ours_ends_the_relay_with_a_word() {
     assert_eq!(output.code, Some(69), "{output:?}");
     assert!(output.stderr.contains(&format!("listening on metrics_addr {addr} failed")), "{output:?}");
     assert!(output.stderr.contains("another program, or another relay, listens there"), "{output:?}");
-    let output = world.start(&["--metrics-addr", "192.0.2.1:9790"]).wait(DEADLINE);
+    // In a network namespace of its own, the relay opens nothing to the machine's network.
+    let isolated = |addr: &str| {
+        let arguments = ["--map-root-user", "--net", OUTBOXD, "run", "--metrics-addr", addr];
+        Proc::spawn(
+            "unshare",
+            &arguments,
+            &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &world.amqp_url)],
+        )
+    };
+    let output = isolated("[2001:db8::1]:9790").wait(DEADLINE);
     assert_eq!(output.code, Some(69), "{output:?}");
     let output = world.start(&["--metrics-addr", "localhost:9790"]).wait(DEADLINE);
     assert_eq!(output.code, Some(78), "{output:?}");
-    let mut open = world.start(&["--metrics-addr", "0.0.0.0:0"]);
+    let mut open = isolated("0.0.0.0:0");
     open.wait_for_line("is open to others", DEADLINE);
 }
