@@ -22,27 +22,6 @@ fn hourly(count: i64, handled: &str) -> Shop {
 }
 
 #[test]
-fn events_of_other_destinations_are_left_out_until_they_are_named() {
-    for is_by_route in [false, true] {
-        let mut shop = hourly(6, "id = 1");
-        shop.set("ordering_key = case when id in (3, 5) then 'us' else 'eu' end");
-        shop.set("event_type = 'order.refunded' where id in (4, 5)");
-        shop.set("exchange = 'archive' where id = 6");
-        if is_by_route {
-            shop.world.configure("routing_key = '{ordering_key}.{event_type}'");
-        } else {
-            shop.set("routing_key = ordering_key || '.' || event_type");
-        }
-        shop.says(0, &pipe(), &["sent 1 event", "left out 4 events", "us.order.paid"]);
-        finds(&shop, "--type 'order.*'", &[2, 4]);
-        finds(&shop, "--since 2d", &[2]);
-        finds(&shop, "--routing-key 'us.#'", &[3, 5]);
-        finds(&shop, "--type order.paid --routing-key '#'", &[2, 3, 6]);
-        shop.says(0, &format!("{AUDIT} --routing-key uk.#"), &["matches no event"]);
-    }
-}
-
-#[test]
 fn lost_orders_with_routing_keys_of_their_own_are_no_all_clear() {
     let mut shop = Shop::with(22);
     shop.set("ordering_key = 'order-' || id");
@@ -58,58 +37,84 @@ fn lost_orders_with_routing_keys_of_their_own_are_no_all_clear() {
     finds(&shop, "", &[]);
 }
 
-#[test]
-fn a_type_that_was_bound_later_gets_no_history_even_after_one_old_event_was_replayed() {
-    let mut shop = hourly(5, "id in (1, 4)");
-    shop.set("event_type = 'order.refunded' where id > 1");
-    finds(&shop, "", &[5]);
-    shop.handled("id = 2");
-    finds(&shop, "", &[5]);
-    finds(&shop, "--since 2d", &[3, 5]);
-    finds(&shop, "--type order.refunded", &[3, 5]);
-}
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
 
-#[test]
-fn missing_events_stay_missing_when_handled_ones_are_retried_or_purged() {
-    let mut shop = hourly(4, "false");
-    shop.handled("id <= 2");
-    shop.set("published_at = now() where id = 1");
-    finds(&shop, "", &[3, 4]);
-    shop.sql("delete from event_outbox where id = 1");
-    finds(&shop, "", &[3, 4]);
-
-    let mut shop = hourly(4, "id in (1, 4)");
-    shop.sql("delete from event_outbox where id = 1");
-    shop.says(75, AUDIT, &["2 missing", "was the queue bound then?"]);
-}
-
-#[test]
-fn all_that_is_left_out_is_one_line_on_standard_error() {
-    let mut shop = hourly(4, "id = 2");
-    shop.set("event_type = 'user.made' where id = 3");
-    shop.set("published_at = now() where id = 4");
-    let audit = "outboxd audit --consumer billing --json";
-    let said = shop.run(0, audit).stderr;
-    let parts = ["1 on their way", "1 not known", "1 of another type"];
-    assert!(said.lines().count() == 1 && parts.iter().all(|it| said.contains(it)), "{said}");
-    finds(&shop, "--since 2d", &[1, 4]);
-    shop.handled("id <> 2");
-    assert_eq!(shop.run(0, audit).stderr, "");
-}
-
-#[test]
-fn row_security_on_the_outbox_or_the_inbox_is_named() {
-    let mut shop = hourly(2, "true");
-    let role = unique("auditor").replace(['-', '.'], "_");
-    shop.sql(&format!("create role {role}; grant select on all tables in schema public to {role}"));
-    let audit = format!("PGOPTIONS='-c role={role}' {AUDIT} --type 'order.*'");
-    for (table, with_one) in [("event_outbox", 0), ("event_inbox", 75)] {
-        shop.sql(&format!("alter table {table} enable row level security"));
-        shop.says(77, &audit, &["security", table]);
-        shop.sql(&format!("create policy one on {table} using (event_id = 'e1')"));
-        shop.says(with_one, &audit, &["security", table]);
-        shop.sql(&format!("create policy every on {table} for select to {role} using (true)"));
-        assert_eq!(shop.run(0, &audit).stderr, "");
+    #[test]
+    fn a_type_that_was_bound_later_gets_no_history_even_after_one_old_event_was_replayed() {
+        let mut shop = hourly(5, "id in (1, 4)");
+        shop.set("event_type = 'order.refunded' where id > 1");
+        finds(&shop, "", &[5]);
+        shop.handled("id = 2");
+        finds(&shop, "", &[5]);
+        finds(&shop, "--since 2d", &[3, 5]);
+        finds(&shop, "--type order.refunded", &[3, 5]);
     }
-    shop.sql(&format!("drop owned by {role}; drop role {role}"));
+
+    #[test]
+    fn all_that_is_left_out_is_one_line_on_standard_error() {
+        let mut shop = hourly(4, "id = 2");
+        shop.set("event_type = 'user.made' where id = 3");
+        shop.set("published_at = now() where id = 4");
+        let audit = "outboxd audit --consumer billing --json";
+        let said = shop.run(0, audit).stderr;
+        let parts = ["1 on their way", "1 not known", "1 of another type"];
+        assert!(said.lines().count() == 1 && parts.iter().all(|it| said.contains(it)), "{said}");
+        finds(&shop, "--since 2d", &[1, 4]);
+        shop.handled("id <> 2");
+        assert_eq!(shop.run(0, audit).stderr, "");
+    }
+
+    #[test]
+    fn events_of_other_destinations_are_left_out_until_they_are_named() {
+        for is_by_route in [false, true] {
+            let mut shop = hourly(6, "id = 1");
+            shop.set("ordering_key = case when id in (3, 5) then 'us' else 'eu' end");
+            shop.set("event_type = 'order.refunded' where id in (4, 5)");
+            shop.set("exchange = 'archive' where id = 6");
+            if is_by_route {
+                shop.world.configure("routing_key = '{ordering_key}.{event_type}'");
+            } else {
+                shop.set("routing_key = ordering_key || '.' || event_type");
+            }
+            shop.says(0, &pipe(), &["sent 1 event", "left out 4 events", "us.order.paid"]);
+            finds(&shop, "--type 'order.*'", &[2, 4]);
+            finds(&shop, "--since 2d", &[2]);
+            finds(&shop, "--routing-key 'us.#'", &[3, 5]);
+            finds(&shop, "--type order.paid --routing-key '#'", &[2, 3, 6]);
+            shop.says(0, &format!("{AUDIT} --routing-key uk.#"), &["matches no event"]);
+        }
+    }
+
+    #[test]
+    fn missing_events_stay_missing_when_handled_ones_are_retried_or_purged() {
+        let mut shop = hourly(4, "false");
+        shop.handled("id <= 2");
+        shop.set("published_at = now() where id = 1");
+        finds(&shop, "", &[3, 4]);
+        shop.sql("delete from event_outbox where id = 1");
+        finds(&shop, "", &[3, 4]);
+
+        let mut shop = hourly(4, "id in (1, 4)");
+        shop.sql("delete from event_outbox where id = 1");
+        shop.says(75, AUDIT, &["2 missing", "was the queue bound then?"]);
+    }
+
+    #[test]
+    fn row_security_on_the_outbox_or_the_inbox_is_named() {
+        let mut shop = hourly(2, "true");
+        let role = unique("auditor").replace(['-', '.'], "_");
+        shop.sql(&format!("create role {role}; grant select on all tables in schema public to {role}"));
+        let audit = format!("PGOPTIONS='-c role={role}' {AUDIT} --type 'order.*'");
+        for (table, with_one) in [("event_outbox", 0), ("event_inbox", 75)] {
+            shop.sql(&format!("alter table {table} enable row level security"));
+            shop.says(77, &audit, &["security", table]);
+            shop.sql(&format!("create policy one on {table} using (event_id = 'e1')"));
+            shop.says(with_one, &audit, &["security", table]);
+            shop.sql(&format!("create policy every on {table} for select to {role} using (true)"));
+            assert_eq!(shop.run(0, &audit).stderr, "");
+        }
+        shop.sql(&format!("drop owned by {role}; drop role {role}"));
+    }
 }

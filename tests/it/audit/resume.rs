@@ -24,38 +24,6 @@ fn proxied(shop: &Shop) -> (Proxy, String) {
     (proxy, url.into())
 }
 
-/// Through a transaction pooler, where a session's lock would outlive its owner.
-#[test]
-fn a_killed_replay_goes_on_and_keeps_others_out_while_it_lives() {
-    let mut shop = Shop::with(1000);
-    shop.handled("id <= 300");
-    let pooler = Pooler::to(url::Url::parse(&shop.world.database.url).unwrap().port().unwrap(), &[]);
-    shop.world.database.url = pooler.url(&shop.world.database.name);
-    let (proxy, url) = proxied(&shop);
-    let flags = "--window 10 --rate 100 --publish-timeout 5m";
-    let replay = shop.start(&format!("AMQP_URL={url} exec {REPLAY} {flags} --ids <({AUDIT} --json)"));
-    let first = shop.world.broker.drain(&shop.queue, 20, DEADLINE);
-    wait_until("more messages", DEADLINE, || (shop.world.broker.queue_len(&shop.queue) >= 30).then_some(()));
-    // The next window arrives, and its confirms do not.
-    proxy.swallow(Direction::ToClient, true);
-    shop.json(75, &format!("{REPLAY} --allow-nonempty"), json!({ "sent": 0, "stopped": "another_replay" }));
-    let holding = "select count(backend_xmin) + count(backend_xid) from pg_stat_activity \
-        where datname = current_database() and state = 'idle in transaction'";
-    assert_eq!(shop.text(holding), "0", "the lock does not hold vacuum back");
-    replay.kill();
-
-    // The next audit finds other events than the first did.
-    shop.handle(&first);
-    shop.add(1001, 1002);
-    shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty" }));
-    shop.json(75, &format!("{} --restart", pipe()), json!({ "stopped": "queue_not_empty" }));
-    shop.json(75, &pipe(), json!({ "postponed": 2, "unaccounted": 0 }));
-    let rest = shop.take();
-    assert!((681..=690).contains(&rest.len()), "{}", rest.len());
-    assert_eq!(shop.handle(&rest), named(321..=1000));
-    shop.json(0, &pipe(), json!({ "sent": 2, "resumed_after": null }));
-}
-
 #[test]
 fn a_refused_event_holds_its_key_back_across_runs() {
     let mut shop = Shop::with(8);
@@ -195,7 +163,7 @@ fn a_lost_node_is_tried_last() {
     assert_eq!(replayed.unwrap().sent, 12);
 }
 
-/// These tests wait for real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -241,5 +209,43 @@ mod slow {
         let forced = format!("{REPLAY} --allow-nonempty --publish-timeout 5s");
         shop.json(75, &forced, json!({ "sent": 0, "stopped": "queue_full" }));
         shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty", "resumed": false }));
+    }
+
+    /// Through a transaction pooler, where a session's lock would outlive its owner.
+    #[test]
+    fn a_killed_replay_goes_on_and_keeps_others_out_while_it_lives() {
+        let mut shop = Shop::with(1000);
+        shop.handled("id <= 300");
+        let pooler = Pooler::to(url::Url::parse(&shop.world.database.url).unwrap().port().unwrap(), &[]);
+        shop.world.database.url = pooler.url(&shop.world.database.name);
+        let (proxy, url) = proxied(&shop);
+        let flags = "--window 10 --rate 100 --publish-timeout 5m";
+        let replay = shop.start(&format!("AMQP_URL={url} exec {REPLAY} {flags} --ids <({AUDIT} --json)"));
+        let first = shop.world.broker.drain(&shop.queue, 20, DEADLINE);
+        wait_until("more messages", DEADLINE, || {
+            (shop.world.broker.queue_len(&shop.queue) >= 30).then_some(())
+        });
+        // The next window arrives, and its confirms do not.
+        proxy.swallow(Direction::ToClient, true);
+        shop.json(
+            75,
+            &format!("{REPLAY} --allow-nonempty"),
+            json!({ "sent": 0, "stopped": "another_replay" }),
+        );
+        let holding = "select count(backend_xmin) + count(backend_xid) from pg_stat_activity \
+        where datname = current_database() and state = 'idle in transaction'";
+        assert_eq!(shop.text(holding), "0", "the lock does not hold vacuum back");
+        replay.kill();
+
+        // The next audit finds other events than the first did.
+        shop.handle(&first);
+        shop.add(1001, 1002);
+        shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty" }));
+        shop.json(75, &format!("{} --restart", pipe()), json!({ "stopped": "queue_not_empty" }));
+        shop.json(75, &pipe(), json!({ "postponed": 2, "unaccounted": 0 }));
+        let rest = shop.take();
+        assert!((681..=690).contains(&rest.len()), "{}", rest.len());
+        assert_eq!(shop.handle(&rest), named(321..=1000));
+        shop.json(0, &pipe(), json!({ "sent": 2, "resumed_after": null }));
     }
 }

@@ -42,30 +42,7 @@ fn only_policies_that_pass_every_row_are_not_warned_of() {
     }
 }
 
-#[test]
-fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
-    let mut world = World::new();
-    let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
-    world.client.batch_execute(role).unwrap();
-    for (sql, item, words) in [
-        ("grant insert on event_outbox to public", "grants", "public"),
-        ("grant select (payload) on event_outbox to web_anon", "grants", "open to web_anon:"),
-        ("alter sequence event_outbox_id_seq cache 20", "sequence", "cache of 20"),
-    ] {
-        world.client.batch_execute(sql).unwrap();
-        let (state, text, fix) = Told::of(&world, &[]).ends(0).about(item).pop().unwrap();
-        assert!(state == "warning" && text.contains(words), "{sql}: {text}");
-        world.client.batch_execute(&fix).unwrap();
-    }
-    let shut_out =
-        "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";
-    for sql in ["", shut_out] {
-        world.client.batch_execute(sql).unwrap();
-        assert_eq!(Told::of(&world, &[]).document["warnings"], 0);
-    }
-}
-
-/// These tests wait for the relay's next look at its table.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -115,5 +92,28 @@ mod slow {
         world.client.batch_execute("drop index event_outbox_refused").unwrap();
         relay.wait_for_line("event_outbox_refused", DEADLINE);
         assert_eq!(relay.output().1.matches("lacks the index").count(), 2, "{relay}");
+    }
+
+    #[test]
+    fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
+        let mut world = World::new();
+        let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
+        world.client.batch_execute(role).unwrap();
+        for (sql, item, words) in [
+            ("grant insert on event_outbox to public", "grants", "public"),
+            ("grant select (payload) on event_outbox to web_anon", "grants", "open to web_anon:"),
+            ("alter sequence event_outbox_id_seq cache 20", "sequence", "cache of 20"),
+        ] {
+            world.client.batch_execute(sql).unwrap();
+            let (state, text, fix) = Told::of(&world, &[]).ends(0).about(item).pop().unwrap();
+            assert!(state == "warning" && text.contains(words), "{sql}: {text}");
+            world.client.batch_execute(&fix).unwrap();
+        }
+        let shut_out =
+            "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";
+        for sql in ["", shut_out] {
+            world.client.batch_execute(sql).unwrap();
+            assert_eq!(Told::of(&world, &[]).document["warnings"], 0);
+        }
     }
 }

@@ -16,33 +16,6 @@ fn as_app(database: &Database) -> String {
 }
 
 #[test]
-fn each_right_that_is_missing_is_named_with_the_grant_that_gives_it() {
-    let (_server, mut world) = world_of_app();
-    world.client.batch_execute("create role app login").unwrap();
-    let url = as_app(&world.database);
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
-    let purging = ["--retention", "1d"];
-    let mut grants = Vec::new();
-    // What it says is enough: each round does what the one before asked for.
-    for expected in ["select", "update (status, fail_count", "delete"] {
-        let told = Told::by(&purging, &environment);
-        told.ends(77);
-        let found = told.about("grants");
-        assert!(found.iter().all(|it| it.0 == "error"), "{found:?}");
-        let of = found.iter().find(|it| it.1.starts_with(&format!("role app lacks {expected}"))).unwrap();
-        assert!(of.2.starts_with(&format!("grant {expected}")), "{of:?}");
-        assert!(of.2.ends_with("on \"public\".\"event_outbox\" to \"app\""), "{of:?}");
-        world.client.batch_execute(&of.2).unwrap();
-        grants.push(of.2.clone());
-        told.is("table", "ok", &[]).is("indexes", "ok", &[]);
-    }
-    Told::by(&purging, &environment).ends(0).is("grants", "ok", &["may select, update and delete"]);
-    assert_eq!(grants.len(), 3);
-    world.client.batch_execute("revoke delete on event_outbox from app").unwrap();
-    Told::by(&[], &environment).ends(0).is("grants", "ok", &["may select, update the table"]);
-}
-
-#[test]
 fn a_table_that_is_missing_incomplete_or_foreign_names_what_mends_it() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     let told = Told::of(&world, &[]);
@@ -133,44 +106,6 @@ fn looking_changes_nothing() {
 const UNSEEN: &str = "no trigger, rule or policy sees what the relay writes";
 
 #[test]
-fn triggers_and_rules_that_see_what_the_relay_writes_are_warnings() {
-    let mut world = World::new();
-    Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
-    // None of these sees it.
-    let sql = "create function pass() returns trigger language plpgsql as $$ begin return new; end $$;
-        create trigger born before insert on event_outbox for each row execute function pass();
-        create trigger theirs before update of payload, headers on event_outbox
-            for each row execute function pass();
-        create trigger off before update on event_outbox for each row execute function pass();
-        alter table event_outbox disable trigger off";
-    world.client.batch_execute(sql).unwrap();
-    Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
-    for (sql, words) in [
-        (
-            "create trigger \"Touch\" before update on event_outbox for each row execute function pass()",
-            "trigger \"Touch\" runs at each settle; if it refuses one, that event is sent again -> nothing, where it",
-        ),
-        (
-            "create constraint trigger late after update of payload, status on event_outbox
-                 deferrable initially deferred for each row execute function pass()",
-            "trigger late runs at each settle",
-        ),
-        (
-            "create rule kept as on update to event_outbox where old.id < 0 do also nothing",
-            "rule kept changes each settle",
-        ),
-    ] {
-        world.client.batch_execute(sql).unwrap();
-        Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "nothing, where it"]);
-        let fix =
-            "drop trigger if exists \"Touch\" on event_outbox; drop trigger if exists late on event_outbox;
-            drop rule if exists kept on event_outbox";
-        world.client.batch_execute(fix).unwrap();
-    }
-    Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
-}
-
-#[test]
 fn triggers_of_children_that_see_what_the_relay_writes_are_warnings() {
     let mut world = World::new();
     // An update of the table sets off none of these.
@@ -215,7 +150,7 @@ fn a_trigger_of_a_partitioned_table_is_named_once_and_one_of_a_partition_too() {
     );
 }
 
-/// These tests start a server of their own.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -299,5 +234,70 @@ mod slow {
             .batch_execute("alter policy own on event_outbox with check (status <> 'PUBLISHED')")
             .unwrap();
         told().ends(0).is("settle", "warning", &["policy own"]);
+    }
+
+    #[test]
+    fn triggers_and_rules_that_see_what_the_relay_writes_are_warnings() {
+        let mut world = World::new();
+        Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
+        // None of these sees it.
+        let sql = "create function pass() returns trigger language plpgsql as $$ begin return new; end $$;
+        create trigger born before insert on event_outbox for each row execute function pass();
+        create trigger theirs before update of payload, headers on event_outbox
+            for each row execute function pass();
+        create trigger off before update on event_outbox for each row execute function pass();
+        alter table event_outbox disable trigger off";
+        world.client.batch_execute(sql).unwrap();
+        Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
+        for (sql, words) in [
+            (
+                "create trigger \"Touch\" before update on event_outbox for each row execute function pass()",
+                "trigger \"Touch\" runs at each settle; if it refuses one, that event is sent again -> nothing, where it",
+            ),
+            (
+                "create constraint trigger late after update of payload, status on event_outbox
+                 deferrable initially deferred for each row execute function pass()",
+                "trigger late runs at each settle",
+            ),
+            (
+                "create rule kept as on update to event_outbox where old.id < 0 do also nothing",
+                "rule kept changes each settle",
+            ),
+        ] {
+            world.client.batch_execute(sql).unwrap();
+            Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "nothing, where it"]);
+            let fix =
+            "drop trigger if exists \"Touch\" on event_outbox; drop trigger if exists late on event_outbox;
+            drop rule if exists kept on event_outbox";
+            world.client.batch_execute(fix).unwrap();
+        }
+        Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
+    }
+
+    #[test]
+    fn each_right_that_is_missing_is_named_with_the_grant_that_gives_it() {
+        let (_server, mut world) = world_of_app();
+        world.client.batch_execute("create role app login").unwrap();
+        let url = as_app(&world.database);
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
+        let purging = ["--retention", "1d"];
+        let mut grants = Vec::new();
+        // What it says is enough: each round does what the one before asked for.
+        for expected in ["select", "update (status, fail_count", "delete"] {
+            let told = Told::by(&purging, &environment);
+            told.ends(77);
+            let found = told.about("grants");
+            assert!(found.iter().all(|it| it.0 == "error"), "{found:?}");
+            let of = found.iter().find(|it| it.1.starts_with(&format!("role app lacks {expected}"))).unwrap();
+            assert!(of.2.starts_with(&format!("grant {expected}")), "{of:?}");
+            assert!(of.2.ends_with("on \"public\".\"event_outbox\" to \"app\""), "{of:?}");
+            world.client.batch_execute(&of.2).unwrap();
+            grants.push(of.2.clone());
+            told.is("table", "ok", &[]).is("indexes", "ok", &[]);
+        }
+        Told::by(&purging, &environment).ends(0).is("grants", "ok", &["may select, update and delete"]);
+        assert_eq!(grants.len(), 3);
+        world.client.batch_execute("revoke delete on event_outbox from app").unwrap();
+        Told::by(&[], &environment).ends(0).is("grants", "ok", &["may select, update the table"]);
     }
 }

@@ -106,14 +106,19 @@ fn changes_by_hand_show_theirs() {
     assert_eq!(world.count("DEAD"), 0);
 }
 
-#[test]
-fn without_a_terminal_there_is_nothing_of_it() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, 10);
-    slow_down(&mut world, "update or delete");
-    let output = world.once(&[], 0);
-    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("claimed 10: published 10\n", ""));
-    let output = world.outboxd(&["purge", "--older-than", "0s"]);
-    assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("purged 10 events\n", ""));
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn without_a_terminal_there_is_nothing_of_it() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 10);
+        slow_down(&mut world, "update or delete");
+        let output = world.once(&[], 0);
+        assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("claimed 10: published 10\n", ""));
+        let output = world.outboxd(&["purge", "--older-than", "0s"]);
+        assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("purged 10 events\n", ""));
+    }
 }

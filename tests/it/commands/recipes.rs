@@ -19,41 +19,6 @@ fn mock(folder: &Folder, name: &str, script: &str) {
 }
 
 #[test]
-fn each_clouds_recipe_outlives_its_token() {
-    // These servers ask for the token in the clear.
-    let mut guarded = Guarded::new("password");
-    for (heading, tool, arguments) in [
-        ("Amazon RDS", "aws", "'rds generate-db-auth-token '*--hostname*--port*--username*"),
-        ("Google Cloud SQL", "gcloud", "'sql generate-login-token'"),
-        ("Azure", "az", "'account get-access-token '*oss-rdbms*accessToken*tsv"),
-    ] {
-        let folder = Folder::new();
-        let (file, path) = (recipe(&folder, heading), folder.path(""));
-        if cfg!(feature = "tls") {
-            ends(
-                0,
-                &["config", "--config", &file],
-                &[("AMQP_URL", &guarded.world.amqp_url), ("PATH", &path)],
-            );
-        }
-        let prints = "/bin/cat $PATH/token";
-        mock(&folder, tool, &format!("case $* in {arguments}) {prints};; login*) ;; *) exit 2;; esac"));
-        let token = |n: u8| format!("db:5432/?Action=connect&Key={PASSWORD}%2F{}@{n}", "x".repeat(2000));
-        let (database, amqp) = (guarded.url.clone(), guarded.world.amqp_url.clone());
-        let environment = [("PATH", path.as_str()), ("DATABASE_URL", &database), ("AMQP_URL", &amqp)];
-        let mut relay = None;
-        for n in [1, 2] {
-            folder.write("token", &token(n));
-            guarded.rotate(&token(n));
-            let start = || {
-                Proc::spawn(OUTBOXD, &["run", "-vv", "--interval", "100ms", "--config", &file], &environment)
-            };
-            guarded.sees_published(relay.get_or_insert_with(start));
-        }
-    }
-}
-
-#[test]
 fn the_oauth_recipe_gives_the_broker_its_password() {
     let (mut world, folder) = (World::new(), Folder::new());
     let (file, path) = (recipe(&folder, "RabbitMQ"), folder.path(""));
@@ -75,4 +40,48 @@ fn the_oauth_recipe_gives_the_broker_its_password() {
         told.contains(&format!("amqp_password_command in {file}")) && told.contains("error: 401"),
         "{told}"
     );
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_clouds_recipe_outlives_its_token() {
+        // These servers ask for the token in the clear.
+        let mut guarded = Guarded::new("password");
+        for (heading, tool, arguments) in [
+            ("Amazon RDS", "aws", "'rds generate-db-auth-token '*--hostname*--port*--username*"),
+            ("Google Cloud SQL", "gcloud", "'sql generate-login-token'"),
+            ("Azure", "az", "'account get-access-token '*oss-rdbms*accessToken*tsv"),
+        ] {
+            let folder = Folder::new();
+            let (file, path) = (recipe(&folder, heading), folder.path(""));
+            if cfg!(feature = "tls") {
+                ends(
+                    0,
+                    &["config", "--config", &file],
+                    &[("AMQP_URL", &guarded.world.amqp_url), ("PATH", &path)],
+                );
+            }
+            let prints = "/bin/cat $PATH/token";
+            mock(&folder, tool, &format!("case $* in {arguments}) {prints};; login*) ;; *) exit 2;; esac"));
+            let token = |n: u8| format!("db:5432/?Action=connect&Key={PASSWORD}%2F{}@{n}", "x".repeat(2000));
+            let (database, amqp) = (guarded.url.clone(), guarded.world.amqp_url.clone());
+            let environment = [("PATH", path.as_str()), ("DATABASE_URL", &database), ("AMQP_URL", &amqp)];
+            let mut relay = None;
+            for n in [1, 2] {
+                folder.write("token", &token(n));
+                guarded.rotate(&token(n));
+                let start = || {
+                    Proc::spawn(
+                        OUTBOXD,
+                        &["run", "-vv", "--interval", "100ms", "--config", &file],
+                        &environment,
+                    )
+                };
+                guarded.sees_published(relay.get_or_insert_with(start));
+            }
+        }
+    }
 }

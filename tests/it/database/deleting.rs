@@ -41,22 +41,6 @@ fn a_settle_deletes_only_confirmed_events_and_the_purge_only_finished_ones() {
 }
 
 #[test]
-fn an_event_that_cannot_be_deleted_is_marked_and_not_sent_again() {
-    let [at_once, at_commit, _] = refusals(1).map(|it| it.replace(" update on", " delete on"));
-    let silently = at_once.replace("raise exception 'not this one'", "return null");
-    let referenced = "create table notes (id bigint references event_outbox); insert into notes values (1)";
-    for refusal in [&at_once, &at_commit, &silently, referenced] {
-        let (mut world, queue) = deleting(20);
-        world.client.batch_execute(refusal).unwrap();
-        let check = world.outboxd(&["check", "--retention", "0s"]);
-        assert_eq!((check.code, check.stdout.contains("trigger refuse")), (Some(0), refusal != referenced));
-        assert_eq!(world.once(&[], 0).stdout, "claimed 20: published 20\n", "{refusal}");
-        assert_eq!(statuses(&mut world), ["PUBLISHED"], "{refusal}");
-        assert_eq!(world.arrivals(&queue).len(), 20);
-    }
-}
-
-#[test]
 fn nothing_is_sent_by_a_role_that_may_not_delete() {
     let policies =
         "grant delete on event_outbox to public; alter table event_outbox enable row level security;
@@ -133,7 +117,7 @@ fn commands_say_that_published_events_are_not_kept() {
     assert_eq!(output.code, Some(0), "{output:?}");
 }
 
-/// This test starts a server of its own, and needs many rows.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -160,5 +144,25 @@ mod slow {
         let bytes = (position(&mut world) - before) / EVENTS;
         assert!(bytes <= 200, "{bytes}");
         assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
+    }
+
+    #[test]
+    fn an_event_that_cannot_be_deleted_is_marked_and_not_sent_again() {
+        let [at_once, at_commit, _] = refusals(1).map(|it| it.replace(" update on", " delete on"));
+        let silently = at_once.replace("raise exception 'not this one'", "return null");
+        let referenced =
+            "create table notes (id bigint references event_outbox); insert into notes values (1)";
+        for refusal in [&at_once, &at_commit, &silently, referenced] {
+            let (mut world, queue) = deleting(20);
+            world.client.batch_execute(refusal).unwrap();
+            let check = world.outboxd(&["check", "--retention", "0s"]);
+            assert_eq!(
+                (check.code, check.stdout.contains("trigger refuse")),
+                (Some(0), refusal != referenced)
+            );
+            assert_eq!(world.once(&[], 0).stdout, "claimed 20: published 20\n", "{refusal}");
+            assert_eq!(statuses(&mut world), ["PUBLISHED"], "{refusal}");
+            assert_eq!(world.arrivals(&queue).len(), 20);
+        }
     }
 }

@@ -114,26 +114,7 @@ fn rows_over_their_share_of_a_claim_arrive_whole_and_one_session_is_enough() {
     assert_eq!((messages.len(), large.count()), (400, 10));
 }
 
-#[test]
-fn keys_that_a_claims_end_has_cut_do_not_cost_a_claim_each() {
-    let (mut world, proxy) = behind_a_proxy();
-    proxy.delay(Direction::ToClient, Duration::from_millis(10));
-    world.insert_many("any", 4000);
-    world.client.batch_execute("update event_outbox set ordering_key = id / 3").unwrap();
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    (config.claim.batch_rows, config.claim.max_age) = (100, Some(Duration::from_secs(60)));
-    let (tell, told) = mpsc::channel();
-    let mut relay = Relay::new(config).observed_by(move |it| {
-        if let Happening::Claimed { events: events @ 1..=2, .. } = it {
-            tell.send(events).unwrap();
-        }
-    });
-    assert_eq!(relay.tick(&Stop::new()).tally.expired, 4000);
-    let tiny_claims = told.try_iter().count();
-    assert!(tiny_claims <= 5, "{tiny_claims} beside about 40 full ones");
-}
-
-/// This test needs a large backlog, and waits for real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -161,5 +142,24 @@ mod slow {
             });
             assert!(expected.contains(&unconfirmed), "{options:?}: {unconfirmed}");
         }
+    }
+
+    #[test]
+    fn keys_that_a_claims_end_has_cut_do_not_cost_a_claim_each() {
+        let (mut world, proxy) = behind_a_proxy();
+        proxy.delay(Direction::ToClient, Duration::from_millis(10));
+        world.insert_many("any", 4000);
+        world.client.batch_execute("update event_outbox set ordering_key = id / 3").unwrap();
+        let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+        (config.claim.batch_rows, config.claim.max_age) = (100, Some(Duration::from_secs(60)));
+        let (tell, told) = mpsc::channel();
+        let mut relay = Relay::new(config).observed_by(move |it| {
+            if let Happening::Claimed { events: events @ 1..=2, .. } = it {
+                tell.send(events).unwrap();
+            }
+        });
+        assert_eq!(relay.tick(&Stop::new()).tally.expired, 4000);
+        let tiny_claims = told.try_iter().count();
+        assert!(tiny_claims <= 5, "{tiny_claims} beside about 40 full ones");
     }
 }

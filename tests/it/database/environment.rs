@@ -119,41 +119,6 @@ fn without_a_host_nothing_is_guessed() {
 }
 
 #[test]
-fn a_password_file_is_read_where_psql_finds_it() {
-    let (server, world) = guarded();
-    let port = server.port();
-    let url = world.database.url.replace("postgres@", "app@");
-    let line = format!("127.0.0.1:{port}:{}:app:right\n", world.database.name);
-    let home = Home::with(&format!("# ours\n127.0.0.1:1:*:app:wrong\n{line}"));
-    enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
-    let file = home.file().to_str().unwrap().to_owned();
-    enqueue(&[("DATABASE_URL", &url), ("PGPASSFILE", &file)], 0);
-    enqueue(&[("DATABASE_URL", &format!("{url}?passfile={file}"))], 0);
-    // A socket is looked up by its folder, and then as `localhost`.
-    let socket =
-        format!("host={} port={port} user=app dbname={}", server.folder().display(), world.database.name);
-    for text in [
-        "localhost:*:*:app:right",
-        "FOLDER:*:*:app:right\r\n",
-        "localhost:*:*:app:wrong\nFOLDER/other:*:*:app:wrong\nFOLDER:*:*:app:right",
-        "localhost:*:*:app:wrong\n*:*:*:app:right",
-    ] {
-        home.write(&text.replace("FOLDER", server.folder().to_str().unwrap()));
-        enqueue(&[("DATABASE_URL", &socket), ("HOME", home.path())], 0);
-    }
-    fs::write(home.file(), b"# f\xfcr alle\n*:*:*:app:right").unwrap();
-    enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
-
-    home.write(&line);
-    home.mode(0o644);
-    let output = enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 77);
-    let expected = format!("the password file {file} is ignored: others may read it; its mode must be 0600");
-    assert!(output.stderr.contains(&expected), "{output:?}");
-    let output = enqueue(&[("DATABASE_URL", &url)], 77);
-    assert!(output.stderr.contains("give one in DATABASE_URL, PGPASSWORD or a password file"), "{output:?}");
-}
-
-#[test]
 fn each_server_of_a_list_has_its_own_password() {
     let (server, world) = guarded();
     let other = Proxy::to(server.port());
@@ -161,24 +126,6 @@ fn each_server_of_a_list_has_its_own_password() {
     let home = Home::with(&format!("127.0.0.1:{first}:*:app:wrong\n127.0.0.1:{second}:*:app:right\n"));
     let url = format!("postgres://app@127.0.0.1:{first},127.0.0.1:{second}/{}", world.database.name);
     enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
-}
-
-#[test]
-fn a_password_that_changes_is_found_without_a_restart() {
-    let server = guarded_server();
-    let mut world = world_on(&server);
-    let home = Home::with("*:*:*:app:right");
-    let queue = world.queue();
-    let url = world.database.url.replace("postgres@", "app@");
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url()), ("HOME", home.path())];
-    let mut relay = Proc::spawn(OUTBOXD, &[&["run"], &RUN[..]].concat(), &environment);
-    goes_on(&mut world, &queue, &relay);
-    world.client.batch_execute("alter role app password 'changed'").unwrap();
-    let ended = "select count(pg_terminate_backend(pid)) from pg_stat_activity where usename = 'app'";
-    world.client.query_one(ended, &[]).unwrap();
-    relay.wait_for_line("password authentication failed", DEADLINE);
-    home.write("*:*:*:app:changed");
-    goes_on(&mut world, &queue, &relay);
 }
 
 #[test]
@@ -213,7 +160,7 @@ fn what_psql_would_look_at_and_this_does_not_is_named() {
     assert!(!output.stderr.contains("PGSSLCRL") && output.stderr.contains("PGHOST"), "{output:?}");
 }
 
-/// This test outlasts real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -233,5 +180,62 @@ mod slow {
         let event = enqueue(&[("DATABASE_URL", &world.database.url)], 0).stdout;
         let output = world.outboxd(&["skip", "--id", event.trim()]);
         assert_eq!((output.code, world.count("SKIPPED")), (Some(0), 1), "{output:?}");
+    }
+
+    #[test]
+    fn a_password_file_is_read_where_psql_finds_it() {
+        let (server, world) = guarded();
+        let port = server.port();
+        let url = world.database.url.replace("postgres@", "app@");
+        let line = format!("127.0.0.1:{port}:{}:app:right\n", world.database.name);
+        let home = Home::with(&format!("# ours\n127.0.0.1:1:*:app:wrong\n{line}"));
+        enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
+        let file = home.file().to_str().unwrap().to_owned();
+        enqueue(&[("DATABASE_URL", &url), ("PGPASSFILE", &file)], 0);
+        enqueue(&[("DATABASE_URL", &format!("{url}?passfile={file}"))], 0);
+        // A socket is looked up by its folder, and then as `localhost`.
+        let socket =
+            format!("host={} port={port} user=app dbname={}", server.folder().display(), world.database.name);
+        for text in [
+            "localhost:*:*:app:right",
+            "FOLDER:*:*:app:right\r\n",
+            "localhost:*:*:app:wrong\nFOLDER/other:*:*:app:wrong\nFOLDER:*:*:app:right",
+            "localhost:*:*:app:wrong\n*:*:*:app:right",
+        ] {
+            home.write(&text.replace("FOLDER", server.folder().to_str().unwrap()));
+            enqueue(&[("DATABASE_URL", &socket), ("HOME", home.path())], 0);
+        }
+        fs::write(home.file(), b"# f\xfcr alle\n*:*:*:app:right").unwrap();
+        enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
+
+        home.write(&line);
+        home.mode(0o644);
+        let output = enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 77);
+        let expected =
+            format!("the password file {file} is ignored: others may read it; its mode must be 0600");
+        assert!(output.stderr.contains(&expected), "{output:?}");
+        let output = enqueue(&[("DATABASE_URL", &url)], 77);
+        assert!(
+            output.stderr.contains("give one in DATABASE_URL, PGPASSWORD or a password file"),
+            "{output:?}"
+        );
+    }
+
+    #[test]
+    fn a_password_that_changes_is_found_without_a_restart() {
+        let server = guarded_server();
+        let mut world = world_on(&server);
+        let home = Home::with("*:*:*:app:right");
+        let queue = world.queue();
+        let url = world.database.url.replace("postgres@", "app@");
+        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url()), ("HOME", home.path())];
+        let mut relay = Proc::spawn(OUTBOXD, &[&["run"], &RUN[..]].concat(), &environment);
+        goes_on(&mut world, &queue, &relay);
+        world.client.batch_execute("alter role app password 'changed'").unwrap();
+        let ended = "select count(pg_terminate_backend(pid)) from pg_stat_activity where usename = 'app'";
+        world.client.query_one(ended, &[]).unwrap();
+        relay.wait_for_line("password authentication failed", DEADLINE);
+        home.write("*:*:*:app:changed");
+        goes_on(&mut world, &queue, &relay);
     }
 }

@@ -44,26 +44,6 @@ fn nothing_is_sent_until_a_missing_partition_is_created() {
 }
 
 #[test]
-fn nothing_is_sent_if_a_trigger_or_a_deferred_constraint_refuses_every_row() {
-    let [at_once, at_commit, _] = refusals(0).map(|it| for_every_row(&it));
-    let foreign_key = "create table known (status text primary key); insert into known values ('WAITING');
-        alter table event_outbox add foreign key (status) references known initially deferred";
-    for (refusal, words) in [
-        (at_once.as_str(), "not this one"),
-        (&at_commit, "not this one"),
-        (&at_once.replace("raise exception 'not this one'", "return null"), "silently undone"),
-        (&at_once.replace("raise exception 'not this one'", "return old"), "silently undone"),
-        (foreign_key, "event_outbox_status_fkey"),
-    ] {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, 3);
-        world.client.batch_execute(refusal).unwrap();
-        assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "fix that"]);
-    }
-}
-
-#[test]
 fn refused_rows_at_both_ends_do_not_stop_the_row_between_them() {
     let mut world = World::new();
     let queue = world.queue();
@@ -97,7 +77,7 @@ fn nothing_is_sent_if_the_server_does_not_support_the_statement() {
     assert_refused(&mut world, &queue, 78, &["0A000", "make it a trigger"]);
 }
 
-/// This test waits for real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -110,5 +90,26 @@ mod slow {
         world.client.batch_execute(&for_every_row(&hangs)).unwrap();
         world.start(&RUN).wait_for_line("nothing is sent until events can be marked", DEADLINE * 2);
         assert_eq!(world.broker.queue_len(&queue), 64);
+    }
+
+    #[test]
+    fn nothing_is_sent_if_a_trigger_or_a_deferred_constraint_refuses_every_row() {
+        let [at_once, at_commit, _] = refusals(0).map(|it| for_every_row(&it));
+        let foreign_key =
+            "create table known (status text primary key); insert into known values ('WAITING');
+        alter table event_outbox add foreign key (status) references known initially deferred";
+        for (refusal, words) in [
+            (at_once.as_str(), "not this one"),
+            (&at_commit, "not this one"),
+            (&at_once.replace("raise exception 'not this one'", "return null"), "silently undone"),
+            (&at_once.replace("raise exception 'not this one'", "return old"), "silently undone"),
+            (foreign_key, "event_outbox_status_fkey"),
+        ] {
+            let mut world = World::new();
+            let queue = world.queue();
+            world.insert_many(&queue, 3);
+            world.client.batch_execute(refusal).unwrap();
+            assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "fix that"]);
+        }
     }
 }

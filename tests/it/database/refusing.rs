@@ -143,30 +143,6 @@ fn twists(id: i64) -> [String; 2] {
 }
 
 #[test]
-fn a_trigger_that_has_something_else_written_does_not_have_the_row_sent_again() {
-    for twist in 0..2 {
-        let mut world = World::new();
-        let queue = world.queue();
-        let bad = world.insert(&queue, "{}");
-        world.insert_many(&queue, EVENTS);
-        world.client.batch_execute(&twists(bad)[twist]).unwrap();
-        // In claims so small that a drain of all of them goes on for a while behind the row.
-        let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
-        published(&mut world, &relay, EVENTS);
-        for _ in 0..5 {
-            goes_on(&mut world, &queue, &relay);
-        }
-        assert_eq!(world.row(bad).status, "WAITING", "{relay}");
-        assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
-        let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
-        assert!(line.contains(&format!("id={bad} ")), "{line}");
-        world.client.batch_execute(MEND).unwrap();
-        published(&mut world, &relay, EVENTS + 1 + 5);
-        assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
-    }
-}
-
-#[test]
 fn a_run_sends_what_such_a_trigger_keeps_once_and_says_that_it_is_not_written() {
     for twist in 0..2 {
         let mut world = World::new();
@@ -242,36 +218,6 @@ fn a_refusal_that_such_a_trigger_swallows_is_told_too() {
     let output = world.once(&[], 75);
     assert_eq!(output.stdout, "claimed 1: not written 1\n", "{output:?}");
     assert!(output.stderr.contains("an outcome cannot be written"), "{output:?}");
-}
-
-/// Each is what the relay itself takes for a server that is busy or away, were it not the row that says so.
-#[test]
-fn a_row_that_fails_as_a_busy_or_absent_server_does_is_no_trouble_with_it() {
-    for code in ["08001", "40P01", "53300", "55P03", "57014", "58030"] {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, EVENTS);
-        let (bad, lost) = (world.insert(&queue, "{}"), world.insert(&unique("nowhere"), "{}"));
-        let nowhere = world.insert(&unique("nowhere"), "{}");
-        let raises = format!("raise exception 'not this one' using errcode = '{code}'");
-        let refusal = refusals(bad)[0].replace("raise exception 'not this one'", &raises);
-        world
-            .client
-            .batch_execute(&refusal.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
-            .unwrap();
-        let mut relay = world.start(&RUN);
-        published(&mut world, &relay, EVENTS);
-        assert_eq!((world.row(nowhere).status.as_str(), world.row(nowhere).fail_count), ("FAILED", 1));
-        for _ in 0..3 {
-            goes_on(&mut world, &queue, &relay);
-        }
-        let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
-        assert!(line.contains(code) && line.contains(&format!("id={bad} ")), "{line}");
-        assert_eq!(lines(&relay, "outage"), 0, "{relay}");
-        assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 3, "{relay}");
-        world.client.batch_execute(MEND).unwrap();
-        published(&mut world, &relay, EVENTS + 1 + 3);
-    }
 }
 
 /// A trigger that counts how often it refuses.
@@ -401,4 +347,63 @@ fn what_follows_a_confirmed_row_is_found_behind_keys_that_others_hold() {
         (world.row(follower).status == "PUBLISHED").then_some(())
     });
     assert_eq!(world.arrivals(&queue).len(), 2, "{relay}");
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    /// Each is what the relay itself takes for a server that is busy or away, were it not the row that says so.
+    #[test]
+    fn a_row_that_fails_as_a_busy_or_absent_server_does_is_no_trouble_with_it() {
+        for code in ["08001", "40P01", "53300", "55P03", "57014", "58030"] {
+            let mut world = World::new();
+            let queue = world.queue();
+            world.insert_many(&queue, EVENTS);
+            let (bad, lost) = (world.insert(&queue, "{}"), world.insert(&unique("nowhere"), "{}"));
+            let nowhere = world.insert(&unique("nowhere"), "{}");
+            let raises = format!("raise exception 'not this one' using errcode = '{code}'");
+            let refusal = refusals(bad)[0].replace("raise exception 'not this one'", &raises);
+            world
+                .client
+                .batch_execute(&refusal.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
+                .unwrap();
+            let mut relay = world.start(&RUN);
+            published(&mut world, &relay, EVENTS);
+            assert_eq!((world.row(nowhere).status.as_str(), world.row(nowhere).fail_count), ("FAILED", 1));
+            for _ in 0..3 {
+                goes_on(&mut world, &queue, &relay);
+            }
+            let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+            assert!(line.contains(code) && line.contains(&format!("id={bad} ")), "{line}");
+            assert_eq!(lines(&relay, "outage"), 0, "{relay}");
+            assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 3, "{relay}");
+            world.client.batch_execute(MEND).unwrap();
+            published(&mut world, &relay, EVENTS + 1 + 3);
+        }
+    }
+
+    #[test]
+    fn a_trigger_that_has_something_else_written_does_not_have_the_row_sent_again() {
+        for twist in 0..2 {
+            let mut world = World::new();
+            let queue = world.queue();
+            let bad = world.insert(&queue, "{}");
+            world.insert_many(&queue, EVENTS);
+            world.client.batch_execute(&twists(bad)[twist]).unwrap();
+            // In claims so small that a drain of all of them goes on for a while behind the row.
+            let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
+            published(&mut world, &relay, EVENTS);
+            for _ in 0..5 {
+                goes_on(&mut world, &queue, &relay);
+            }
+            assert_eq!(world.row(bad).status, "WAITING", "{relay}");
+            assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
+            let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+            assert!(line.contains(&format!("id={bad} ")), "{line}");
+            world.client.batch_execute(MEND).unwrap();
+            published(&mut world, &relay, EVENTS + 1 + 5);
+            assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
+        }
+    }
 }

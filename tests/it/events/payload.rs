@@ -49,34 +49,6 @@ fn text_arrives_byte_for_byte() {
 }
 
 #[test]
-fn payloads_of_every_size_around_a_frame_arrive_whole() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let sizes = [
-        0,
-        1,
-        FRAME_BODY - 1,
-        FRAME_BODY,
-        FRAME_BODY + 1,
-        2 * FRAME_BODY,
-        2 * FRAME_BODY + 1,
-        5 * 1024 * 1024,
-    ];
-    for size in sizes {
-        world.insert(&queue, &text_of(size));
-    }
-    world.once(&["--workers", "1"], 0);
-    let arrived = world.broker.drain_ready(&queue);
-    let lengths: Vec<usize> = arrived.iter().map(|message| message.body.len()).collect();
-    assert_eq!(lengths, sizes);
-    for message in &arrived {
-        let whole = message.text() == text_of(message.body.len());
-        assert!(whole, "the payload of {} bytes arrived changed", message.body.len());
-    }
-    assert_eq!(world.count("PUBLISHED"), 8);
-}
-
-#[test]
 fn a_json_column_is_sent_as_it_was_written() {
     let mut world = World::new();
     alter_payload(&mut world, "json", "payload::json");
@@ -129,4 +101,37 @@ fn a_varchar_column_is_sent_as_it_was_written() {
     let arrived = world.broker.drain_ready(&queue);
     let arrived: Vec<&str> = arrived.iter().map(|message| message.text()).collect();
     assert_eq!(arrived, [DELICATE]);
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn payloads_of_every_size_around_a_frame_arrive_whole() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let sizes = [
+            0,
+            1,
+            FRAME_BODY - 1,
+            FRAME_BODY,
+            FRAME_BODY + 1,
+            2 * FRAME_BODY,
+            2 * FRAME_BODY + 1,
+            5 * 1024 * 1024,
+        ];
+        for size in sizes {
+            world.insert(&queue, &text_of(size));
+        }
+        world.once(&["--workers", "1"], 0);
+        let arrived = world.broker.drain_ready(&queue);
+        let lengths: Vec<usize> = arrived.iter().map(|message| message.body.len()).collect();
+        assert_eq!(lengths, sizes);
+        for message in &arrived {
+            let whole = message.text() == text_of(message.body.len());
+            assert!(whole, "the payload of {} bytes arrived changed", message.body.len());
+        }
+        assert_eq!(world.count("PUBLISHED"), 8);
+    }
 }

@@ -32,27 +32,6 @@ fn bodies(world: &World, queue: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_refused_confirm_marks_its_own_event_and_no_other() {
-    for (event_id, created_at, sent) in [
-        ("2", "2020-01-01", &["old", "new"][..]),
-        ("1", "2020-01-01 00:00:00.000001", &["old", "new"]),
-        // The same event, from a backup.
-        ("1", "2020-01-01", &["old"]),
-    ] {
-        let mut world = World::new();
-        let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
-        world.client.batch_execute(REFUSE).unwrap();
-        replace(&mut world, "1", "2020-01-01", &queue, "old");
-        assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
-        replace(&mut world, event_id, created_at, &queue, "new");
-        wait_until("it is published", DEADLINE, || {
-            (relay.tick(&Stop::new()).tally.published == 1).then_some(())
-        });
-        assert_eq!(bodies(&world, &queue), sent, "{event_id} {created_at}");
-    }
-}
-
-#[test]
 fn an_event_is_not_put_off_for_the_one_that_had_its_row() {
     let mut world = World::new();
     let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
@@ -122,24 +101,50 @@ fn one_event_id_in_rows_that_do_not_fit_into_one_claim_does_not_hang_stage_1() {
     assert_eq!(Stage1::start(config).unwrap().publish_now(&["twin"], DEADLINE), [Answer::Published]);
 }
 
-#[test]
-fn events_with_one_id_and_time_are_told_apart_by_destination_and_without_a_time_by_payload() {
-    for (created_at, routing_key) in [("null", "null"), ("'2020-01-01'", "$1::text")] {
-        let mut world = World::new();
-        let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
-        world
-            .client
-            .batch_execute(&format!("{REFUSE}; alter table event_outbox alter created_at drop not null"))
-            .unwrap();
-        for (payload, routing_key) in [("old", "null"), ("new", routing_key)] {
-            world.client.batch_execute("truncate event_outbox restart identity").unwrap();
-            let sql = format!(
-                "insert into event_outbox (event_id, event_type, payload, created_at, routing_key)
-                 values ('1', $1::text, '{payload}', {created_at}, {routing_key})"
-            );
-            world.client.execute(&sql, &[&queue]).unwrap();
-            relay.tick(&Stop::new());
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_refused_confirm_marks_its_own_event_and_no_other() {
+        for (event_id, created_at, sent) in [
+            ("2", "2020-01-01", &["old", "new"][..]),
+            ("1", "2020-01-01 00:00:00.000001", &["old", "new"]),
+            // The same event, from a backup.
+            ("1", "2020-01-01", &["old"]),
+        ] {
+            let mut world = World::new();
+            let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+            world.client.batch_execute(REFUSE).unwrap();
+            replace(&mut world, "1", "2020-01-01", &queue, "old");
+            assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
+            replace(&mut world, event_id, created_at, &queue, "new");
+            wait_until("it is published", DEADLINE, || {
+                (relay.tick(&Stop::new()).tally.published == 1).then_some(())
+            });
+            assert_eq!(bodies(&world, &queue), sent, "{event_id} {created_at}");
         }
-        assert_eq!(bodies(&world, &queue), ["old", "new"], "{created_at}");
+    }
+
+    #[test]
+    fn events_with_one_id_and_time_are_told_apart_by_destination_and_without_a_time_by_payload() {
+        for (created_at, routing_key) in [("null", "null"), ("'2020-01-01'", "$1::text")] {
+            let mut world = World::new();
+            let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+            world
+                .client
+                .batch_execute(&format!("{REFUSE}; alter table event_outbox alter created_at drop not null"))
+                .unwrap();
+            for (payload, routing_key) in [("old", "null"), ("new", routing_key)] {
+                world.client.batch_execute("truncate event_outbox restart identity").unwrap();
+                let sql = format!(
+                    "insert into event_outbox (event_id, event_type, payload, created_at, routing_key)
+                 values ('1', $1::text, '{payload}', {created_at}, {routing_key})"
+                );
+                world.client.execute(&sql, &[&queue]).unwrap();
+                relay.tick(&Stop::new());
+            }
+            assert_eq!(bodies(&world, &queue), ["old", "new"], "{created_at}");
+        }
     }
 }

@@ -52,33 +52,6 @@ fn a_good_text_that_the_server_cuts_within_a_character_is_no_fault() {
 }
 
 #[test]
-fn a_damaged_value_ends_its_row_and_holds_only_its_key() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let long = "(select string_agg(md5(n::text), '') from generate_series(1, 500) as n)";
-    let (mut bad, mut followers) = (Vec::new(), Vec::new());
-    for (column, value) in [("payload", long), ("headers", &format!("jsonb_build_object('a', {long})"))] {
-        let key = format!("ordering_key = '{column}'");
-        odd(&mut world, &queue, &key);
-        bad.push(odd(&mut world, &queue, &format!("{key}, {column} = {value}")));
-        followers.push(odd(&mut world, &queue, &key));
-    }
-    world.insert_many(&queue, GOOD);
-    world.client.batch_execute(DAMAGE).unwrap();
-    let preview = world.once(&["--dry-run"], 0);
-    assert!(preview.stdout.contains("cannot be read"), "{preview:?}");
-    let output = world.once(&[], 75);
-    assert_eq!(ended(&mut world), bad, "{output:?}");
-    assert!(followers.iter().all(|id| world.row(*id).status == "WAITING"));
-    assert_eq!(world.arrivals(&queue).len() as i64, GOOD + 2);
-
-    world.client.execute("update event_outbox set payload = '{}' where id = $1", &[&bad[0]]).unwrap();
-    assert_eq!(world.outboxd(&["retry", "--id", &format!("row:{}", bad[0])]).code, Some(0));
-    world.once(&[], 0);
-    assert_eq!(world.arrivals(&queue), [bad[0], followers[0]].map(|id| world.row(id).event_id));
-}
-
-#[test]
 fn stage_1_says_which_event_cannot_be_read() {
     let mut world = world_in("SQL_ASCII");
     let queue = world.queue();
@@ -125,7 +98,7 @@ fn a_damaged_value_that_forbids_updates_is_not_blamed_on_a_trigger() {
     assert!(output.stderr.contains("or delete the row"), "{output:?}");
 }
 
-/// This test creates and fills a database for each encoding.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -149,5 +122,32 @@ mod slow {
             world.once(&[], 0);
             assert_eq!(world.count("PUBLISHED"), 7 * GOOD);
         }
+    }
+
+    #[test]
+    fn a_damaged_value_ends_its_row_and_holds_only_its_key() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let long = "(select string_agg(md5(n::text), '') from generate_series(1, 500) as n)";
+        let (mut bad, mut followers) = (Vec::new(), Vec::new());
+        for (column, value) in [("payload", long), ("headers", &format!("jsonb_build_object('a', {long})"))] {
+            let key = format!("ordering_key = '{column}'");
+            odd(&mut world, &queue, &key);
+            bad.push(odd(&mut world, &queue, &format!("{key}, {column} = {value}")));
+            followers.push(odd(&mut world, &queue, &key));
+        }
+        world.insert_many(&queue, GOOD);
+        world.client.batch_execute(DAMAGE).unwrap();
+        let preview = world.once(&["--dry-run"], 0);
+        assert!(preview.stdout.contains("cannot be read"), "{preview:?}");
+        let output = world.once(&[], 75);
+        assert_eq!(ended(&mut world), bad, "{output:?}");
+        assert!(followers.iter().all(|id| world.row(*id).status == "WAITING"));
+        assert_eq!(world.arrivals(&queue).len() as i64, GOOD + 2);
+
+        world.client.execute("update event_outbox set payload = '{}' where id = $1", &[&bad[0]]).unwrap();
+        assert_eq!(world.outboxd(&["retry", "--id", &format!("row:{}", bad[0])]).code, Some(0));
+        world.once(&[], 0);
+        assert_eq!(world.arrivals(&queue), [bad[0], followers[0]].map(|id| world.row(id).event_id));
     }
 }

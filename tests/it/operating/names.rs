@@ -22,54 +22,6 @@ fn dead(rows: &[(i64, &str)]) -> World {
 }
 
 #[test]
-fn a_name_that_fits_two_events_is_refused_and_each_can_be_named() {
-    let mut world = dead(&[(-1, "900"), (1, "-1"), (2, "1"), (3, "3"), (4, "4"), (5, "4"), (6, "event:x")]);
-    let before = contents(&mut world);
-    for name in ["1", "-1", "4"] {
-        for command in ["show", "list --id", "retry --id", "skip --id 3 --id", "purge --older-than 0s --id"] {
-            let arguments: Vec<_> = command.split(' ').chain([name]).collect();
-            let said = ends(&world, 64, &arguments).stderr;
-            assert!(
-                said.contains(&format!("row:{name}")) && said.contains(&format!("event:{name}")),
-                "{said}"
-            );
-        }
-    }
-    ends(&world, 66, &["skip", "--id", "row:900", "--id", "event:2", "--id", "+2"]);
-    assert_eq!(contents(&mut world), before);
-    for (name, rows) in [
-        ("900", &[-1][..]),
-        ("row:-1", &[-1]),
-        ("event:-1", &[1]),
-        ("event:1", &[2]),
-        ("3", &[3]),
-        ("event:4", &[4, 5]),
-        ("event:x", &[6]),
-    ] {
-        assert_eq!(listed(&world, &["--id", name]), rows, "{name}");
-        assert_eq!(json(&world, &["show", name])["rows"], json!(rows), "{name}");
-    }
-    assert!(says(&world, &["show", "row:1"]).contains("outboxd retry --id row:1,"));
-    says(&world, &["retry", "--id", "row:1"]);
-    assert!(says(&world, &["retry", "--id", "row:1"]).contains("outboxd show row:1\n"));
-    assert_eq!(listed(&world, &["--status", "failed"]), [1]);
-
-    // A host's reference says itself which it is. Only `show` tries a missing row as an event id.
-    let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
-    let mut outbox = Outbox::new(config.database, config.claim);
-    for (event, listed, shown) in [
-        (Reference::parse("1"), Some(1), 1),
-        (Reference::Event("1".into()), Some(2), 2),
-        (Reference::parse("900"), None, -1),
-    ] {
-        let filter = Filter { events: vec![event.clone()], ..Filter::default() };
-        let found = outbox.list(&List { filter, limit: 9, newest: false, after: None }).unwrap();
-        assert_eq!(found.events.first().map(|it| it.id), listed);
-        assert_eq!(outbox.show(&Show { event, payload: false }).unwrap().unwrap().listed.id, shown);
-    }
-}
-
-#[test]
 fn every_command_reaches_the_smallest_and_the_largest_id() {
     let ids = [i64::MIN, -48, 0, 1, i64::MAX];
     let mut world = dead(&ids.map(|id| (id, "e")));
@@ -89,4 +41,60 @@ fn every_command_reaches_the_smallest_and_the_largest_id() {
     world.client.batch_execute("update event_outbox set published_at = '2020-01-01'").unwrap();
     let _relay = world.start(&["--retention", "1d"]);
     wait_until("retention has purged all", DEADLINE, || contents(&mut world).is_empty().then_some(()));
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_name_that_fits_two_events_is_refused_and_each_can_be_named() {
+        let mut world =
+            dead(&[(-1, "900"), (1, "-1"), (2, "1"), (3, "3"), (4, "4"), (5, "4"), (6, "event:x")]);
+        let before = contents(&mut world);
+        for name in ["1", "-1", "4"] {
+            for command in
+                ["show", "list --id", "retry --id", "skip --id 3 --id", "purge --older-than 0s --id"]
+            {
+                let arguments: Vec<_> = command.split(' ').chain([name]).collect();
+                let said = ends(&world, 64, &arguments).stderr;
+                assert!(
+                    said.contains(&format!("row:{name}")) && said.contains(&format!("event:{name}")),
+                    "{said}"
+                );
+            }
+        }
+        ends(&world, 66, &["skip", "--id", "row:900", "--id", "event:2", "--id", "+2"]);
+        assert_eq!(contents(&mut world), before);
+        for (name, rows) in [
+            ("900", &[-1][..]),
+            ("row:-1", &[-1]),
+            ("event:-1", &[1]),
+            ("event:1", &[2]),
+            ("3", &[3]),
+            ("event:4", &[4, 5]),
+            ("event:x", &[6]),
+        ] {
+            assert_eq!(listed(&world, &["--id", name]), rows, "{name}");
+            assert_eq!(json(&world, &["show", name])["rows"], json!(rows), "{name}");
+        }
+        assert!(says(&world, &["show", "row:1"]).contains("outboxd retry --id row:1,"));
+        says(&world, &["retry", "--id", "row:1"]);
+        assert!(says(&world, &["retry", "--id", "row:1"]).contains("outboxd show row:1\n"));
+        assert_eq!(listed(&world, &["--status", "failed"]), [1]);
+
+        // A host's reference says itself which it is. Only `show` tries a missing row as an event id.
+        let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
+        let mut outbox = Outbox::new(config.database, config.claim);
+        for (event, listed, shown) in [
+            (Reference::parse("1"), Some(1), 1),
+            (Reference::Event("1".into()), Some(2), 2),
+            (Reference::parse("900"), None, -1),
+        ] {
+            let filter = Filter { events: vec![event.clone()], ..Filter::default() };
+            let found = outbox.list(&List { filter, limit: 9, newest: false, after: None }).unwrap();
+            assert_eq!(found.events.first().map(|it| it.id), listed);
+            assert_eq!(outbox.show(&Show { event, payload: false }).unwrap().unwrap().listed.id, shown);
+        }
+    }
 }

@@ -48,29 +48,6 @@ fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u6
 }
 
 #[test]
-fn a_damaged_value_fails_no_command() {
-    let mut world = World::new();
-    let columns = [&TEXTS[1..], &["headers"]].concat();
-    let sql = "create extension pg_surgery;
-        alter table event_outbox drop constraint event_outbox_ordering_key_fits_an_index";
-    world.client.batch_execute(sql).unwrap();
-    for column in &columns {
-        let id = write_keyed(&mut world, column, DEAD);
-        let sql = format!(
-            "alter table event_outbox alter {column} set storage external;
-             update event_outbox set {column} = jsonb_build_object('a', repeat('x', 2300)) where id = {id}"
-        );
-        world.client.batch_execute(&sql).unwrap();
-    }
-    let sql = "select reltoastrelid::regclass::text from pg_class where relname = 'event_outbox'";
-    let toast: String = world.client.query_one(sql, &[]).unwrap().get(0);
-    let sql = format!("select heap_force_kill('{toast}', array(select ctid from {toast}))");
-    world.client.batch_execute(&sql).unwrap();
-    // The row with the damaged key cannot be retried: that key would have to go into an index.
-    all_commands_cope(&mut world, &columns, "damaged", 7);
-}
-
-#[test]
 fn an_event_without_a_status_is_counted_and_shown() {
     let mut world = World::new();
     world.client.batch_execute("alter table event_outbox alter status drop not null").unwrap();
@@ -84,7 +61,7 @@ fn an_event_without_a_status_is_counted_and_shown() {
     assert!(holds(&mut world, ids[0], "status is null"));
 }
 
-/// These tests run every command on each of several tables.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -160,5 +137,28 @@ mod slow {
                 assert!(ids.iter().all(|id| world.row(*id).last_error.unwrap().ends_with('é')));
             }
         }
+    }
+
+    #[test]
+    fn a_damaged_value_fails_no_command() {
+        let mut world = World::new();
+        let columns = [&TEXTS[1..], &["headers"]].concat();
+        let sql = "create extension pg_surgery;
+        alter table event_outbox drop constraint event_outbox_ordering_key_fits_an_index";
+        world.client.batch_execute(sql).unwrap();
+        for column in &columns {
+            let id = write_keyed(&mut world, column, DEAD);
+            let sql = format!(
+                "alter table event_outbox alter {column} set storage external;
+             update event_outbox set {column} = jsonb_build_object('a', repeat('x', 2300)) where id = {id}"
+            );
+            world.client.batch_execute(&sql).unwrap();
+        }
+        let sql = "select reltoastrelid::regclass::text from pg_class where relname = 'event_outbox'";
+        let toast: String = world.client.query_one(sql, &[]).unwrap().get(0);
+        let sql = format!("select heap_force_kill('{toast}', array(select ctid from {toast}))");
+        world.client.batch_execute(&sql).unwrap();
+        // The row with the damaged key cannot be retried: that key would have to go into an index.
+        all_commands_cope(&mut world, &columns, "damaged", 7);
     }
 }

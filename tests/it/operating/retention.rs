@@ -23,40 +23,6 @@ fn run_purges_what_is_old_enough_and_goes_on_relaying() {
 }
 
 #[test]
-fn a_large_purge_spans_beats_and_delays_no_event() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many("old", 5_000);
-    let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - interval '2 days'";
-    world.client.execute(sql, &[]).unwrap();
-    // The first batch writes an event, and each batch outlasts the time that a poll gives to the purge.
-    let sql = format!(
-        "create function purging() returns trigger language plpgsql as $$ begin
-             insert into event_outbox (event_id, event_type, payload, created_at)
-                 values ('new', '{queue}', '{{}}', now() - interval '1 hour') on conflict do nothing;
-             perform pg_sleep(0.06); return null; end $$;
-         create trigger purging after delete on event_outbox execute function purging();
-         create table left_when_sent (events bigint);
-         create function sent() returns trigger language plpgsql as $$ begin
-             insert into left_when_sent select count(*) from event_outbox where event_type = 'old';
-             return null; end $$;
-         create trigger sent after update on event_outbox for each row when (new.status = 'PUBLISHED')
-             execute function sent()"
-    );
-    world.client.batch_execute(&sql).unwrap();
-    let mut relay = world.start(&["--retention", "1d", "--interval", "20ms", "-v"]);
-    relay.wait_for_line("so far", DEADLINE);
-    relay.wait_for_line("msg=\"retention: purged\" events=5000", DEADLINE);
-    let left: i64 = wait_until("the event to be published", DEADLINE, || {
-        world.client.query_opt("select events from left_when_sent", &[]).unwrap().map(|row| row.get(0))
-    });
-    assert!(left > 0, "the purge was over before the event was sent");
-    relay.signal("TERM");
-    assert_eq!(relay.wait(DEADLINE).code, Some(0));
-    assert_eq!(world.count("PUBLISHED"), 1);
-}
-
-#[test]
 fn without_the_setting_nothing_is_purged() {
     let mut world = World::new();
     let queue = world.queue();
@@ -71,4 +37,43 @@ fn without_the_setting_nothing_is_purged() {
     relay.signal("TERM");
     assert_eq!(relay.wait(DEADLINE).code, Some(0));
     assert_eq!(world.row(old).status, "PUBLISHED");
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_large_purge_spans_beats_and_delays_no_event() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many("old", 5_000);
+        let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - interval '2 days'";
+        world.client.execute(sql, &[]).unwrap();
+        // The first batch writes an event, and each batch outlasts the time that a poll gives to the purge.
+        let sql = format!(
+            "create function purging() returns trigger language plpgsql as $$ begin
+             insert into event_outbox (event_id, event_type, payload, created_at)
+                 values ('new', '{queue}', '{{}}', now() - interval '1 hour') on conflict do nothing;
+             perform pg_sleep(0.06); return null; end $$;
+         create trigger purging after delete on event_outbox execute function purging();
+         create table left_when_sent (events bigint);
+         create function sent() returns trigger language plpgsql as $$ begin
+             insert into left_when_sent select count(*) from event_outbox where event_type = 'old';
+             return null; end $$;
+         create trigger sent after update on event_outbox for each row when (new.status = 'PUBLISHED')
+             execute function sent()"
+        );
+        world.client.batch_execute(&sql).unwrap();
+        let mut relay = world.start(&["--retention", "1d", "--interval", "20ms", "-v"]);
+        relay.wait_for_line("so far", DEADLINE);
+        relay.wait_for_line("msg=\"retention: purged\" events=5000", DEADLINE);
+        let left: i64 = wait_until("the event to be published", DEADLINE, || {
+            world.client.query_opt("select events from left_when_sent", &[]).unwrap().map(|row| row.get(0))
+        });
+        assert!(left > 0, "the purge was over before the event was sent");
+        relay.signal("TERM");
+        assert_eq!(relay.wait(DEADLINE).code, Some(0));
+        assert_eq!(world.count("PUBLISHED"), 1);
+    }
 }

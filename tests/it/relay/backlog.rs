@@ -58,46 +58,10 @@ fn two_running_relays_share_a_table_without_a_duplicate() {
     assert_each_exactly_once(&mut world, &queue, SHARED);
 }
 
-#[test]
-fn two_runs_of_once_that_overlap_share_a_table_without_a_duplicate() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, SHARED);
-    let (database_url, amqp_url) = (&world.database.url, &world.amqp_url);
-    let outputs: Vec<Output> = thread::scope(|scope| {
-        let runs: Vec<_> = (0..2).map(|_| scope.spawn(|| once(database_url, amqp_url))).collect();
-        runs.into_iter().map(|run| run.join().unwrap()).collect()
-    });
-    for output in &outputs {
-        assert_eq!(output.code, Some(0), "{output:?}");
-        assert!(!output.stdout.contains("gone"), "{output:?}");
-    }
-    assert_each_exactly_once(&mut world, &queue, SHARED);
-}
-
 /// `once` without the world, whose sessions are not for several threads.
 fn once(database_url: &str, amqp_url: &str) -> Output {
     let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
     Proc::run(crate::world::OUTBOXD, &["once", "--batch-rows", "20"], &environment, DEADLINE)
-}
-
-#[test]
-fn every_bound_may_be_as_small_as_it_gets_or_larger_than_the_batch() {
-    for bounds in [
-        &["--batch-rows", "1"][..],
-        &["--window", "1", "--workers", "1"],
-        &["--window", "1", "--workers", "8"],
-        &["--window", "5000", "--batch-rows", "10"],
-        &["--window-bytes", "1KiB"],
-        &["--batch-rows", "1", "--window", "1", "--workers", "1", "--batch-bytes", "1KiB"],
-    ] {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, 50);
-        let output = world.once(bounds, 0);
-        assert_eq!(summed(&output, "published"), 50, "{bounds:?}");
-        assert_each_exactly_once(&mut world, &queue, 50);
-    }
 }
 
 #[test]
@@ -164,7 +128,7 @@ fn rows_that_are_gone_when_they_are_settled_are_counted_and_no_error() {
     assert_eq!((world.count("PUBLISHED"), world.count("WAITING")), (30, 0));
 }
 
-/// This test needs a large table.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -176,5 +140,41 @@ mod slow {
         let output = world.once(&["--workers", "4"], 0);
         assert_eq!(summed(&output, "published"), 10_000);
         assert_each_exactly_once(&mut world, &queue, 10_000);
+    }
+
+    #[test]
+    fn every_bound_may_be_as_small_as_it_gets_or_larger_than_the_batch() {
+        for bounds in [
+            &["--batch-rows", "1"][..],
+            &["--window", "1", "--workers", "1"],
+            &["--window", "1", "--workers", "8"],
+            &["--window", "5000", "--batch-rows", "10"],
+            &["--window-bytes", "1KiB"],
+            &["--batch-rows", "1", "--window", "1", "--workers", "1", "--batch-bytes", "1KiB"],
+        ] {
+            let mut world = World::new();
+            let queue = world.queue();
+            world.insert_many(&queue, 50);
+            let output = world.once(bounds, 0);
+            assert_eq!(summed(&output, "published"), 50, "{bounds:?}");
+            assert_each_exactly_once(&mut world, &queue, 50);
+        }
+    }
+
+    #[test]
+    fn two_runs_of_once_that_overlap_share_a_table_without_a_duplicate() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, SHARED);
+        let (database_url, amqp_url) = (&world.database.url, &world.amqp_url);
+        let outputs: Vec<Output> = thread::scope(|scope| {
+            let runs: Vec<_> = (0..2).map(|_| scope.spawn(|| once(database_url, amqp_url))).collect();
+            runs.into_iter().map(|run| run.join().unwrap()).collect()
+        });
+        for output in &outputs {
+            assert_eq!(output.code, Some(0), "{output:?}");
+            assert!(!output.stdout.contains("gone"), "{output:?}");
+        }
+        assert_each_exactly_once(&mut world, &queue, SHARED);
     }
 }

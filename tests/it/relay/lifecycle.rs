@@ -37,28 +37,6 @@ fn the_first_tick_is_at_the_start() {
 }
 
 #[test]
-fn new_events_are_picked_up_at_the_beats_and_not_between() {
-    const EVENTS: u32 = 6;
-    const INTERVAL: Duration = Duration::from_millis(400);
-    let mut world = World::new();
-    let queue = world.queue();
-    let relay = world.start(&["--interval", "400ms", "--min-age", "0s"]);
-    let mut first = None;
-    for sent in 1..=EVENTS {
-        world.insert(&queue, "{}");
-        // The tick that sent it has ended, so the next event has to wait for the next poll.
-        wait_until("a tick has sent it", DEADLINE, || {
-            let (_, log) = relay.output();
-            (log.matches("msg=ticked claimed=1 published=1 ").count() == sent as usize).then_some(())
-        });
-        first.get_or_insert_with(Instant::now);
-    }
-    // Any two ticks can be close to each other when the machine is late with the first; all of them cannot.
-    let elapsed = first.unwrap().elapsed();
-    assert!(elapsed > INTERVAL * (EVENTS - 1) / 2, "{EVENTS} ticks in {elapsed:?}:\n{relay}");
-}
-
-#[test]
 fn an_idle_relay_ends_at_once_when_it_is_told_to() {
     for signal in ["TERM", "INT"] {
         let mut world = World::new();
@@ -77,11 +55,6 @@ fn an_idle_relay_ends_at_once_when_it_is_told_to() {
 #[test]
 fn sigterm_in_the_middle_of_a_drain_hands_the_rest_back() {
     is_ended_in_the_middle_by("TERM");
-}
-
-#[test]
-fn sigint_in_the_middle_of_a_drain_hands_the_rest_back() {
-    is_ended_in_the_middle_by("INT");
 }
 
 fn is_ended_in_the_middle_by(signal: &str) {
@@ -222,7 +195,7 @@ fn each_once(messages: &[Message]) -> BTreeSet<String> {
     ids
 }
 
-/// These tests stop a server of their own.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -270,5 +243,32 @@ mod slow {
         world.client = world.database.connect();
         wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
         assert_eq!(each_once(&world.broker.drain_ready(&queue)).len(), 10);
+    }
+
+    #[test]
+    fn new_events_are_picked_up_at_the_beats_and_not_between() {
+        const EVENTS: u32 = 6;
+        const INTERVAL: Duration = Duration::from_millis(400);
+        let mut world = World::new();
+        let queue = world.queue();
+        let relay = world.start(&["--interval", "400ms", "--min-age", "0s"]);
+        let mut first = None;
+        for sent in 1..=EVENTS {
+            world.insert(&queue, "{}");
+            // The tick that sent it has ended, so the next event has to wait for the next poll.
+            wait_until("a tick has sent it", DEADLINE, || {
+                let (_, log) = relay.output();
+                (log.matches("msg=ticked claimed=1 published=1 ").count() == sent as usize).then_some(())
+            });
+            first.get_or_insert_with(Instant::now);
+        }
+        // Any two ticks can be close to each other when the machine is late with the first; all of them cannot.
+        let elapsed = first.unwrap().elapsed();
+        assert!(elapsed > INTERVAL * (EVENTS - 1) / 2, "{EVENTS} ticks in {elapsed:?}:\n{relay}");
+    }
+
+    #[test]
+    fn sigint_in_the_middle_of_a_drain_hands_the_rest_back() {
+        is_ended_in_the_middle_by("INT");
     }
 }

@@ -48,17 +48,6 @@ fn the_printed_configuration_sends_only_the_pending_rows() {
 }
 
 #[test]
-fn init_and_check_point_to_adopt_which_avoids_the_taken_name() {
-    let (world, queue) = application(
-        "create table event_outbox (id serial primary key, topic text, body bytea, sent bool not null default false);
-        insert into event_outbox (topic, body) values ('QUEUE', 'x')",
-    );
-    assert!(world.outboxd(&["init"]).stderr.contains("outboxd adopt event_outbox"));
-    assert!(world.outboxd(&["check"]).stdout.contains("outboxd adopt event_outbox"));
-    assert_eq!(relayed(&world, &queue, &adopt(&world, "event_outbox").stdout), ["x"]);
-}
-
-#[test]
 fn tenants_are_counted_together_and_named_in_their_events() {
     let (mut world, queue) = application(
         r#"create schema tenant_0; create schema tenant_a; create schema tenant_b;
@@ -103,7 +92,7 @@ fn given_up_scheduled_and_tied_rows_are_pointed_out() {
     super::says(&adopt(&world, "outbox").stderr, &["fill in pending", "not due yet", "the same time"]);
 }
 
-/// This test runs the program many times.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -134,5 +123,16 @@ mod slow {
             let filled = format!("{}pending = {:?}\ndone = {:?}", output.stdout, cells[1], cells[3]);
             assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
         }
+    }
+
+    #[test]
+    fn init_and_check_point_to_adopt_which_avoids_the_taken_name() {
+        let (world, queue) = application(
+        "create table event_outbox (id serial primary key, topic text, body bytea, sent bool not null default false);
+        insert into event_outbox (topic, body) values ('QUEUE', 'x')",
+    );
+        assert!(world.outboxd(&["init"]).stderr.contains("outboxd adopt event_outbox"));
+        assert!(world.outboxd(&["check"]).stdout.contains("outboxd adopt event_outbox"));
+        assert_eq!(relayed(&world, &queue, &adopt(&world, "event_outbox").stdout), ["x"]);
     }
 }

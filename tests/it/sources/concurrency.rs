@@ -50,17 +50,22 @@ fn each_row_becomes_one_event_in_order_despite_kills_and_updates() {
     assert_eq!(app.number(misplaced), 0);
 }
 
-#[test]
-fn a_migration_of_one_source_does_not_hold_up_another() {
-    let mut app = App::new(&[]);
-    app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
-    app.sql(&format!("create table other {TABLE}; insert into app (body) values ('a'); insert into other (body) values ('b')"));
-    let mut migration = app.database.connect();
-    migration.batch_execute("begin; alter table app add more int").unwrap();
-    let mut relay = app.start(&RUN);
-    app.await_published(1, &relay);
-    relay.wait_for_line("55P03", DEADLINE);
-    migration.batch_execute("commit").unwrap();
-    app.await_published(2, &relay);
-    assert_eq!(app.bodies(), ["b", "a"]);
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_migration_of_one_source_does_not_hold_up_another() {
+        let mut app = App::new(&[]);
+        app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
+        app.sql(&format!("create table other {TABLE}; insert into app (body) values ('a'); insert into other (body) values ('b')"));
+        let mut migration = app.database.connect();
+        migration.batch_execute("begin; alter table app add more int").unwrap();
+        let mut relay = app.start(&RUN);
+        app.await_published(1, &relay);
+        relay.wait_for_line("55P03", DEADLINE);
+        migration.batch_execute("commit").unwrap();
+        app.await_published(2, &relay);
+        assert_eq!(app.bodies(), ["b", "a"]);
+    }
 }

@@ -28,32 +28,6 @@ fn check_names_a_row_whose_time_cannot_be_read() {
 }
 
 #[test]
-fn a_trigger_may_skip_undo_or_refuse_the_update() {
-    let mut app = App::new(&[]);
-    for (trigger, body, why) in [
-        ("trigger t before update on app", "", "skips `done`"),
-        ("trigger t after update on app", "update app set sent = false where id = new.id;", "pending again"),
-        (
-            "constraint trigger t after update on app initially deferred",
-            "update app set sent = false where id = new.id;",
-            "pending again",
-        ),
-        (
-            "constraint trigger t after update on app initially deferred",
-            "raise 'not this one';",
-            "not this one",
-        ),
-    ] {
-        app.sql(&format!(
-            "drop function if exists f cascade;
-             create function f() returns trigger language plpgsql as $$ begin {body} return null; end $$;
-             create {trigger} for each row when (new.sent and new.extra <> '1') execute function f()"
-        ));
-        holds_back_its_key(&mut app, why);
-    }
-}
-
-#[test]
 fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
     let mut app = App::new(&[("payload", "(select 'x' from ready)")]);
     app.sql("create table ready (); insert into app (body) select null from generate_series(1, 300)");
@@ -63,7 +37,7 @@ fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
     app.await_published(300, &relay);
 }
 
-/// These tests run the program many times, or need a large table.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -104,5 +78,35 @@ mod slow {
         let log = app.once(&[], 75).stderr;
         assert!(log.lines().count() < 50, "{log}");
         assert_eq!(app.bodies(), ["1", "2"]);
+    }
+
+    #[test]
+    fn a_trigger_may_skip_undo_or_refuse_the_update() {
+        let mut app = App::new(&[]);
+        for (trigger, body, why) in [
+            ("trigger t before update on app", "", "skips `done`"),
+            (
+                "trigger t after update on app",
+                "update app set sent = false where id = new.id;",
+                "pending again",
+            ),
+            (
+                "constraint trigger t after update on app initially deferred",
+                "update app set sent = false where id = new.id;",
+                "pending again",
+            ),
+            (
+                "constraint trigger t after update on app initially deferred",
+                "raise 'not this one';",
+                "not this one",
+            ),
+        ] {
+            app.sql(&format!(
+                "drop function if exists f cascade;
+             create function f() returns trigger language plpgsql as $$ begin {body} return null; end $$;
+             create {trigger} for each row when (new.sent and new.extra <> '1') execute function f()"
+            ));
+            holds_back_its_key(&mut app, why);
+        }
     }
 }

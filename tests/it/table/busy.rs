@@ -19,19 +19,7 @@ fn behind_a_session_pooler_init_names_print() {
     }
 }
 
-#[test]
-fn functions_that_a_migration_tool_reformatted_are_current() {
-    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    let sql = world.outboxd(&["init", "--print", "--notify"]).stdout;
-    let bare = Vec::from_iter(sql.lines().filter(|it| !it.trim().starts_with("--"))).join("\n");
-    for applied in [sql.replace('\n', "\n\t  "), sql.replace('\n', "\r\n"), bare] {
-        world.client.batch_execute(&applied).unwrap();
-        assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
-        assert_eq!(world.outboxd(&["init", "--notify"]).stdout, "table event_outbox is complete already\n");
-    }
-}
-
-/// This test outlasts `init`'s lock_timeout.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -63,6 +51,21 @@ mod slow {
             assert_eq!(ended.stdout, "table event_outbox has what it lacked\n", "{ended:?}");
             let valid: u32 = world.client.query_one(&format!("{index} and indisvalid"), &[]).unwrap().get(0);
             assert_eq!(valid, first, "the index was built again");
+        }
+    }
+
+    #[test]
+    fn functions_that_a_migration_tool_reformatted_are_current() {
+        let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+        let sql = world.outboxd(&["init", "--print", "--notify"]).stdout;
+        let bare = Vec::from_iter(sql.lines().filter(|it| !it.trim().starts_with("--"))).join("\n");
+        for applied in [sql.replace('\n', "\n\t  "), sql.replace('\n', "\r\n"), bare] {
+            world.client.batch_execute(&applied).unwrap();
+            assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
+            assert_eq!(
+                world.outboxd(&["init", "--notify"]).stdout,
+                "table event_outbox is complete already\n"
+            );
         }
     }
 }

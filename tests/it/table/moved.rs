@@ -4,22 +4,6 @@ use crate::table::shapes::{complaints, init};
 use crate::world::World;
 
 #[test]
-fn a_function_that_is_missing_or_names_the_table_wrongly_is_mended() {
-    let mut world = World::new();
-    let sql = "select pg_get_functiondef('outbox_append'::regproc)";
-    let right: String = world.client.query_one(sql, &[]).unwrap().get(0);
-    let renamed_schema = "alter schema public rename to old;".to_owned()
-        + &right.replace("public", "old")
-        + "; alter schema old rename to public";
-    for harm in ["drop function outbox_append", &right.replace("\"public\".", ""), &renamed_schema] {
-        world.client.batch_execute(harm).unwrap();
-        assert!(complaints(&world).starts_with("warning append function"), "{harm}");
-        assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");
-        assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0), right);
-    }
-}
-
-#[test]
 fn printed_sql_works_under_any_search_path() {
     let mut world = World::new();
     let printed = world.outboxd(&["init", "--print", "--notify", "--table", "100%s"]).stdout;
@@ -28,25 +12,6 @@ fn printed_sql_works_under_any_search_path() {
         set search_path = ''; select "A ""b"."100%s_append"('t', '')"#
     );
     world.client.batch_execute(&sql).unwrap();
-}
-
-#[test]
-fn a_sequence_is_not_advanced_to_its_end() {
-    let narrow = "create sequence ids; alter table event_outbox alter id drop identity;
-        alter table event_outbox alter id type integer, alter id set default nextval('ids')";
-    for (setup, id) in [("", i64::MAX), ("", i64::MAX - 1000), (narrow, i32::MAX.into())] {
-        let mut world = World::new();
-        let sql = format!(
-            "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
-            values ({id}, 'last', 't', '')"
-        );
-        world.client.batch_execute(&sql).unwrap();
-        for said in [init(&world, 0), complaints(&world)] {
-            assert!(said.contains("hardly any ids"), "{id}: {said}");
-        }
-        world.client.batch_execute("select outbox_append('t', '')").unwrap();
-        assert_eq!(world.client.query_one("select lastval()", &[]).unwrap().get::<_, i64>(0), 1);
-    }
 }
 
 #[test]
@@ -65,7 +30,7 @@ fn a_role_that_may_not_read_the_sequence_is_told_and_sees_the_symptom() {
     assert!(complaints(&world).contains("may be behind: row 1 "));
 }
 
-/// This test runs `check` and `init` on many tables.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -94,6 +59,41 @@ mod slow {
             assert_eq!(complaints(&world).contains("warning sequence"), is_behind, "{sql}");
             assert_eq!(init(&world, 0).contains("what it lacked"), is_behind, "{sql}");
             assert_eq!(world.insert("t", "{}"), next, "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_function_that_is_missing_or_names_the_table_wrongly_is_mended() {
+        let mut world = World::new();
+        let sql = "select pg_get_functiondef('outbox_append'::regproc)";
+        let right: String = world.client.query_one(sql, &[]).unwrap().get(0);
+        let renamed_schema = "alter schema public rename to old;".to_owned()
+            + &right.replace("public", "old")
+            + "; alter schema old rename to public";
+        for harm in ["drop function outbox_append", &right.replace("\"public\".", ""), &renamed_schema] {
+            world.client.batch_execute(harm).unwrap();
+            assert!(complaints(&world).starts_with("warning append function"), "{harm}");
+            assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");
+            assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0), right);
+        }
+    }
+
+    #[test]
+    fn a_sequence_is_not_advanced_to_its_end() {
+        let narrow = "create sequence ids; alter table event_outbox alter id drop identity;
+        alter table event_outbox alter id type integer, alter id set default nextval('ids')";
+        for (setup, id) in [("", i64::MAX), ("", i64::MAX - 1000), (narrow, i32::MAX.into())] {
+            let mut world = World::new();
+            let sql = format!(
+            "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
+            values ({id}, 'last', 't', '')"
+        );
+            world.client.batch_execute(&sql).unwrap();
+            for said in [init(&world, 0), complaints(&world)] {
+                assert!(said.contains("hardly any ids"), "{id}: {said}");
+            }
+            world.client.batch_execute("select outbox_append('t', '')").unwrap();
+            assert_eq!(world.client.query_one("select lastval()", &[]).unwrap().get::<_, i64>(0), 1);
         }
     }
 }

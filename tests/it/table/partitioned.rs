@@ -52,27 +52,6 @@ fn assert_complete(world: &mut World) {
 }
 
 #[test]
-fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner() {
-    let mut world = world_of(layout());
-    assert_eq!(init(&world, 0), COMPLETED);
-    let role = unique("app").replace(['-', '.'], "_").to_lowercase();
-    let sql = format!(
-        "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
-        alter table later alter published_at set not null;
-        alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue);
-        create role {role} login; grant select, update on event_outbox to {role}"
-    );
-    world.client.batch_execute(&sql).unwrap();
-    assert_eq!(complaints(&world), "");
-    let mut url = url::Url::parse(&world.database.url).unwrap();
-    url.set_username(&role).unwrap();
-    let output = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", url.as_str())], DEADLINE);
-    assert_eq!(output.stdout, UNCHANGED, "{output:?}");
-    assert_eq!(init(&world, 0), COMPLETED);
-    assert_complete(&mut world);
-}
-
-#[test]
 fn init_finishes_half_built_indexes() {
     let mut world = world_of(&partitioned_by(HASH));
     let sql =
@@ -186,20 +165,6 @@ fn beside_moving_rows(command: impl FnOnce(&str, &str, &[String]) + Send) -> Wor
 }
 
 #[test]
-fn a_claim_and_a_command_try_again_when_a_row_changes_partition() {
-    for (arguments, status, count) in
-        [(&["once"][..], "PUBLISHED", 5), (&["skip", "--type", "*"], "SKIPPED", 2)]
-    {
-        let mut world = beside_moving_rows(|database, broker, _| {
-            let output =
-                Proc::run(OUTBOXD, arguments, &[("DATABASE_URL", database), ("AMQP_URL", broker)], DEADLINE);
-            assert!(output.code == Some(0) && !output.stderr.contains("40001"), "{output:?}");
-        });
-        assert_eq!(world.count(status), count);
-    }
-}
-
-#[test]
 fn stage_1_tries_again_when_a_row_changes_partition() {
     let mut world = beside_moving_rows(|database, broker, event_ids| {
         Stage1::start(Config::new(database, broker).unwrap()).unwrap().publish_now(event_ids, DEADLINE);
@@ -207,7 +172,7 @@ fn stage_1_tries_again_when_a_row_changes_partition() {
     wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 5).then_some(()));
 }
 
-/// These tests complete many tables, need a large one, or wait for real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -307,5 +272,44 @@ mod slow {
             let said = complaints(&world);
             assert!(said.contains(words), "{change}: {said}");
         }
+    }
+
+    #[test]
+    fn a_claim_and_a_command_try_again_when_a_row_changes_partition() {
+        for (arguments, status, count) in
+            [(&["once"][..], "PUBLISHED", 5), (&["skip", "--type", "*"], "SKIPPED", 2)]
+        {
+            let mut world = beside_moving_rows(|database, broker, _| {
+                let output = Proc::run(
+                    OUTBOXD,
+                    arguments,
+                    &[("DATABASE_URL", database), ("AMQP_URL", broker)],
+                    DEADLINE,
+                );
+                assert!(output.code == Some(0) && !output.stderr.contains("40001"), "{output:?}");
+            });
+            assert_eq!(world.count(status), count);
+        }
+    }
+
+    #[test]
+    fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner() {
+        let mut world = world_of(layout());
+        assert_eq!(init(&world, 0), COMPLETED);
+        let role = unique("app").replace(['-', '.'], "_").to_lowercase();
+        let sql = format!(
+        "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
+        alter table later alter published_at set not null;
+        alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue);
+        create role {role} login; grant select, update on event_outbox to {role}"
+    );
+        world.client.batch_execute(&sql).unwrap();
+        assert_eq!(complaints(&world), "");
+        let mut url = url::Url::parse(&world.database.url).unwrap();
+        url.set_username(&role).unwrap();
+        let output = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", url.as_str())], DEADLINE);
+        assert_eq!(output.stdout, UNCHANGED, "{output:?}");
+        assert_eq!(init(&world, 0), COMPLETED);
+        assert_complete(&mut world);
     }
 }

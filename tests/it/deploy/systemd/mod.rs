@@ -83,28 +83,6 @@ fn a_relay_tells_that_it_runs_that_it_lives_while_idle_and_that_it_ends() {
 }
 
 #[test]
-fn a_long_drain_is_full_of_signs_of_life_and_ends_in_a_status() {
-    const MANY: i64 = 200;
-    let manager = Manager::abstract_one();
-    let mut world = World::new();
-    let (queue, proxy) = (world.queue(), world.proxy_broker());
-    // The drain takes more than two seconds.
-    proxy.delay(Direction::ToClient, Duration::from_millis(10));
-    world.insert_many(&queue, MANY);
-    let arguments = ["--interval", "1h", "--workers", "1", "--window", "1"];
-    let mut relay = manager.start(&world, &arguments, &[]);
-    manager.until("READY=1");
-    let began = Instant::now();
-    let messages =
-        manager.until("STATUS=200 published since the start; last poll: claimed 200: published 200");
-    // One for each fifth of a second, but for what a busy machine takes.
-    let expected = began.elapsed().as_secs().max(1);
-    assert!(signs_of_life(&messages) as u64 >= expected, "{expected} expected: {messages:?}");
-    relay.signal("TERM");
-    assert_eq!(relay.wait(DEADLINE).code, Some(0));
-}
-
-#[test]
 fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
     let manager = Manager::new();
     let world = World::new();
@@ -133,7 +111,7 @@ fn whoever_is_not_asked_tells_nothing() {
     assert_eq!((wrong.code, told), (Some(78), None), "a wrong configuration is not ready");
 }
 
-/// This test waits for five seconds of silence.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -152,5 +130,27 @@ mod slow {
         assert!(relay.is_running());
         drop(silent);
         manager.until("WATCHDOG=1");
+    }
+
+    #[test]
+    fn a_long_drain_is_full_of_signs_of_life_and_ends_in_a_status() {
+        const MANY: i64 = 200;
+        let manager = Manager::abstract_one();
+        let mut world = World::new();
+        let (queue, proxy) = (world.queue(), world.proxy_broker());
+        // The drain takes more than two seconds.
+        proxy.delay(Direction::ToClient, Duration::from_millis(10));
+        world.insert_many(&queue, MANY);
+        let arguments = ["--interval", "1h", "--workers", "1", "--window", "1"];
+        let mut relay = manager.start(&world, &arguments, &[]);
+        manager.until("READY=1");
+        let began = Instant::now();
+        let messages =
+            manager.until("STATUS=200 published since the start; last poll: claimed 200: published 200");
+        // One for each fifth of a second, but for what a busy machine takes.
+        let expected = began.elapsed().as_secs().max(1);
+        assert!(signs_of_life(&messages) as u64 >= expected, "{expected} expected: {messages:?}");
+        relay.signal("TERM");
+        assert_eq!(relay.wait(DEADLINE).code, Some(0));
     }
 }

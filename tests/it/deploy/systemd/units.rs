@@ -85,33 +85,39 @@ fn the_units_call_commands_that_there_are() {
     }
 }
 
-/// At the largest settings, and while one connection is ended and another one opened.
-#[test]
-fn the_relay_needs_fewer_threads_than_its_unit_allows() {
-    let mut world = World::new();
-    let (queue, proxy) = (world.queue(), world.proxy_broker());
-    let unit = fs::read_to_string("packaging/outboxd.service").unwrap();
-    let allowed = unit.lines().find_map(|it| it.strip_prefix("TasksMax=")).unwrap().parse::<usize>().unwrap();
-    let file = temp_path();
-    let largest = ["--workers", "32", "--listen", "--retention", "1d", "--metrics-addr", "127.0.0.1:0"];
-    let quick = ["--interval", "50ms", "--batch-rows", "50", "--metrics-file", file.to_str().unwrap()];
-    let relay = world.start(&[&largest[..], &quick].concat());
-    let threads = || fs::read_dir(format!("/proc/{}/task", relay.id())).unwrap().count();
-    let (mut most, mut written, mut seen) = (0, 0, 0);
-    for _ in 0..3 {
-        world.insert_many(&queue, 500);
-        written += 500;
-        wait_until(&format!("{written} are published:\n{relay}"), DEADLINE, || {
-            most = most.max(threads());
-            let published = world.count("PUBLISHED");
-            if published > seen && published < written {
-                seen = published;
-                proxy.reset();
-            }
-            (published == written).then_some(())
-        });
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    /// At the largest settings, and while one connection is ended and another one opened.
+    #[test]
+    fn the_relay_needs_fewer_threads_than_its_unit_allows() {
+        let mut world = World::new();
+        let (queue, proxy) = (world.queue(), world.proxy_broker());
+        let unit = fs::read_to_string("packaging/outboxd.service").unwrap();
+        let allowed =
+            unit.lines().find_map(|it| it.strip_prefix("TasksMax=")).unwrap().parse::<usize>().unwrap();
+        let file = temp_path();
+        let largest = ["--workers", "32", "--listen", "--retention", "1d", "--metrics-addr", "127.0.0.1:0"];
+        let quick = ["--interval", "50ms", "--batch-rows", "50", "--metrics-file", file.to_str().unwrap()];
+        let relay = world.start(&[&largest[..], &quick].concat());
+        let threads = || fs::read_dir(format!("/proc/{}/task", relay.id())).unwrap().count();
+        let (mut most, mut written, mut seen) = (0, 0, 0);
+        for _ in 0..3 {
+            world.insert_many(&queue, 500);
+            written += 500;
+            wait_until(&format!("{written} are published:\n{relay}"), DEADLINE, || {
+                most = most.max(threads());
+                let published = world.count("PUBLISHED");
+                if published > seen && published < written {
+                    seen = published;
+                    proxy.reset();
+                }
+                (published == written).then_some(())
+            });
+        }
+        assert!(most > 32, "{most}");
+        // A margin for what takes longer to end on a slower machine.
+        assert!(most * 3 / 2 <= allowed, "{most} of {allowed}");
     }
-    assert!(most > 32, "{most}");
-    // A margin for what takes longer to end on a slower machine.
-    assert!(most * 3 / 2 <= allowed, "{most} of {allowed}");
 }

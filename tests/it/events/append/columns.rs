@@ -45,36 +45,6 @@ fn enums_times_without_zone_and_json_headers_are_fine() {
 }
 
 #[test]
-fn tables_of_any_name_have_a_function_of_theirs() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let longest = "é".repeat(31);
-    for (table, call) in [
-        ("app.event_outbox", "app.outbox_append".to_owned()),
-        ("app.events", "app.events_append".into()),
-        ("\"my.app\".\"it\"\"s\"", "\"my.app\".\"it\"\"s_append\"".into()),
-        ("Payload", "\"Payload_append\"".into()),
-        (longest.as_str(), format!("\"{}_append\"", "é".repeat(28))),
-    ] {
-        let made = world.outboxd(&["init", "--table", table]);
-        assert_eq!(made.code, Some(0), "{made:?}");
-        let writer = Writer::new(TableName::parse(table).unwrap());
-        let mut tx = world.client.transaction().unwrap();
-        let mut ids = vec![writer.append(&mut tx, &NewEvent::new(&queue)).unwrap()];
-        ids.extend(writer.append_all(&mut tx, &[NewEvent::new(&queue), NewEvent::new(&queue)]).unwrap());
-        let sql = format!("select {call}($1, '{{}}')");
-        ids.push(tx.query_one(&sql, &[&queue]).unwrap().get(0));
-        tx.commit().unwrap();
-        let sent = world.once(&["--table", table, "--min-age", "0s"], 0);
-        assert_eq!(sent.stdout, "claimed 4: published 4\n", "{sent:?}");
-        let mut arrived = world.arrivals(&queue);
-        arrived.sort();
-        ids.sort();
-        assert_eq!(arrived, ids, "{table}");
-    }
-}
-
-#[test]
 fn the_search_path_finds_the_function_and_does_not_mislead_it() {
     let mut world = World::new();
     let sql = "create schema app; create schema decoy; create table decoy.event_outbox (id int)";
@@ -122,7 +92,7 @@ fn insert_and_execute_are_all_that_a_role_needs() {
     world.client.batch_execute(&format!("drop owned by \"{role}\"; drop role \"{role}\"")).unwrap();
 }
 
-/// This test runs `init` and the relay on many tables.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -147,6 +117,36 @@ mod slow {
             let arrived = world.broker.drain_ready(&queue);
             let arrived: Vec<_> = arrived.iter().map(|message| message.text()).collect();
             assert_eq!(arrived, [expected, expected], "{kind}");
+        }
+    }
+
+    #[test]
+    fn tables_of_any_name_have_a_function_of_theirs() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let longest = "é".repeat(31);
+        for (table, call) in [
+            ("app.event_outbox", "app.outbox_append".to_owned()),
+            ("app.events", "app.events_append".into()),
+            ("\"my.app\".\"it\"\"s\"", "\"my.app\".\"it\"\"s_append\"".into()),
+            ("Payload", "\"Payload_append\"".into()),
+            (longest.as_str(), format!("\"{}_append\"", "é".repeat(28))),
+        ] {
+            let made = world.outboxd(&["init", "--table", table]);
+            assert_eq!(made.code, Some(0), "{made:?}");
+            let writer = Writer::new(TableName::parse(table).unwrap());
+            let mut tx = world.client.transaction().unwrap();
+            let mut ids = vec![writer.append(&mut tx, &NewEvent::new(&queue)).unwrap()];
+            ids.extend(writer.append_all(&mut tx, &[NewEvent::new(&queue), NewEvent::new(&queue)]).unwrap());
+            let sql = format!("select {call}($1, '{{}}')");
+            ids.push(tx.query_one(&sql, &[&queue]).unwrap().get(0));
+            tx.commit().unwrap();
+            let sent = world.once(&["--table", table, "--min-age", "0s"], 0);
+            assert_eq!(sent.stdout, "claimed 4: published 4\n", "{sent:?}");
+            let mut arrived = world.arrivals(&queue);
+            arrived.sort();
+            ids.sort();
+            assert_eq!(arrived, ids, "{table}");
         }
     }
 }

@@ -160,12 +160,6 @@ fn max_age_ends_waiting_events_only() {
 }
 
 #[test]
-fn without_max_age_no_event_is_too_old() {
-    let cases = [sent("old", "'WAITING', 0, '1999-01-01', null, null")];
-    check(&mut World::new(), &[], 0, &cases);
-}
-
-#[test]
 fn a_failed_event_at_a_limit_lowered_since_is_dead_unsent() {
     let cases = [
         unsent("at the limit", "'FAILED', 2, '2020-01-01', null, null", "DEAD"),
@@ -315,11 +309,15 @@ fn due_rules_and_timestamps_hold_in_a_database_that_is_not_in_utc() {
     }
 }
 
-#[test]
-fn they_hold_for_a_table_whose_times_are_without_time_zone_too() {
-    for zone in ["Asia/Kathmandu", "America/St_Johns"] {
-        let mut world = World::new();
-        world
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn they_hold_for_a_table_whose_times_are_without_time_zone_too() {
+        for zone in ["Asia/Kathmandu", "America/St_Johns"] {
+            let mut world = World::new();
+            world
             .client
             .batch_execute(
                 "alter table event_outbox alter created_at type timestamp, alter available_at type timestamp, \
@@ -327,6 +325,13 @@ fn they_hold_for_a_table_whose_times_are_without_time_zone_too() {
                  alter published_at type timestamp",
             )
             .unwrap();
-        check_in_time_zone(&mut world, zone);
+            check_in_time_zone(&mut world, zone);
+        }
+    }
+
+    #[test]
+    fn without_max_age_no_event_is_too_old() {
+        let cases = [sent("old", "'WAITING', 0, '1999-01-01', null, null")];
+        check(&mut World::new(), &[], 0, &cases);
     }
 }

@@ -7,23 +7,6 @@ use super::{arrived, behind_proxy, insert_chain, insert_keys};
 use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
-#[test]
-fn a_chain_longer_than_a_batch_leaves_in_one_run() {
-    for batch in ["1", "2", "7", "10000"] {
-        let mut world = World::new();
-        let queue = world.queue();
-        let mut chain = insert_chain(&mut world.client, &queue, Some("k"), 30);
-        insert_chain(&mut world.client, &queue, None, 10);
-        chain.extend(insert_chain(&mut world.client, &queue, Some("k"), 30));
-        let output = world.once(&["--batch-rows", batch], 0);
-        assert!(output.stdout.starts_with("claimed 70: published 70\n"), "{batch}: {output:?}");
-        let all = arrived(&mut world, &queue);
-        assert_eq!(all.len(), 70);
-        let of_chain: Vec<i64> = all.into_iter().filter(|id| chain.contains(id)).collect();
-        assert_eq!(of_chain, chain, "{batch}");
-    }
-}
-
 /// Keys are compared by their bytes, and are no text of SQL or of an array.
 #[test]
 fn odd_keys_are_keys_of_their_own() {
@@ -87,7 +70,7 @@ fn chains_of_large_events_keep_their_order_within_the_byte_bound() {
     assert_eq!(verdict, Verdict { received: 90, twice: 0, compared: 81 });
 }
 
-/// These tests need thousands of events, or a round trip for each event of a long chain.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -150,6 +133,23 @@ mod slow {
             assert!(output.stdout.starts_with("claimed 3000: published 3000\n"), "{output:?}");
             let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
             assert_eq!(verdict, Verdict { received: 3000, twice: 0, compared: 2700 });
+        }
+    }
+
+    #[test]
+    fn a_chain_longer_than_a_batch_leaves_in_one_run() {
+        for batch in ["1", "2", "7", "10000"] {
+            let mut world = World::new();
+            let queue = world.queue();
+            let mut chain = insert_chain(&mut world.client, &queue, Some("k"), 30);
+            insert_chain(&mut world.client, &queue, None, 10);
+            chain.extend(insert_chain(&mut world.client, &queue, Some("k"), 30));
+            let output = world.once(&["--batch-rows", batch], 0);
+            assert!(output.stdout.starts_with("claimed 70: published 70\n"), "{batch}: {output:?}");
+            let all = arrived(&mut world, &queue);
+            assert_eq!(all.len(), 70);
+            let of_chain: Vec<i64> = all.into_iter().filter(|id| chain.contains(id)).collect();
+            assert_eq!(of_chain, chain, "{batch}");
         }
     }
 }

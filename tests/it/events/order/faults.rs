@@ -97,21 +97,7 @@ fn a_connection_that_is_reset_again_and_again_changes_no_order() {
     scene.ends_well();
 }
 
-#[test]
-fn claims_that_are_lost_change_no_order() {
-    let mut scene = Scene::new(&[]);
-    let terminate = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
-        where datname = current_database() and application_name = 'outboxd'";
-    let mut ended = 0;
-    for _ in 0..FAULTS {
-        scene.goes_on();
-        ended += scene.world.client.query_one(terminate, &[]).unwrap().get::<_, i64>(0);
-    }
-    assert!(ended >= 3, "{ended}");
-    scene.ends_well();
-}
-
-/// These tests wait for real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -161,6 +147,20 @@ mod slow {
         let fixed = "update event_outbox set status = 'WAITING' where status = 'DEAD'";
         // Those whose confirm was in hand when it was frozen are PUBLISHED meanwhile, which is right.
         scene.world.client.execute(fixed, &[]).unwrap();
+        scene.ends_well();
+    }
+
+    #[test]
+    fn claims_that_are_lost_change_no_order() {
+        let mut scene = Scene::new(&[]);
+        let terminate = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
+        where datname = current_database() and application_name = 'outboxd'";
+        let mut ended = 0;
+        for _ in 0..FAULTS {
+            scene.goes_on();
+            ended += scene.world.client.query_one(terminate, &[]).unwrap().get::<_, i64>(0);
+        }
+        assert!(ended >= 3, "{ended}");
         scene.ends_well();
     }
 }

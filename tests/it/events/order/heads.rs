@@ -307,26 +307,31 @@ fn the_whole_chain_leaves_in_order_once_the_road_is_open_again() {
     assert_eq!(arrived(&mut world, &road.queue), chain);
 }
 
-#[test]
-fn a_nacked_event_holds_its_followers_back() {
-    let world = World::new();
-    let full = unique("full");
-    let room = [
-        ("x-max-length", AmqpValue::LongLongInt(1)),
-        ("x-overflow", AmqpValue::LongString("reject-publish".into())),
-    ];
-    world.broker.declare_queue(&full, &room);
-    let mut world = world;
-    let chain = insert_chain(&mut world.client, &full, Some("k"), 4);
-    for place in 0..4 {
-        // A queue takes a message or two above its limit when they come together; one by one it does not.
-        let output =
-            world.once(&["--backoff-base", "1h", "--backoff-max", "1h"], if place < 3 { 75 } else { 0 });
-        assert!(output.stdout.starts_with("claimed "), "{output:?}");
-        let mut expected = vec!["PUBLISHED"; place + 1];
-        expected.extend((place + 1..4).map(|it| if it == place + 1 { "FAILED" } else { "WAITING" }));
-        assert_eq!(statuses(&mut world, &chain), expected, "{output:?}");
-        assert_eq!(arrived(&mut world, &full), chain[place..=place]);
-        world.end_backoff();
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_nacked_event_holds_its_followers_back() {
+        let world = World::new();
+        let full = unique("full");
+        let room = [
+            ("x-max-length", AmqpValue::LongLongInt(1)),
+            ("x-overflow", AmqpValue::LongString("reject-publish".into())),
+        ];
+        world.broker.declare_queue(&full, &room);
+        let mut world = world;
+        let chain = insert_chain(&mut world.client, &full, Some("k"), 4);
+        for place in 0..4 {
+            // A queue takes a message or two above its limit when they come together; one by one it does not.
+            let output =
+                world.once(&["--backoff-base", "1h", "--backoff-max", "1h"], if place < 3 { 75 } else { 0 });
+            assert!(output.stdout.starts_with("claimed "), "{output:?}");
+            let mut expected = vec!["PUBLISHED"; place + 1];
+            expected.extend((place + 1..4).map(|it| if it == place + 1 { "FAILED" } else { "WAITING" }));
+            assert_eq!(statuses(&mut world, &chain), expected, "{output:?}");
+            assert_eq!(arrived(&mut world, &full), chain[place..=place]);
+            world.end_backoff();
+        }
     }
 }

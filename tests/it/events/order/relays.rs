@@ -70,28 +70,6 @@ fn a_relay_does_not_jump_over_what_another_has_in_flight() {
     assert_eq!(standing.goes_on(), chain);
 }
 
-#[test]
-fn a_re_driven_event_goes_alone_while_another_relay_has_its_followers_in_flight() {
-    for first in ["SKIPPED", "PUBLISHED"] {
-        let mut standing = Standing::new();
-        let client = &mut standing.world.client;
-        // In one transaction, or the relay might take the first one, too.
-        let mut writer = client.transaction().unwrap();
-        let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key, status) \
-             values ('first', $1, '{}', '2020-01-01', 'k', $2) returning id";
-        let head: i64 = writer.query_one(sql, &[&standing.queue, &first]).unwrap().get(0);
-        writer.commit().unwrap();
-        let rest = insert_chain(client, &standing.queue, Some("k"), 5);
-        standing.has_in_flight(&rest[..2]);
-        set(&mut standing.world.client, &[head], "status = 'WAITING'");
-        // The last three are free and due, and behind what is in other hands.
-        assert_eq!(standing.another_run(), "claimed 1: published 1\n", "{first}");
-        assert_eq!(statuses(&mut standing.world, &rest), ["WAITING"; 5]);
-        assert!(standing.another_run().starts_with("0 due"));
-        assert_eq!(standing.goes_on(), [&[rest[0], head], &rest[1..]].concat(), "{first}");
-    }
-}
-
 fn insert_uncommitted(client: &mut Client, event_type: &str) -> i64 {
     client.batch_execute("begin").unwrap();
     insert_chain(client, event_type, Some("k"), 1)[0]
@@ -164,4 +142,31 @@ fn what_a_relay_kept_from_another_is_sent_in_the_same_tick() {
     proxy.heal();
     assert_eq!(tick.join().unwrap().tally.published, 3);
     assert_eq!(arrived(&mut world, &queue), [&loose, &chain[1..]].concat());
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_re_driven_event_goes_alone_while_another_relay_has_its_followers_in_flight() {
+        for first in ["SKIPPED", "PUBLISHED"] {
+            let mut standing = Standing::new();
+            let client = &mut standing.world.client;
+            // In one transaction, or the relay might take the first one, too.
+            let mut writer = client.transaction().unwrap();
+            let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key, status) \
+             values ('first', $1, '{}', '2020-01-01', 'k', $2) returning id";
+            let head: i64 = writer.query_one(sql, &[&standing.queue, &first]).unwrap().get(0);
+            writer.commit().unwrap();
+            let rest = insert_chain(client, &standing.queue, Some("k"), 5);
+            standing.has_in_flight(&rest[..2]);
+            set(&mut standing.world.client, &[head], "status = 'WAITING'");
+            // The last three are free and due, and behind what is in other hands.
+            assert_eq!(standing.another_run(), "claimed 1: published 1\n", "{first}");
+            assert_eq!(statuses(&mut standing.world, &rest), ["WAITING"; 5]);
+            assert!(standing.another_run().starts_with("0 due"));
+            assert_eq!(standing.goes_on(), [&[rest[0], head], &rest[1..]].concat(), "{first}");
+        }
+    }
 }

@@ -28,49 +28,55 @@ fn events_refused_together_do_not_come_back_together() {
     }
 }
 
-/// It is claimed before its deadline, and its turn comes after it.
-#[test]
-fn an_event_that_expires_while_it_waits_for_its_key_is_not_sent() {
-    let (mut world, proxy, queue) = behind_proxy();
-    let relay = world.start(&["--interval", "50ms"]);
-    world.insert(&queue, "{}");
-    wait_until("the relay works", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
-    world.arrivals(&queue);
-    // Each event of the chain waits that long for the one before it.
-    proxy.delay(Direction::ToClient, Duration::from_millis(300));
-    let mut writer = world.client.transaction().unwrap();
-    let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key, expired_at) \
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    /// A back-off of a millisecond is over before the drain is: an event is tried once per drain all the same.
+    #[test]
+    fn a_drain_does_not_spin_on_a_back_off_of_a_millisecond() {
+        let mut world = World::new();
+        let road = Road::new(&world);
+        road.close(&world.broker);
+        let chain = insert_chain(&mut world.client, &road.event_type, Some("k"), 3);
+        let loose = insert_chain(&mut world.client, &road.event_type, None, 3);
+        for round in 1..=3 {
+            let arguments =
+                ["--backoff-base", "1ms", "--backoff-max", "1ms", "--max-failures", "9", "--batch-rows", "1"];
+            let output = world.once(&arguments, 75);
+            assert!(output.stdout.starts_with("claimed 4: failed 4\n"), "{output:?}");
+            assert_eq!(world.row(chain[0]).fail_count, round);
+            assert!(loose.iter().all(|id| world.row(*id).fail_count == round));
+            wait_until("the back-offs are over", DEADLINE, || {
+                (!world.row(chain[0]).backs_off && !loose.iter().any(|id| world.row(*id).backs_off))
+                    .then_some(())
+            });
+        }
+        assert_eq!(statuses(&mut world, &chain[1..]), ["WAITING"; 2]);
+    }
+
+    /// It is claimed before its deadline, and its turn comes after it.
+    #[test]
+    fn an_event_that_expires_while_it_waits_for_its_key_is_not_sent() {
+        let (mut world, proxy, queue) = behind_proxy();
+        let relay = world.start(&["--interval", "50ms"]);
+        world.insert(&queue, "{}");
+        wait_until("the relay works", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        world.arrivals(&queue);
+        // Each event of the chain waits that long for the one before it.
+        proxy.delay(Direction::ToClient, Duration::from_millis(300));
+        let mut writer = world.client.transaction().unwrap();
+        let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key, expired_at) \
          select 'event ' || n, $1, '{}', '2020-01-01', 'k', \
              case when n = 4 then clock_timestamp() + interval '700 ms' end \
          from generate_series(1, 5) as n returning id";
-    let rows = writer.query(sql, &[&queue]).unwrap();
-    writer.commit().unwrap();
-    let ids: Vec<i64> = rows.iter().map(|row| row.get(0)).collect();
-    wait_until(&format!("all are finished:\n{relay}"), DEADLINE, || {
-        (world.count("WAITING") == 0).then_some(())
-    });
-    assert_eq!(statuses(&mut world, &ids[3..]), ["EXPIRED", "PUBLISHED"], "{relay}");
-    assert_eq!(arrived(&mut world, &queue), [&ids[..3], &ids[4..]].concat());
-}
-
-/// A back-off of a millisecond is over before the drain is: an event is tried once per drain all the same.
-#[test]
-fn a_drain_does_not_spin_on_a_back_off_of_a_millisecond() {
-    let mut world = World::new();
-    let road = Road::new(&world);
-    road.close(&world.broker);
-    let chain = insert_chain(&mut world.client, &road.event_type, Some("k"), 3);
-    let loose = insert_chain(&mut world.client, &road.event_type, None, 3);
-    for round in 1..=3 {
-        let arguments =
-            ["--backoff-base", "1ms", "--backoff-max", "1ms", "--max-failures", "9", "--batch-rows", "1"];
-        let output = world.once(&arguments, 75);
-        assert!(output.stdout.starts_with("claimed 4: failed 4\n"), "{output:?}");
-        assert_eq!(world.row(chain[0]).fail_count, round);
-        assert!(loose.iter().all(|id| world.row(*id).fail_count == round));
-        wait_until("the back-offs are over", DEADLINE, || {
-            (!world.row(chain[0]).backs_off && !loose.iter().any(|id| world.row(*id).backs_off)).then_some(())
+        let rows = writer.query(sql, &[&queue]).unwrap();
+        writer.commit().unwrap();
+        let ids: Vec<i64> = rows.iter().map(|row| row.get(0)).collect();
+        wait_until(&format!("all are finished:\n{relay}"), DEADLINE, || {
+            (world.count("WAITING") == 0).then_some(())
         });
+        assert_eq!(statuses(&mut world, &ids[3..]), ["EXPIRED", "PUBLISHED"], "{relay}");
+        assert_eq!(arrived(&mut world, &queue), [&ids[..3], &ids[4..]].concat());
     }
-    assert_eq!(statuses(&mut world, &chain[1..]), ["WAITING"; 2]);
 }

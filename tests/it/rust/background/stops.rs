@@ -76,33 +76,6 @@ fn while_it_waits_for_the_beat_or_for_the_next_try() {
 }
 
 #[test]
-fn while_a_server_that_says_nothing_is_opened() {
-    let world = World::new();
-    for is_database in [true, false] {
-        for dropped in [false, true] {
-            // A listener each, or a connection of the relay before could be taken for this one's.
-            let (listener, port) = silent();
-            let config = if is_database {
-                Config::new(&format!("postgres://u@127.0.0.1:{port}/d"), &world.amqp_url)
-            } else {
-                Config::new(&world.database.url, &format!("amqp://127.0.0.1:{port}"))
-            };
-            let mut config = config.unwrap();
-            (config.database.open_timeout, config.broker.open_timeout) = (DEADLINE, DEADLINE);
-            let handle = Relay::start(config).unwrap();
-            let _connection = listener.accept().unwrap();
-            if dropped {
-                drops(handle);
-            } else if is_database {
-                assert!(ends(handle, DEADLINE / 2), "no wait for the database delays a stop");
-            } else {
-                assert!(!ends(handle, Duration::from_millis(300)), "nobody can have heard it");
-            }
-        }
-    }
-}
-
-#[test]
 fn while_it_drains_a_large_backlog() {
     const MANY: i64 = 3_000;
     let mut world = World::new();
@@ -172,27 +145,6 @@ fn a_drain_has_any_limit_and_hears_the_request() {
     });
 }
 
-#[test]
-fn a_drain_claims_nothing_after_its_limit() {
-    const MANY: i64 = 500;
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert_many(&queue, MANY);
-    slow_down(&mut world, "update");
-    let mut config = config(&world);
-    config.claim.batch_rows = 20;
-    let mut relay = Relay::new(config);
-    let stop = Stop::new();
-    let tick = relay.drain(&stop, Duration::from_millis(500));
-    assert!(tick.more && tick.trouble.is_none(), "{tick:?}");
-    let left = world.count("WAITING");
-    assert!(left > 0 && world.count("PUBLISHED") == MANY - left);
-    world.client.batch_execute("drop trigger pause on event_outbox").unwrap();
-    // The limit was that call's.
-    assert!(!relay.tick(&stop).more);
-    assert_eq!(world.count("PUBLISHED"), MANY);
-}
-
 /// Whoever changes a setting answers for its limits, but is not to have a thread that cannot be stopped.
 #[test]
 fn a_beat_beyond_its_limits_is_brought_within_them() {
@@ -209,7 +161,7 @@ fn a_beat_beyond_its_limits_is_brought_within_them() {
     }
 }
 
-/// These tests break a server of their own, or need a large table.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -307,6 +259,54 @@ mod slow {
                 assert!(ends(handle, DEADLINE));
             }
             postgres.restart();
+        }
+    }
+
+    #[test]
+    fn a_drain_claims_nothing_after_its_limit() {
+        const MANY: i64 = 500;
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, MANY);
+        slow_down(&mut world, "update");
+        let mut config = config(&world);
+        config.claim.batch_rows = 20;
+        let mut relay = Relay::new(config);
+        let stop = Stop::new();
+        let tick = relay.drain(&stop, Duration::from_millis(500));
+        assert!(tick.more && tick.trouble.is_none(), "{tick:?}");
+        let left = world.count("WAITING");
+        assert!(left > 0 && world.count("PUBLISHED") == MANY - left);
+        world.client.batch_execute("drop trigger pause on event_outbox").unwrap();
+        // The limit was that call's.
+        assert!(!relay.tick(&stop).more);
+        assert_eq!(world.count("PUBLISHED"), MANY);
+    }
+
+    #[test]
+    fn while_a_server_that_says_nothing_is_opened() {
+        let world = World::new();
+        for is_database in [true, false] {
+            for dropped in [false, true] {
+                // A listener each, or a connection of the relay before could be taken for this one's.
+                let (listener, port) = silent();
+                let config = if is_database {
+                    Config::new(&format!("postgres://u@127.0.0.1:{port}/d"), &world.amqp_url)
+                } else {
+                    Config::new(&world.database.url, &format!("amqp://127.0.0.1:{port}"))
+                };
+                let mut config = config.unwrap();
+                (config.database.open_timeout, config.broker.open_timeout) = (DEADLINE, DEADLINE);
+                let handle = Relay::start(config).unwrap();
+                let _connection = listener.accept().unwrap();
+                if dropped {
+                    drops(handle);
+                } else if is_database {
+                    assert!(ends(handle, DEADLINE / 2), "no wait for the database delays a stop");
+                } else {
+                    assert!(!ends(handle, Duration::from_millis(300)), "nobody can have heard it");
+                }
+            }
         }
     }
 }

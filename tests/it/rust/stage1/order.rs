@@ -90,19 +90,6 @@ fn what_a_refused_event_holds_back_is_told_before_others_are_done() {
     });
 }
 
-/// A long chain is handed back in slices, so that it keeps nobody else waiting; its caller waits for all of it.
-#[test]
-fn a_long_chain_on_a_slow_broker_goes_through_in_one_call() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let (stage1, _proxy) = slow_stage1(&mut world);
-    let ids = append_keyed(&mut world.client, &queue, "k", 40);
-    let answers = stage1.publish_now(&ids, DEADLINE);
-    let others = answers.iter().filter(|it| **it != Answer::Published).count();
-    assert_eq!(others, 0, "{answers:?}");
-    assert_eq!(world.arrivals(&queue), ids);
-}
-
 #[test]
 fn two_callers_with_events_of_the_same_keys_interleaved_keep_each_keys_order() {
     const ROUNDS: usize = 60;
@@ -141,5 +128,23 @@ fn two_callers_with_events_of_the_same_keys_interleaved_keep_each_keys_order() {
     for ids in per_key {
         let own: Vec<_> = arrived.iter().filter(|id| ids.contains(id)).cloned().collect();
         assert_eq!(own, ids);
+    }
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    /// A long chain is handed back in slices, so that it keeps nobody else waiting; its caller waits for all of it.
+    #[test]
+    fn a_long_chain_on_a_slow_broker_goes_through_in_one_call() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let (stage1, _proxy) = slow_stage1(&mut world);
+        let ids = append_keyed(&mut world.client, &queue, "k", 40);
+        let answers = stage1.publish_now(&ids, DEADLINE);
+        let others = answers.iter().filter(|it| **it != Answer::Published).count();
+        assert_eq!(others, 0, "{answers:?}");
+        assert_eq!(world.arrivals(&queue), ids);
     }
 }

@@ -42,44 +42,6 @@ fn write(world: &mut World, event_type: &str, status: &str, fail_count: i32) -> 
 }
 
 #[test]
-fn every_usual_type_of_its_columns_is_relayed_and_the_old_statement_goes_on_working() {
-    let widened = format!(
-        "{THREE}; alter type outbox_status add value 'DEAD'; alter type outbox_status add value 'EXPIRED'; \
-         alter type outbox_status add value 'SKIPPED'"
-    );
-    for (status, payload) in [("varchar(20)", "text"), ("outbox_status", "json"), ("text", "jsonb")] {
-        // The values of an enum cannot be added and used in one transaction.
-        let mut world = world("select 1");
-        for statement in widened.split("; ") {
-            world.client.batch_execute(statement).unwrap();
-        }
-        world.client.batch_execute(&table(status, payload)).unwrap();
-        let queue = world.queue();
-        let before = write(&mut world, &queue, "WAITING", 0);
-        let given_up = write(&mut world, &queue, "FAILED", 3);
-        let once_failed = write(&mut world, &queue, "FAILED", 1);
-        assert_eq!(world.outboxd(&["init"]).code, Some(0));
-        let relay = world.start(&OPTIONS);
-        let after = write(&mut world, &queue, "WAITING", 0);
-        wait_until(&format!("{status}, {payload}: three are published:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") == 3).then_some(())
-        });
-        let found = [before, given_up, once_failed, after].map(|id| world.row(id).status);
-        assert_eq!(found, ["PUBLISHED", "DEAD", "PUBLISHED", "PUBLISHED"], "{status}, {payload}");
-        let messages = world.broker.drain_ready(&queue);
-        assert_eq!(messages.len(), 3);
-        if payload != "jsonb" {
-            assert_eq!(messages[0].text(), "{\"n\":  1.50}");
-        }
-        // What the old application asks for its own pages.
-        let sql = "select count(*) from event_outbox where status::text in ('WAITING', 'FAILED') \
-            or (status::text = 'PUBLISHED' and last_retried_at between localtimestamp - interval '5 minutes' \
-                and localtimestamp + interval '5 minutes')";
-        assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 3, "{status}, {payload}");
-    }
-}
-
-#[test]
 fn an_enum_of_three_statuses_is_refused_with_what_it_lacks_and_nothing_is_changed() {
     let mut world = world(&format!("{THREE}; {}", table("outbox_status", "json")));
     let output = world.outboxd(&["init"]);
@@ -90,23 +52,65 @@ fn an_enum_of_three_statuses_is_refused_with_what_it_lacks_and_nothing_is_change
     assert_eq!(world.client.query_one(columns, &[]).unwrap().get::<_, i64>(0), 9);
 }
 
-/// The old application sends too, right after its commit, and marks what it has sent.
-#[test]
-fn what_the_old_application_marks_meanwhile_is_not_sent() {
-    let mut world = world(&table("varchar(20)", "text"));
-    assert_eq!(world.outboxd(&["init"]).code, Some(0));
-    let queue = world.queue();
-    let relay = world.start(&["--time-zone", ZONE, "--interval", "200ms", "--min-age", "10m"]);
-    let ids: Vec<i64> = (0..20).map(|_| write(&mut world, &queue, "WAITING", 0)).collect();
-    let sql =
-        "update event_outbox set status = 'PUBLISHED', last_retried_at = localtimestamp where id = any($1)";
-    world.client.execute(sql, &[&&ids[..10]]).unwrap();
-    world
-        .client
-        .batch_execute("update event_outbox set created_at = created_at - interval '10 min'")
-        .unwrap();
-    wait_until(&format!("the rest is published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == 20).then_some(())
-    });
-    assert_eq!(world.arrivals(&queue).len(), 10);
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    /// The old application sends too, right after its commit, and marks what it has sent.
+    #[test]
+    fn what_the_old_application_marks_meanwhile_is_not_sent() {
+        let mut world = world(&table("varchar(20)", "text"));
+        assert_eq!(world.outboxd(&["init"]).code, Some(0));
+        let queue = world.queue();
+        let relay = world.start(&["--time-zone", ZONE, "--interval", "200ms", "--min-age", "10m"]);
+        let ids: Vec<i64> = (0..20).map(|_| write(&mut world, &queue, "WAITING", 0)).collect();
+        let sql = "update event_outbox set status = 'PUBLISHED', last_retried_at = localtimestamp where id = any($1)";
+        world.client.execute(sql, &[&&ids[..10]]).unwrap();
+        world
+            .client
+            .batch_execute("update event_outbox set created_at = created_at - interval '10 min'")
+            .unwrap();
+        wait_until(&format!("the rest is published:\n{relay}"), DEADLINE, || {
+            (world.count("PUBLISHED") == 20).then_some(())
+        });
+        assert_eq!(world.arrivals(&queue).len(), 10);
+    }
+
+    #[test]
+    fn every_usual_type_of_its_columns_is_relayed_and_the_old_statement_goes_on_working() {
+        let widened = format!(
+            "{THREE}; alter type outbox_status add value 'DEAD'; alter type outbox_status add value 'EXPIRED'; \
+         alter type outbox_status add value 'SKIPPED'"
+        );
+        for (status, payload) in [("varchar(20)", "text"), ("outbox_status", "json"), ("text", "jsonb")] {
+            // The values of an enum cannot be added and used in one transaction.
+            let mut world = world("select 1");
+            for statement in widened.split("; ") {
+                world.client.batch_execute(statement).unwrap();
+            }
+            world.client.batch_execute(&table(status, payload)).unwrap();
+            let queue = world.queue();
+            let before = write(&mut world, &queue, "WAITING", 0);
+            let given_up = write(&mut world, &queue, "FAILED", 3);
+            let once_failed = write(&mut world, &queue, "FAILED", 1);
+            assert_eq!(world.outboxd(&["init"]).code, Some(0));
+            let relay = world.start(&OPTIONS);
+            let after = write(&mut world, &queue, "WAITING", 0);
+            wait_until(&format!("{status}, {payload}: three are published:\n{relay}"), DEADLINE, || {
+                (world.count("PUBLISHED") == 3).then_some(())
+            });
+            let found = [before, given_up, once_failed, after].map(|id| world.row(id).status);
+            assert_eq!(found, ["PUBLISHED", "DEAD", "PUBLISHED", "PUBLISHED"], "{status}, {payload}");
+            let messages = world.broker.drain_ready(&queue);
+            assert_eq!(messages.len(), 3);
+            if payload != "jsonb" {
+                assert_eq!(messages[0].text(), "{\"n\":  1.50}");
+            }
+            // What the old application asks for its own pages.
+            let sql = "select count(*) from event_outbox where status::text in ('WAITING', 'FAILED') \
+            or (status::text = 'PUBLISHED' and last_retried_at between localtimestamp - interval '5 minutes' \
+                and localtimestamp + interval '5 minutes')";
+            assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 3, "{status}, {payload}");
+        }
+    }
 }

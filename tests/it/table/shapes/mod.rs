@@ -107,24 +107,6 @@ fn a_complete_table_with_a_flaw_is_named_by_check_and_still_relayed() {
 }
 
 #[test]
-fn lookups_by_event_id_get_an_index_for_every_text_type() {
-    let mut world = World::new();
-    for (change, index) in [
-        ("alter event_id type char(26)", "event_outbox_event_text"),
-        ("drop constraint event_outbox_event_id_key", "event_outbox_event_id"),
-    ] {
-        table(&mut world, change);
-        init(&world, 0);
-        assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
-        world.client.batch_execute("set enable_seqscan = off").unwrap();
-        let plan = world.client.query("explain select * from event_outbox where event_id = 'a'::text", &[]);
-        assert!(plan.unwrap().iter().any(|it| it.get::<_, &str>(0).contains(index)), "{change}");
-        world.client.batch_execute(&format!("drop index {index}")).unwrap();
-        assert!(complaints(&world).contains(index), "{change}");
-    }
-}
-
-#[test]
 fn the_optional_index_does_not_fail_init() {
     let mut world = World::new();
     for (harm, words) in [
@@ -152,25 +134,7 @@ fn check_names_rows_without_a_status_and_from_the_future() {
     }
 }
 
-#[test]
-fn an_overload_and_a_sequence_that_ends_or_falls_are_named() {
-    let mut world = World::new();
-    for (change, words) in [
-        (
-            "add x int; create function outbox_append(text, text) returns int language sql as 'select 1'",
-            "ambiguous",
-        ),
-        ("alter id type int; select setval('event_outbox_id_seq', 2147483647)", "hardly any ids left"),
-        ("add x int; alter sequence event_outbox_id_seq maxvalue 9 restart 9", "hardly any ids left"),
-        ("add x int; alter sequence event_outbox_id_seq increment -1", "counts down"),
-    ] {
-        table(&mut world, change);
-        let (warned, checked) = (init(&world, 0), complaints(&world));
-        assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
-    }
-}
-
-/// These tests run `init` and `check` on many tables, or outlast real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -304,6 +268,43 @@ mod slow {
             assert_eq!(objects(&mut world), before, "{change}");
             apply_fixes(&mut world, &refused);
             assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n", "{change}");
+        }
+    }
+
+    #[test]
+    fn an_overload_and_a_sequence_that_ends_or_falls_are_named() {
+        let mut world = World::new();
+        for (change, words) in [
+            (
+                "add x int; create function outbox_append(text, text) returns int language sql as 'select 1'",
+                "ambiguous",
+            ),
+            ("alter id type int; select setval('event_outbox_id_seq', 2147483647)", "hardly any ids left"),
+            ("add x int; alter sequence event_outbox_id_seq maxvalue 9 restart 9", "hardly any ids left"),
+            ("add x int; alter sequence event_outbox_id_seq increment -1", "counts down"),
+        ] {
+            table(&mut world, change);
+            let (warned, checked) = (init(&world, 0), complaints(&world));
+            assert!(warned.contains(words) && checked.contains(words), "{change}: {warned}{checked}");
+        }
+    }
+
+    #[test]
+    fn lookups_by_event_id_get_an_index_for_every_text_type() {
+        let mut world = World::new();
+        for (change, index) in [
+            ("alter event_id type char(26)", "event_outbox_event_text"),
+            ("drop constraint event_outbox_event_id_key", "event_outbox_event_id"),
+        ] {
+            table(&mut world, change);
+            init(&world, 0);
+            assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
+            world.client.batch_execute("set enable_seqscan = off").unwrap();
+            let plan =
+                world.client.query("explain select * from event_outbox where event_id = 'a'::text", &[]);
+            assert!(plan.unwrap().iter().any(|it| it.get::<_, &str>(0).contains(index)), "{change}");
+            world.client.batch_execute(&format!("drop index {index}")).unwrap();
+            assert!(complaints(&world).contains(index), "{change}");
         }
     }
 }
