@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build check test lint compat semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench newest install deb clean
+.PHONY: help prepare build check test test-slow lint compat semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench newest install deb clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -20,29 +20,20 @@ build: ## build the release binary
 	@sh tests/prerequisites.sh build
 	$(CARGO) build --release --locked
 
-# The properties meet the same values each time; `make fuzz`, or another PROPTEST_RNG_SEED, looks for others.
-UNIT_TESTS = PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" $(CARGO) test --locked --lib --bins --test tidy --test checker
 CLIPPY = $(CARGO) clippy --all-targets --locked -- -D warnings
-# Most tests wait for a server or a timeout. Many more would use up the shared server's connections.
-THREADS = RUST_TEST_THREADS="$${RUST_TEST_THREADS:-$$(($$(nproc) < 8 ? $$(nproc) * 3 : 24))}"
 
 check: ## check format and lints, and run the unit tests; needs no servers
 	@sh tests/prerequisites.sh build
 	$(CARGO) fmt --check
 	$(CLIPPY)
-	SIM_SEEDS="$${SIM_SEEDS:-1000}" $(THREADS) $(UNIT_TESTS) --quiet
+	SIM_SEEDS="$${SIM_SEEDS:-1000}" PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" \
+		$(CARGO) test --locked --lib --test tidy --test checker --quiet
 
-# `lint` gets the CPU time that the tests on servers leave.
-test: prepare ## check format and lints, run all tests against real servers, check the documentation
-	$(CARGO) fmt --check
-	$(CARGO) test --locked --no-run
-	$(THREADS) $(UNIT_TESTS)
-	@log="$${CARGO_TARGET_DIR:-target}/lint.log"; \
-	nice -n 19 $(MAKE) lint >"$$log" 2>&1 & \
-	$(THREADS) $(CARGO) test --locked --test chaos --test it; tests=$$?; \
-	wait $$!; lint=$$?; \
-	[ $$lint = 0 ] && echo "lints and documentation: ok" || cat "$$log"; \
-	[ $$tests = 0 ] && [ $$lint = 0 ]
+test: prepare ## check format, lints and documentation; run the unit tests, the quick tests on real servers and a short chaos run
+	@CARGO="$(CARGO)" bash tests/suite.sh fast
+
+test-slow: prepare ## run the tests that wait for real timeouts or start servers, the whole simulation and a minute of chaos
+	@CARGO="$(CARGO)" bash tests/suite.sh slow
 
 lint: ## run clippy, and check the documentation and its examples
 	$(CARGO) test --locked --doc
