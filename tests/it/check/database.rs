@@ -96,9 +96,8 @@ mod slow {
         let url = world.database.url.replace("postgres@", "app@");
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
         let mut holder = world.database.connect();
-        holder
-            .batch_execute("begin isolation level repeatable read; select count(*) from event_outbox")
-            .unwrap();
+        // Only the age of a transaction that has written is certain for such a role.
+        holder.batch_execute("begin; insert into t values (0)").unwrap();
         let pid: i32 = holder.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
         let sql = "do $$ begin for n in 1..100001 loop
             begin insert into t values (n); exception when others then raise; end;
