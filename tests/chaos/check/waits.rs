@@ -7,17 +7,30 @@ use super::{Facts, Violations};
 /// A claim that waits for the broker gives way after two seconds. The rest is for a slow machine.
 const WAIT_MAX: Millis = 3_500;
 
+/// A relay cannot give way while it waits for the broker's answer to a request, such as whether an exchange exists.
+const ANSWER_MAX: Millis = 5_000;
+
 pub fn judge(facts: &Facts, violations: &mut Violations) {
-    for (from, to) in beside_migrations(facts).filter(|(from, to)| to - from > WAIT_MAX) {
+    for (from, to) in beside_migrations(facts).filter(|(from, to)| to - from > wait_max(facts, *from, *to)) {
         violations.add("I15", format!("a writer waited {} ms beside a migration, from {from} on", to - from));
     }
+}
+
+fn wait_max(facts: &Facts, from: Millis, to: Millis) -> Millis {
+    // A relay that is asked to end may have lost its way to the broker too.
+    let silences_broker = |fault: &Fault| fault.kind.starts_with("Broker") || fault.kind == "RelayEnd";
+    if met(facts, from, to).any(silences_broker) { WAIT_MAX + ANSWER_MAX } else { WAIT_MAX }
+}
+
+/// The faults that were under way at some time during a wait.
+fn met(facts: &Facts, from: Millis, to: Millis) -> impl Iterator<Item = &Fault> {
+    facts.faults.iter().filter(move |fault| fault.start <= to && from <= fault.healed)
 }
 
 /// The writers' waits that met a migration, and no fault that holds locks which no relay can release.
 pub fn beside_migrations(facts: &Facts) -> impl Iterator<Item = (Millis, Millis)> {
     facts.waits.iter().copied().filter(|(from, to)| {
-        let met = || facts.faults.iter().filter(|it| it.start <= *to && *from <= it.healed);
-        met().any(|it| it.kind == "Migration") && !met().any(holds_locks)
+        met(facts, *from, *to).any(|it| it.kind == "Migration") && !met(facts, *from, *to).any(holds_locks)
     })
 }
 
@@ -32,9 +45,13 @@ mod tests {
 
     #[test]
     fn a_long_wait_beside_a_migration_is_found_unless_another_fault_holds_the_locks() {
-        for (wait, other, expected) in
-            [(4000, "BrokerAlarm", "I15"), (300, "Once", ""), (4000, "RelayFreeze", "")]
-        {
+        for (wait, other, expected) in [
+            (4000, "Once", "I15"),
+            (4000, "BrokerAlarm", ""),
+            (9000, "BrokerAlarm", "I15"),
+            (300, "Once", ""),
+            (4000, "RelayFreeze", ""),
+        ] {
             let fault = |kind: &str| Fault { kind: kind.into(), relay: None, start: 900, healed: 6000 };
             let (faults, waits) = (vec![fault("Migration"), fault(other)], vec![(1000, 1000 + wait)]);
             assert_eq!(verdict(judge, &Facts { faults, waits, ..Facts::default() }), expected, "{other}");
