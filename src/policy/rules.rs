@@ -48,7 +48,7 @@ pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool 
 pub(crate) enum Suspicion {
     /// Its confirm did not come in time. Its destination may confirm nothing, and would fill the ordinary windows.
     NoConfirm,
-    /// It was in flight on several lost connections in a row, and may be what ends them.
+    /// It was in flight on three or more lost connections in a row, and may be what ends them.
     EndsConnection,
 }
 
@@ -58,8 +58,8 @@ pub(crate) fn suspicion(event: &Event) -> Option<Suspicion> {
     match last_error::unconfirmed_in_a_row(last_error) {
         0 => None,
         _ if last_error::timed_out(last_error) => Some(Suspicion::NoConfirm),
-        // One lost connection is nearly always an outage, so its events are sent again at full speed.
-        1 => None,
+        // An outage often ends the next connection too, so until then its events are sent again at full speed.
+        1 | 2 => None,
         _ => Some(Suspicion::EndsConnection),
     }
 }

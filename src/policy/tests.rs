@@ -102,12 +102,13 @@ fn events_that_shared_a_lost_connection_are_counted_and_do_not_back_off() {
 }
 
 #[test]
-fn an_event_is_a_suspect_after_a_missing_confirm_or_two_lost_connections() {
+fn an_event_is_a_suspect_after_a_missing_confirm_or_three_lost_connections() {
     for (last_error, expected) in [
         (None, None),
         (Some("NO_ROUTE"), None),
         (Some("unconfirmed x1: connection lost: reset"), None),
-        (Some("unconfirmed x2: connection lost: reset"), Some(Suspicion::EndsConnection)),
+        (Some("unconfirmed x2: connection lost: reset"), None),
+        (Some("unconfirmed x3: connection lost: reset"), Some(Suspicion::EndsConnection)),
         (Some("unconfirmed x1: connection lost: no confirm within 30s"), Some(Suspicion::NoConfirm)),
         (Some("unconfirmed x3: no confirm within 60s, alone"), Some(Suspicion::NoConfirm)),
         (Some("re-sent by hand; was DEAD: unconfirmed x2: connection lost"), None),

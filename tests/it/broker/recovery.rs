@@ -52,7 +52,7 @@ fn blamed(world: &mut World) -> Vec<i64> {
 }
 
 #[test]
-fn events_of_one_lost_connection_are_sent_again_on_the_ordinary_channels() {
+fn events_of_two_lost_connections_are_sent_again_on_the_ordinary_channels() {
     let (mut world, _proxy) = far_world(ROUND_TRIP);
     let (user, queue) = (unique("user"), world.queue());
     rabbit().add_user(&user, "guest");
@@ -65,7 +65,7 @@ fn events_of_one_lost_connection_are_sent_again_on_the_ordinary_channels() {
     world.insert_many(&queue, EVENTS);
     world
         .client
-        .batch_execute("update event_outbox set last_error = 'unconfirmed x1: connection lost'")
+        .batch_execute("update event_outbox set last_error = 'unconfirmed x2: connection lost'")
         .unwrap();
     world.once(&OPTIONS, 0);
     assert_eq!(duplicates(&world, &queue, EVENTS), 0);
@@ -74,7 +74,7 @@ fn events_of_one_lost_connection_are_sent_again_on_the_ordinary_channels() {
 #[test]
 fn suspects_of_earlier_relays_are_sent_in_growing_groups() {
     for last_error in
-        ["unconfirmed x2: connection lost: reset", "unconfirmed x1: no confirm within 30s, alone"]
+        ["unconfirmed x3: connection lost: reset", "unconfirmed x1: no confirm within 30s, alone"]
     {
         let (mut world, _proxy) = far_world(ROUND_TRIP);
         let queue = world.queue();
@@ -93,7 +93,7 @@ fn connections_that_are_cut_in_a_row_make_no_event_back_off() {
     world.insert_many(&queue, 2 * EVENTS);
     world
         .client
-        .batch_execute("update event_outbox set last_error = 'unconfirmed x2: connection lost'")
+        .batch_execute("update event_outbox set last_error = 'unconfirmed x3: connection lost'")
         .unwrap();
     // A message takes over 100 bytes, so each cut comes while a group of dozens is in flight.
     proxy.cut_after(Direction::ToServer, 20_000);
@@ -150,7 +150,7 @@ mod slow {
         world.once(&OPTIONS, 75);
         assert_eq!(world.count("PUBLISHED"), EVENTS);
         assert_eq!(blamed(&mut world), [guilty]);
-        assert!(proxy.accepted() <= 14, "{} connections", proxy.accepted());
+        assert!(proxy.accepted() <= 15, "{} connections", proxy.accepted());
         duplicates(&world, &queue, EVENTS);
     }
 }
