@@ -9,7 +9,7 @@
 pub(crate) enum SuspectWindow {
     /// The window holds `size` messages, and grows by one for each answer.
     Doubling { size: usize },
-    /// The guilty message is `among` so many next ones. Doubling goes on from `size` afterwards.
+    /// A guilty message is expected `among` so many next ones. Doubling goes on from `size` afterwards.
     Halving { among: usize, size: usize },
 }
 
@@ -35,7 +35,7 @@ impl SuspectWindow {
         match self {
             Self::Doubling { size } => Self::Doubling { size: size.saturating_add(count) },
             Self::Halving { among, size } if among > count => Self::Halving { among: among - count, size },
-            // All of them have passed, so whatever closed the channel is over.
+            // All of them have passed, so none was guilty.
             Self::Halving { size, .. } => Self::Doubling { size },
         }
     }
@@ -46,8 +46,9 @@ impl SuspectWindow {
         if in_flight > 1 {
             return Self::Halving { among: in_flight, size };
         }
-        // The guilty message is found. Where many are guilty, small groups find the next one with fewer closed channels.
-        Self::Doubling { size: size.div_ceil(2) }
+        // The guilty message is found. Guilty messages often come in runs, so the next one goes alone. Where many are
+        // guilty, smaller groups find them with fewer closed channels.
+        Self::Halving { among: 1, size: size.div_ceil(2) }
     }
 }
 
@@ -100,7 +101,7 @@ mod tests {
         for guilty in 0..WINDOW {
             let cost = send_suspects(|message| message == guilty);
             assert_eq!(cost.refused, [guilty]);
-            assert!(cost.groups <= 26 && cost.closed_channels <= 11, "{guilty}: {cost:?}");
+            assert!(cost.groups <= 27 && cost.closed_channels <= 11, "{guilty}: {cost:?}");
             assert!(cost.duplicates <= WINDOW, "{guilty}: {cost:?}");
         }
     }
@@ -109,6 +110,12 @@ mod tests {
     fn where_all_are_guilty_each_closes_one_channel() {
         let cost = send_suspects(|_| true);
         assert_eq!((cost.refused.len(), cost.closed_channels, cost.duplicates), (WINDOW, WINDOW, 0));
+    }
+
+    #[test]
+    fn short_runs_of_guilty_messages_close_few_channels() {
+        let cost = send_suspects(|message| message % 23 >= 20);
+        assert!(cost.closed_channels <= 2 * cost.refused.len(), "{cost:?}");
     }
 
     #[test]
