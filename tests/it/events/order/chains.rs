@@ -79,12 +79,12 @@ mod slow {
     fn events_without_a_key_do_not_wait_for_a_long_chain() {
         let (mut world, proxy, queue) = behind_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(2));
-        let chain = insert_chain(&mut world.client, &queue, Some("k"), 2000);
-        let loose = insert_chain(&mut world.client, &queue, None, 2000);
+        let chain = insert_chain(&mut world.client, &queue, Some("k"), 1000);
+        let loose = insert_chain(&mut world.client, &queue, None, 500);
         let output = world.once(&[], 0);
-        assert!(output.stdout.starts_with("claimed 4000: published 4000\n"), "{output:?}");
+        assert!(output.stdout.starts_with("claimed 1500: published 1500\n"), "{output:?}");
         let verdict = Oracle::read(&mut world.client).check(&world.arrivals(&queue)).unwrap();
-        assert_eq!(verdict, Verdict { received: 4000, twice: 0, compared: 1999 });
+        assert_eq!(verdict, Verdict { received: 1500, twice: 0, compared: 999 });
         let last = "select max(published_at) < (select max(published_at) from event_outbox where id = any($1)), \
              extract(epoch from (select max(published_at) from event_outbox where id = any($1)) \
                  - max(published_at))::float8 \

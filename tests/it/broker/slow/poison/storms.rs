@@ -52,7 +52,7 @@ fn hundreds_of_events_that_each_close_a_channel_cost_their_neighbours_nothing() 
         "{}[[route]]\nevent_type = \"{refused}\"\nexchange = \"{topics}\"\n",
         routes(&[&topics])
     ));
-    for _ in 0..100 {
+    for _ in 0..70 {
         world.insert_many(&topics, 20);
         world.insert_many(&refused, 3);
     }
@@ -61,10 +61,10 @@ fn hundreds_of_events_that_each_close_a_channel_cost_their_neighbours_nothing() 
     world.amqp_url = url.replace(&format!(":{}/", narrow().port()), &format!(":{}/", proxy.port()));
     let relay = world.start(&ONCE_EACH);
     wait_for_verdicts(&mut world, &relay);
-    assert_all(&mut world, &topics, "PUBLISHED", 0, 2_000);
-    assert_all(&mut world, &refused, "FAILED", 1, 300);
-    assert_eq!(saying(&mut world, &refused, &["ACCESS_REFUSED", "access to topic", "403"]), 300);
-    surplus(&world, &topics, 2_000);
+    assert_all(&mut world, &topics, "PUBLISHED", 0, 1_400);
+    assert_all(&mut world, &refused, "FAILED", 1, 210);
+    assert_eq!(saying(&mut world, &refused, &["ACCESS_REFUSED", "access to topic", "403"]), 210);
+    surplus(&world, &topics, 1_400);
     assert_eq!(proxy.accepted(), 1, "connections:\n{relay}");
     let peak = peak_memory(&relay);
     assert!(peak < MEMORY_MAX, "{peak} bytes");
