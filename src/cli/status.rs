@@ -12,7 +12,7 @@ use crate::diagnosis::{self, events};
 use crate::error::{Error, Result};
 use crate::finding::Finding;
 use crate::outbox::source::Survey;
-use crate::outbox::{self, Backlog, BlockedKeys, Outbox, ServerInfo, StatusCount, Suspect};
+use crate::outbox::{self, Backlog, BlockedKeys, Outbox, ServerInfo, SnapshotHolder, StatusCount};
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::settings::Settings;
 use crate::shell;
@@ -41,7 +41,7 @@ struct DatabaseView {
     counts: Result<Vec<StatusCount>>,
     backlog: Backlog,
     blocked: Result<BlockedKeys>,
-    snapshots: Result<Vec<Suspect>>,
+    snapshots: Result<Vec<SnapshotHolder>>,
     findings: Result<Vec<Finding>>,
     sources: Result<Vec<Survey>>,
 }
@@ -89,7 +89,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
         findings
             .extend(events::unattended(&backlog, config).filter(|_| is_broker_usable && !server.read_only));
     }
-    let snapshots = outbox.suspects(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
+    let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
     let sources = diagnosis::sources::survey(&mut outbox);
     Ok(DatabaseView { server, counts, backlog, blocked, snapshots, findings, sources })
 }
@@ -236,8 +236,8 @@ fn ordered(counts: &[StatusCount]) -> Vec<(String, u64)> {
         .collect()
 }
 
-fn snapshot(suspect: &Suspect) -> Value {
-    let it = &suspect.snapshot;
+fn snapshot(holder: &SnapshotHolder) -> Value {
+    let it = &holder.snapshot;
     json!({
         "kind": it.kind,
         "name": it.name,
@@ -245,6 +245,6 @@ fn snapshot(suspect: &Suspect) -> Value {
         "age_seconds": it.age.map(|age| age.as_secs_f64()),
         "transactions": it.transactions,
         "state": it.state,
-        "certain": suspect.is_certain,
+        "certain": holder.is_certain,
     })
 }

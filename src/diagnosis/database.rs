@@ -1,7 +1,7 @@
 //! Findings about the database server.
 
 use crate::config::Database;
-use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, Suspect};
+use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
 use crate::finding::Finding;
@@ -34,9 +34,9 @@ pub(super) fn look(
         false => "one is in between; check --listen tells its mode. In transaction mode, use init --print",
     });
     findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
-    match inspector.suspects(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
+    match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
         Ok(old) if old.is_empty() => findings.push(Finding::ok("snapshots", "none keeps vacuum waiting")),
-        Ok(old) => findings.extend(old.iter().map(Suspect::finding)),
+        Ok(old) => findings.extend(old.iter().map(SnapshotHolder::finding)),
         Err(error) => findings.push(Finding::of("snapshots", &error)),
     }
     Some(server.role)

@@ -70,7 +70,7 @@ pub use {
 pub(crate) use claim::batch::{Area, Batch, PassedOver, Trial, Wanted};
 pub(crate) use claim::lease::Hold;
 pub(crate) use claim::search::BARRED_MAX;
-pub(crate) use operate::{Suspect, backlog::are_many_scheduled, checkpoint, listed, published, purge};
+pub(crate) use operate::{SnapshotHolder, backlog::are_many_scheduled, checkpoint, listed, published, purge};
 pub(crate) use settle::{apart::confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{Store, Taken};
 

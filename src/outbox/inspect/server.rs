@@ -11,7 +11,7 @@ use crate::outbox::table::Queried;
 use super::Inspector;
 use super::peers::{self, Peer};
 use crate::outbox::connect::session::Opening;
-use crate::outbox::operate::{OldSnapshot, Suspect, read_suspects};
+use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
 use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
 /// How often the clock is read. The fastest answer is the most exact.
@@ -102,12 +102,16 @@ impl Inspector {
     /// # Errors
     /// The database cannot be reached, or refuses.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.suspects(age, transactions).map(Suspect::own)
+        self.snapshot_holders(age, transactions).map(SnapshotHolder::own)
     }
 
     /// The same, with the sessions that are only a possible cause.
-    pub(crate) fn suspects(&mut self, age: Duration, transactions: u64) -> Result<Vec<Suspect>> {
-        self.ask("looking for old snapshots", move |client| read_suspects(client, age, transactions))
+    pub(crate) fn snapshot_holders(
+        &mut self,
+        age: Duration,
+        transactions: u64,
+    ) -> Result<Vec<SnapshotHolder>> {
+        self.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
     }
 }
 

@@ -8,7 +8,7 @@ use super::change::{self, Changes, Purge, Retry, Skip};
 use super::list::{self, List, Listing};
 use super::query::Query;
 use super::show::{self, Show, Shown};
-use super::{BlockedKeys, OldSnapshot, Suspect, blocked, named};
+use super::{BlockedKeys, OldSnapshot, SnapshotHolder, blocked, named};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
@@ -189,6 +189,6 @@ impl Outbox {
     /// # Errors
     /// The database cannot be reached or refuses.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
-        self.suspects(age, transactions).map(Suspect::own)
+        self.snapshot_holders(age, transactions).map(SnapshotHolder::own)
     }
 }

@@ -27,8 +27,8 @@ pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABL
 pub use filter::{Filter, Reference, Status, When};
 pub use list::{List, Listed, Listing};
 pub use show::{Show, Shown, Way};
-pub(crate) use snapshots::Suspect;
-pub(super) use snapshots::read_suspects;
+pub(crate) use snapshots::SnapshotHolder;
+pub(super) use snapshots::read_holders;
 pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 pub use standing::{Moment, Standing};
 pub(crate) use {change::purge, list::listed};

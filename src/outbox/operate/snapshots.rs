@@ -29,7 +29,7 @@ pub struct OldSnapshot {
 }
 
 /// An old snapshot, and how sure it is that it holds vacuum back.
-pub(crate) struct Suspect {
+pub(crate) struct SnapshotHolder {
     pub(crate) snapshot: OldSnapshot,
     /// False for a session whose time is hidden and that has no old transaction id. It may have only just begun.
     pub(crate) is_certain: bool,
@@ -37,11 +37,11 @@ pub(crate) struct Suspect {
     is_own: bool,
 }
 
-impl Suspect {
+impl SnapshotHolder {
     /// The snapshots that the library reports. It leaves out those that another open transaction accounts for, because
     /// an [`OldSnapshot`] cannot say that it may be harmless.
-    pub(in crate::outbox) fn own(suspects: Vec<Self>) -> Vec<OldSnapshot> {
-        suspects.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
+    pub(in crate::outbox) fn own(holders: Vec<Self>) -> Vec<OldSnapshot> {
+        holders.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
     }
 
     pub(crate) fn finding(&self) -> Finding {
@@ -61,22 +61,26 @@ impl Suspect {
 
 impl Outbox {
     /// As [`Outbox::old_snapshots`], with the sessions that are only a possible cause.
-    pub(crate) fn suspects(&mut self, age: Duration, transactions: u64) -> Result<Vec<Suspect>> {
+    pub(crate) fn snapshot_holders(
+        &mut self,
+        age: Duration,
+        transactions: u64,
+    ) -> Result<Vec<SnapshotHolder>> {
         self.with_session(|ready| {
             ready.session.within_limits("looking for old snapshots", move |client| {
-                read_suspects(client, age, transactions)
+                read_holders(client, age, transactions)
             })
         })
     }
 }
 
-pub(in crate::outbox) fn read_suspects(
+pub(in crate::outbox) fn read_holders(
     client: &mut Client,
     age: Duration,
     transactions: u64,
-) -> std::result::Result<Vec<Suspect>, postgres::Error> {
+) -> std::result::Result<Vec<SnapshotHolder>, postgres::Error> {
     let least = values![seconds = seconds(age), transactions = bigint(transactions)];
-    client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(suspect).collect()
+    client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(holder).collect()
 }
 
 /// A snapshot is old when vacuum had to wait for it for this long.
@@ -127,9 +131,9 @@ impl fmt::Display for OldSnapshot {
     }
 }
 
-fn suspect(row: &Row) -> std::result::Result<Suspect, postgres::Error> {
+fn holder(row: &Row) -> std::result::Result<SnapshotHolder, postgres::Error> {
     let age = age(row.try_get("seconds")?);
     let transactions = u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0);
     let snapshot = from_row!(row => OldSnapshot { kind, name, application, state; age, transactions });
-    Ok(from_row!(row => Suspect { is_certain, is_own; snapshot }))
+    Ok(from_row!(row => SnapshotHolder { is_certain, is_own; snapshot }))
 }
