@@ -426,6 +426,9 @@ pub fn restore(world: &World) {
 
 /// Tries until it is done: the broker may be down for another fault's sake.
 fn insist(mut act: impl FnMut() -> amiquip::Result<()>) {
+    // A quorum queue that is declared and deleted at the same time can be left so that it cannot be declared again.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = lock(&ONE_AT_A_TIME);
     let began = Instant::now();
     while let Err(error) = act() {
         assert!(began.elapsed() < DEADLINE, "exchanges and queues cannot be changed: {error}");
