@@ -74,7 +74,7 @@ impl Settlement {
     }
 }
 
-/// What an attempt makes of its event.
+/// Decides what is written into the event's row after this attempt.
 pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settlement {
     let (fail_count, before) = (event.fail_count, event.last_error.as_deref());
     let text = |why| last_error::keeping_doubt(before, why);

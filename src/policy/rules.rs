@@ -52,7 +52,7 @@ pub(crate) enum Suspicion {
     EndsConnection,
 }
 
-/// What the event's earlier attempts make it a suspect of.
+/// Whether the event's earlier attempts make it a suspect, and why.
 pub(crate) fn suspicion(event: &Event) -> Option<Suspicion> {
     let last_error = event.last_error.as_deref();
     match last_error::unconfirmed_in_a_row(last_error) {

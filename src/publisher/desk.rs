@@ -28,7 +28,7 @@ pub(super) struct Desk {
     on_trial: bool,
     /// To be sent, in this order.
     backlog: VecDeque<Job>,
-    /// To be sent on a channel of their own, because one of them may end a channel or a connection.
+    /// These jobs go on a separate channel, because one of them may end a channel or a connection.
     suspects: VecDeque<Job>,
     /// The window that the next trial begins with.
     suspect_window: SuspectWindow,

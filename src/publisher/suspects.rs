@@ -9,7 +9,8 @@
 pub(crate) enum SuspectWindow {
     /// The window holds `size` messages, and grows by one for each answer.
     Doubling { size: usize },
-    /// A guilty message is expected `among` so many next ones. Doubling goes on from `size` afterwards.
+    /// The next `among` suspects probably include a guilty one, so half of them are sent at a time. Afterwards the
+    /// window doubles again, starting at `size`.
     Halving { among: usize, size: usize },
 }
 

@@ -116,7 +116,7 @@ fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String
         return;
     }
     let listed = hosts.iter().flat_map(|list| list.split(','));
-    // What is no `host:port` may be an IPv6 address, and is checked as a host.
+    // Text that is not `host:port` may be an IPv6 address, so it is checked as a host.
     let (names, own_ports): (Vec<_>, Vec<_>) =
         listed.map(|host| host_and_port(host).unwrap_or((host, ""))).unzip();
     insert_servers(found, &names, &own_ports);

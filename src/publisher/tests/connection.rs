@@ -25,7 +25,7 @@ pub(crate) struct Lane {
     last_tag: u64,
     verdicts: Vec<(u64, bool, String)>,
     returns: Vec<(u64, String)>,
-    /// Only the suspects' lane has one.
+    /// The window of the lane that sends suspects; `None` on an ordinary lane.
     suspect_window: Option<SuspectWindow>,
     last_news: u64,
 }
