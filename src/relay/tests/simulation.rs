@@ -12,6 +12,7 @@
 //! when they come late.
 //!
 //! `SIM_SEED=17 cargo test --lib relay::tests::simulation` plays one history alone, `SIM_SEEDS=1000000` more of them.
+//! `SIM_RECORD=FOLDER` writes a file for each seed. A change that only moves code must leave those files as they are.
 
 mod checks;
 mod faults;
@@ -20,6 +21,7 @@ mod traffic;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -50,6 +52,19 @@ fn play(seed: u64, total: &Total) -> World {
     world
 }
 
+/// Describes a history by its length and by the messages that the broker received, in their order.
+fn history(world: &World) -> String {
+    let messages = world.servers.hub.borrow().broker.received.join("\n");
+    format!("{} steps in {} µs\n{messages}\n", world.steps, world.now)
+}
+
+/// Writes the history to the folder `SIM_RECORD`, if that is set.
+fn record(seed: u64, world: &World) {
+    let Some(folder) = std::env::var_os("SIM_RECORD").map(PathBuf::from) else { return };
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join(seed.to_string()), history(world)).unwrap();
+}
+
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap())
 }
@@ -58,7 +73,7 @@ fn number(name: &str) -> Option<u64> {
 fn no_history_loses_invents_reorders_or_blames_anything() {
     let total = Total::default();
     if let Some(seed) = number("SIM_SEED") {
-        play(seed, &total);
+        record(seed, &play(seed, &total));
         return;
     }
     let (next, seeds) = (AtomicU64::new(0), number("SIM_SEEDS").unwrap_or(SEEDS));
@@ -68,7 +83,7 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
             if seed >= seeds {
                 return;
             }
-            if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(play(seed, &total)))) {
+            if let Err(panic) = catch_unwind(AssertUnwindSafe(|| record(seed, &play(seed, &total)))) {
                 next.store(seeds, Ordering::Relaxed);
                 eprintln!("again: SIM_SEED={seed} cargo test --lib relay::tests::simulation");
                 resume_unwind(panic);
@@ -90,11 +105,7 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
 #[test]
 fn a_seed_is_one_history() {
     for seed in 0..40 {
-        let played = || {
-            let world = play(seed, &Total::default());
-            let received = world.servers.hub.borrow().broker.received.clone();
-            (world.steps, world.now, received)
-        };
+        let played = || history(&play(seed, &Total::default()));
         assert_eq!(played(), played(), "seed {seed}");
     }
 }
