@@ -72,11 +72,11 @@
 //   relay/leases.rs        the open claims, and what happens when one is lost
 //   outbox/claim/mod.rs    lock and fetch due rows: sql/claim.sql
 //   relay/flight.rs        one claim's events: ready, sent, decided
-//   message.rs             an event becomes a message
+//   message/mod.rs         an event becomes a message
 //   publisher/session.rs   messages go to the workers, outcomes come back
 //   publisher/lane.rs      a worker publishes, and hears acks, nacks and returns
 //   confirm.rs             only an ack makes a receipt
-//   policy.rs              what an outcome makes of a row
+//   policy/mod.rs          what an outcome makes of a row
 //   outbox/settle/mod.rs   update and commit: sql/settle.sql
 //
 // The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
@@ -92,35 +92,24 @@ pub mod config;
 mod configure;
 #[doc(hidden)]
 pub mod confirm;
-mod connection_string;
 mod diagnosis;
 pub mod error;
 pub mod event;
-mod finding;
-mod last_error;
 #[doc(hidden)]
 pub mod message;
-mod new_event;
 pub mod outbox;
 pub mod policy;
 #[doc(hidden)]
 pub mod publisher;
-mod reason;
 pub mod relay;
 pub mod replay;
 pub mod route;
-mod routing;
-mod row;
-mod secret;
-mod settings;
 #[doc(hidden)]
 pub mod shell;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod testing;
 mod text;
-#[cfg(feature = "tls")]
-mod tls;
 
 #[doc(hidden)]
 pub use compat::{check, problem};

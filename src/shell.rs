@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use crate::config::TableName;
 
+pub use crate::text::shell_word as word;
+
 /// The table that needs no `--table`.
 pub(crate) const DEFAULT_TABLE: &str = "event_outbox";
 
@@ -45,15 +47,6 @@ pub fn at(table: &TableName) -> String {
     }
 }
 
-/// Quotes any text as one shell word.
-pub fn word(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -68,21 +61,6 @@ mod tests {
             (r#""a.b""#, r#"outboxd init --table '"a.b"'"#),
         ] {
             assert_eq!(outboxd("init", &TableName::parse(table).unwrap()), expected);
-        }
-    }
-
-    #[test]
-    fn a_shell_takes_each_text_as_one_word() {
-        for (text, expected) in [
-            ("order-7", "order-7"),
-            ("", "''"),
-            ("a b", "'a b'"),
-            ("-x", "'-x'"),
-            ("it's; rm -rf /", r"'it'\''s; rm -rf /'"),
-            ("$(x)", "'$(x)'"),
-            ("é", "'é'"),
-        ] {
-            assert_eq!(word(text), expected);
         }
     }
 }

@@ -59,6 +59,15 @@ pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
     Some((pieces.join(&quote.to_string()), rest))
 }
 
+/// Quotes any text as one shell word.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@".contains(c);
+    match !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
+        true => text.into(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,5 +91,20 @@ mod tests {
     #[test]
     fn texts_are_cut_between_characters() {
         assert_eq!([cut("ééé", 2), cut("éé", 2)], ["éé...", "éé"]);
+    }
+
+    #[test]
+    fn a_shell_takes_each_text_as_one_word() {
+        for (text, expected) in [
+            ("order-7", "order-7"),
+            ("", "''"),
+            ("a b", "'a b'"),
+            ("-x", "'-x'"),
+            ("it's; rm -rf /", r"'it'\''s; rm -rf /'"),
+            ("$(x)", "'$(x)'"),
+            ("é", "'é'"),
+        ] {
+            assert_eq!(shell_word(text), expected);
+        }
     }
 }

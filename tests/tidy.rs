@@ -46,25 +46,20 @@ fn each_side_is_spoken_to_in_one_place() {
 fn decisions_do_no_input_or_output_and_know_no_clock() {
     let pure = [
         "confirm.rs",
-        "event.rs",
-        "new_event.rs",
-        "message.rs",
-        "policy.rs",
-        "route.rs",
+        "event/",
+        "outbox/append/new_event.rs",
         "route/",
-        "routing.rs",
         "config/",
-        "settings/",
         "configure/",
         "message/",
         "policy/",
-        "last_error.rs",
-        "reason.rs",
         "relay/report/fold.rs",
         "relay/report/line.rs",
         "relay/report/summary.rs",
         "cli/logging/format.rs",
     ];
+    // Secrets and certificates are read anew for each login.
+    let exceptions = ["config/secret/", "config/tls.rs"];
     let effects = [
         "std::env::",
         "std::fs::",
@@ -78,7 +73,8 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
     ];
     let mut found = Vec::new();
     for source in sources() {
-        if pure.iter().any(|name| source.path.starts_with(name)) {
+        let is_among = |paths: &[&str]| paths.iter().any(|path| source.path.starts_with(path));
+        if is_among(&pure) && !is_among(&exceptions) {
             let used = effects.iter().filter(|effect| names(&source.code, effect));
             found.extend(used.map(|effect| format!("{} says {effect}", source.path)));
         }
@@ -124,11 +120,11 @@ fn no_module_imports_one_that_imports_it() {
 fn nothing_is_decided_by_words_in_a_text() {
     let borders = [
         // What the table has stored.
-        "last_error.rs",
+        "event/last_error.rs",
         // What people type.
-        "settings/",
+        "config/settings/",
         "configure/",
-        "connection_string.rs",
+        "config/connection_string.rs",
         "cli/installed.rs",
         "cli/settings.rs",
         // What the clients and servers report only as text.

@@ -11,7 +11,7 @@ use super::settings::CONFIG;
 use super::{check, config, enqueue, once, operate};
 use crate::config::TableName;
 use crate::config::{Group, SETTINGS};
-use crate::connection_string::may_be_secret;
+use crate::config::connection_string::may_be_secret;
 
 /// The command's name and its arguments, from a line that begins with the program's name.
 ///

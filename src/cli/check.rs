@@ -10,7 +10,7 @@ use super::print;
 use super::settings::{Gathered, exposed_passwords, gather};
 use crate::config::origins;
 use crate::diagnosis::{self, Report, Routed, Seen, Subject};
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 
 /// Its command line.
 pub(super) fn command() -> Command {

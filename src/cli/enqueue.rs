@@ -15,15 +15,15 @@ use crate::configure::Input;
 use crate::event::NewEvent;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::outbox;
-use crate::routing::Routing;
-use crate::settings::part;
+use crate::route::RouteTable;
+use crate::config::settings::part;
 use payload::Payload;
 
 /// The settings that `enqueue` uses.
 pub(crate) struct Target {
     database: Database,
     /// Tells the content type. None if it is invalid, which does not keep an event from being written.
-    routing: Option<Routing>,
+    routing: Option<RouteTable>,
     payload_max: usize,
 }
 

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::config::{Problem, read_text};
-use crate::connection_string::may_be_secret;
+use crate::config::connection_string::may_be_secret;
 use crate::shell;
 
 pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";

@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
 use crate::config::{SETTINGS, Setting};
-use crate::connection_string::may_be_secret;
+use crate::config::connection_string::may_be_secret;
 use crate::shell::{Invocation, word};
 
 /// Besides the table and the servers, these change what a command finds or writes.

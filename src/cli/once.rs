@@ -22,7 +22,7 @@ use crate::config::parse_duration;
 use crate::event::Tally;
 use crate::outbox::{Backlog, Outbox};
 use crate::relay::Trouble;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::shell;
 use run::Run;
 

@@ -10,7 +10,7 @@ use super::{logging, monitoring, once, print, signals};
 use crate::outbox::{self, Outbox};
 use crate::publisher;
 use crate::relay::{Happening, Relay, Stop};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// Relays until it is told to end.
 pub(crate) fn run(config: Settings, manager: Manager) -> Exit {

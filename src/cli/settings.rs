@@ -15,8 +15,8 @@ use crate::config::{
     is_libpq_variable, read_text,
 };
 use crate::configure::Input;
-use crate::connection_string::may_be_secret;
-use crate::finding::Finding;
+use crate::config::connection_string::may_be_secret;
+use crate::error::finding::Finding;
 
 /// Collects the given values, and has `build` read them.
 ///
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
     use crate::cli::args;
     use crate::config::{Database, TableName};
-    use crate::settings::Settings;
+    use crate::config::Settings;
 
     fn database(
         matches: &ArgMatches,

@@ -10,11 +10,11 @@ use super::print;
 use crate::config::TableName;
 use crate::diagnosis::{self, events};
 use crate::error::{Error, Result};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::source::Survey;
 use crate::outbox::{self, Backlog, BlockedKeys, Outbox, ServerInfo, SnapshotHolder, StatusCount};
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::shell;
 use crate::text;
 

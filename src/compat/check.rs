@@ -4,8 +4,8 @@ use crate::config::Parts;
 use crate::diagnosis::{self, Subject};
 pub use crate::diagnosis::{Report, Routed, Seen};
 use crate::error::Result;
-pub use crate::finding::{Finding, State};
-use crate::settings::Settings;
+pub use crate::error::finding::{Finding, State};
+use crate::config::Settings;
 
 /// Checks the parts that are there.
 pub fn check(parts: &Parts) -> Report {

@@ -2,8 +2,8 @@
 
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
 use crate::configure::{Builder, Input, Reading};
-use crate::routing::{Route, Routing};
-use crate::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
+use crate::route::{RouteEntry, RouteTable};
+use crate::config::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 
 /// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
 macro_rules! released {
@@ -62,7 +62,7 @@ impl Config {
     /// All problems at once.
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
         let settings = read(given, routes).all()?;
-        if settings.routing.routes.iter().any(Route::has_envelope) {
+        if settings.routing.routes.iter().any(RouteEntry::has_envelope) {
             let why = "a Config cannot hold headers or a body; give the route to Config::builder().toml()";
             return Err(Problems(vec![Problem::new("route", why)]));
         }
@@ -105,7 +105,7 @@ impl From<Config> for Settings {
         if routing.payload_max != defaults.payload_max {
             claim.payload_max = routing.payload_max;
         }
-        let routing = Routing { payload_max: claim.payload_max, ..routing.into() };
+        let routing = RouteTable { payload_max: claim.payload_max, ..routing.into() };
         let settings = Self { database, routing, interval, grace, listen, listen_url, retention, ..defaults };
         claim.over(config.retry.over(config.broker.over(config.metrics.over(settings))))
     }

@@ -6,14 +6,14 @@ use crate::config::Retry;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::{Event, Outcome, Payload};
-use crate::last_error;
+use crate::event::last_error;
 use crate::outbox::{
     self, Area, Batch, Chain, Claim, Late, LateConfirm, Left, Outbox, Settled, Store, Wanted,
 };
 use crate::policy::{self, Settlement};
-use crate::reason::Attempt;
-use crate::row::{Row, Version};
-use crate::settings::Settings;
+use crate::event::Attempt;
+use crate::event::{Row, Version};
+use crate::config::Settings;
 
 /// Where a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]

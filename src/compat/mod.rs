@@ -4,4 +4,4 @@ pub mod check;
 pub(crate) mod config;
 pub(crate) mod event;
 pub mod problem;
-mod routing;
+pub(crate) mod routing;

@@ -3,8 +3,13 @@
 //!
 //! [`SETTINGS`] lists each field's default and limits. Nothing is read or checked here: that is `src/configure`.
 
+pub(crate) mod connection_string;
 mod libpq;
+pub(crate) mod secret;
+pub(crate) mod settings;
 mod table_name;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 
 use core::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,15 +20,15 @@ use crate::route::{Destination, Route};
 #[doc(hidden)]
 pub use crate::configure::InEffect;
 pub use crate::configure::{Builder, parse_toml};
-pub(crate) use crate::secret::Login;
-pub use crate::secret::Secret;
+pub(crate) use secret::Login;
+pub use secret::Secret;
 #[doc(hidden)]
-pub use crate::secret::file::read_text;
-pub use crate::settings::{
+pub use secret::file::read_text;
+pub use settings::{
     Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source,
 };
 #[doc(hidden)]
-pub use crate::settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
+pub use settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use libpq::Fallback;
 #[doc(hidden)]
 pub use libpq::{is_ignored_variable, is_libpq_variable};

@@ -1,7 +1,7 @@
 //! How a Rust host sets what `Config` has no field for.
 
 use super::Input;
-use crate::settings::{Given, Origin, Problems, Settings, Source};
+use crate::config::settings::{Given, Origin, Problems, Settings, Source};
 
 /// Makes [`Settings`] from a [`Config`](crate::config::Config) and further options.
 ///
@@ -33,7 +33,7 @@ impl Builder {
         Self { base, input: Input::default() }
     }
 
-    /// Sets any of the [`SETTINGS`](crate::settings::SETTINGS), written as in the configuration file. It wins over [`Builder::toml`].
+    /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), written as in the configuration file. It wins over [`Builder::toml`].
     pub fn set(mut self, name: &str, value: impl ToString) -> Self {
         self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
         self

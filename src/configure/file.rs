@@ -8,10 +8,10 @@ use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeString, DeTable, DeValue};
 
-use crate::settings::Source;
-use crate::settings::given::{Given, GivenRoute, Origin, Problem, Problems};
-use crate::settings::pasted::lookalike;
-use crate::settings::{RouteKey, Setting};
+use crate::config::Source;
+use crate::config::settings::given::{Given, GivenRoute, Origin, Problem, Problems};
+use crate::config::settings::pasted::lookalike;
+use crate::config::settings::{RouteKey, Setting};
 
 const ABOVE: &str = "put settings above the first [[route]]";
 

@@ -2,10 +2,10 @@
 
 use super::Input;
 use crate::config::Database;
-use crate::connection_string::may_be_secret;
-use crate::settings::given::{Given, GivenRoute, effective, is_fallback};
-use crate::settings::{ROUTE_KEYS, SETTINGS};
-use crate::settings::{Source, part};
+use crate::config::connection_string::may_be_secret;
+use crate::config::settings::given::{Given, GivenRoute, effective, is_fallback};
+use crate::config::settings::{ROUTE_KEYS, SETTINGS};
+use crate::config::settings::{Source, part};
 use crate::{outbox, publisher};
 
 const HIDDEN: &str = "(hidden)";

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::config::Secret;
-use crate::settings::Settings;
-use crate::settings::given::{Given, Origin, effective};
+use crate::config::Settings;
+use crate::config::settings::given::{Given, Origin, effective};
 
 pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
     let database = (settings.database_password_command.take(), settings.database_password_lifetime);

@@ -7,20 +7,20 @@ use std::time::Duration;
 use super::file;
 use super::logins;
 use crate::config::{Fallback, Secret};
-use crate::connection_string::may_be_secret;
+use crate::config::connection_string::may_be_secret;
 use crate::error::Server;
-use crate::routing::Route;
-use crate::settings::Source;
-use crate::settings::form::{
+use crate::route::RouteEntry;
+use crate::config::Source;
+use crate::config::settings::form::{
     BODY, EXCHANGE, HEADERS, MEDIA_TYPE, NO_URL, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
 };
-use crate::settings::given::{
+use crate::config::settings::given::{
     Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
     is_service_link, setting_of,
 };
-use crate::settings::pasted::lookalike;
-use crate::settings::{Lookup, RouteKey, Setting};
-use crate::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
+use crate::config::settings::pasted::lookalike;
+use crate::config::settings::{Lookup, RouteKey, Setting};
+use crate::config::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
 use crate::text::cut;
 use crate::{outbox, publisher};
 
@@ -215,7 +215,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Reads every key before it gives up, so that all problems are reported.
-fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<Route> {
+fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<RouteEntry> {
     for entry in route.entries.iter().filter(|entry| RouteKey::named(&entry.name).is_none()) {
         let near = nearest(&entry.name, ROUTE_KEYS.iter().map(|key| key.name));
         problems.push(unknown(route.place(&entry.name, &entry.origin), near));
@@ -227,7 +227,7 @@ fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<Route> 
     let unroutable = read_key(route, "unroutable", UNROUTABLE.parse, problems);
     let headers = read_key(route, "headers", HEADERS.parse, problems);
     let body = read_key(route, "body", BODY.parse, problems);
-    Some(Route {
+    Some(RouteEntry {
         event_type: event_type?,
         exchange: exchange?,
         routing_key: routing_key?,

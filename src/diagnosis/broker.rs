@@ -7,12 +7,12 @@ use crate::diagnosis::split;
 use crate::error::{Kind, Result};
 use crate::outbox::Inspector;
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::shell;
 use crate::text;
 
 use super::routing::{Routed, There};
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "3.10, 4.0 and 4.3";

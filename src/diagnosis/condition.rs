@@ -2,7 +2,7 @@
 
 use crate::config::TableName;
 use crate::error::{Kind, Server};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::publisher::State;
 use crate::shell;
 

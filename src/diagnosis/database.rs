@@ -4,7 +4,7 @@ use crate::config::Database;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "15, 17 and 18";
@@ -83,7 +83,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::finding::State;
+    use crate::error::finding::State;
 
     fn server(major: i32, clock_ahead_s: f64, round_trip_ms: u64) -> ServerFacts {
         ServerFacts {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::config::TableName;
 use crate::error::Result;
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 use crate::outbox::{Backlog, Outbox};
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::{shell, text};
 
 const ITEM: &str = "events";

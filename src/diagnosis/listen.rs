@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use crate::error::Result;
 use crate::outbox::Listener;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::shell;
 use crate::text;
 
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 
 /// How long a message may take.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);

@@ -14,9 +14,9 @@ pub(crate) mod split;
 mod table;
 
 use crate::configure::Input;
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 use crate::outbox::Inspector;
-use crate::settings::{Settings, part};
+use crate::config::settings::{Settings, part};
 
 pub use condition::Condition;
 pub use routing::{Routed, Seen};

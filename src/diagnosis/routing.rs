@@ -4,9 +4,9 @@ use crate::error::{Kind, Server};
 use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::EventKind;
-use crate::reason::Attempt;
+use crate::event::Attempt;
 use crate::route::Unroutable;
-use crate::routing::{Route, Routing, false_wildcards};
+use crate::route::{RouteEntry, RouteTable, false_wildcards};
 
 use super::{Finding, State};
 
@@ -64,7 +64,7 @@ pub struct Routed {
 const COMPARED_MAX: usize = 1000;
 
 /// The destinations of the types in the table, of each route, and of types without a route.
-pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
+pub(super) fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
     let of_table = kinds.iter().map(|it| of_kind(routing, it));
     let of_routes = routing
         .routes
@@ -90,7 +90,7 @@ pub(super) fn routes(routing: &Routing, kinds: &[EventKind]) -> Vec<Routed> {
 
 /// How bad it is if the user may not publish to the default exchange: an error if known events go there, a warning if
 /// only events without a route would.
-pub(super) fn without_default(routing: Option<&Routing>, routes: &[Routed]) -> State {
+pub(super) fn without_default(routing: Option<&RouteTable>, routes: &[Routed]) -> State {
     let falls_back = routing.is_some_and(|it| it.fallback.exchange.is_empty());
     let goes = |it: &Routed| it.to().is_some_and(|(exchange, _)| exchange.is_empty());
     if routes.iter().any(goes) || (falls_back && routes.is_empty()) {
@@ -102,7 +102,7 @@ pub(super) fn without_default(routing: Option<&Routing>, routes: &[Routed]) -> S
     }
 }
 
-fn of_kind(routing: &Routing, kind: &EventKind) -> Routed {
+fn of_kind(routing: &RouteTable, kind: &EventKind) -> Routed {
     let found = routing.routes.iter().zip(1..).find(|(route, _)| route.event_type.matches(&kind.event_type));
     let by = found.map(|(route, number)| name(route, number));
     let route = routing.route(&kind.event_type);
@@ -117,7 +117,7 @@ fn of_kind(routing: &Routing, kind: &EventKind) -> Routed {
 }
 
 /// Where events of a pattern go.
-fn named(routing: &Routing, route: &Route, by: Option<String>) -> Routed {
+fn named(routing: &RouteTable, route: &RouteEntry, by: Option<String>) -> Routed {
     let pattern = route.event_type.to_string();
     Routed {
         to: way(event(if pattern.contains(ANY) { TYPE } else { &pattern }, Some(KEY)), route, routing),
@@ -130,7 +130,7 @@ fn named(routing: &Routing, route: &Route, by: Option<String>) -> Routed {
     }
 }
 
-fn name(route: &Route, number: usize) -> String {
+fn name(route: &RouteEntry, number: usize) -> String {
     format!("route {number}, {}", route.event_type)
 }
 
@@ -138,8 +138,8 @@ fn event(event_type: &str, key: Option<&str>) -> Event {
     Event { ordering_key: key.map(Into::into), created_at: Some(0), ..Event::new(0, SAMPLE_ID, event_type) }
 }
 
-fn way(event: Event, route: &Route, routing: &Routing) -> Result<(String, String), String> {
-    let alone = Routing { routes: Vec::new(), fallback: route.clone(), ..*routing };
+fn way(event: Event, route: &RouteEntry, routing: &RouteTable) -> Result<(String, String), String> {
+    let alone = RouteTable { routes: Vec::new(), fallback: route.clone(), ..*routing };
     let message = Message::of(&event.into(), Payload::Stored("0".into()), &alone);
     message.map(|it| (it.exchange, it.routing_key.replace(SAMPLE_ID, ID))).map_err(Attempt::into_text)
 }
@@ -203,7 +203,7 @@ impl Routed {
 }
 
 /// Warns of events with an `x-delay` header whose route refuses returned messages. A delaying exchange returns them all.
-pub(super) fn delayed(routing: &Routing, kinds: &[EventKind]) -> Vec<Finding> {
+pub(super) fn delayed(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Finding> {
     let warning = |routed: Routed| {
         let (exchange, _) = routed.to().filter(|(exchange, _)| !exchange.is_empty())?;
         let text = format!(
@@ -221,7 +221,7 @@ pub(super) fn delayed(routing: &Routing, kinds: &[EventKind]) -> Vec<Finding> {
 }
 
 /// Warns of routes that never match: they take `#` for a wildcard, or an earlier route matches all their types.
-pub(super) fn unreachable(routing: &Routing) -> Vec<Finding> {
+pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
     let mut findings: Vec<_> = false_wildcards(&routing.routes)
         .map(|(what, remedy)| Finding::warning("routes", what, remedy))
         .collect();
@@ -254,17 +254,17 @@ mod tests {
     use super::*;
     use crate::route::{Pattern, Template};
 
-    fn routing(routes: &[(&str, &str, &str)]) -> Routing {
-        let to = |exchange: &str, key: &str| Route {
+    fn routing(routes: &[(&str, &str, &str)]) -> RouteTable {
+        let to = |exchange: &str, key: &str| RouteEntry {
             exchange: exchange.into(),
             routing_key: Template::parse(key).unwrap(),
-            ..Route::default()
+            ..RouteEntry::default()
         };
-        let route = |(pattern, exchange, key): &(&str, &str, &str)| Route {
+        let route = |(pattern, exchange, key): &(&str, &str, &str)| RouteEntry {
             event_type: Pattern::parse(pattern).unwrap(),
             ..to(exchange, key)
         };
-        Routing {
+        RouteTable {
             routes: routes.iter().map(route).collect(),
             fallback: to("", "{event_type}"),
             payload_max: 10,
@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn the_default_exchange_matters_where_events_go_there() {
         let refused = State::Error(Kind::Denied(Server::Broker));
-        let state = |routing: &Routing, kinds: &[EventKind]| {
+        let state = |routing: &RouteTable, kinds: &[EventKind]| {
             without_default(Some(routing), &super::routes(routing, kinds))
         };
         let mut some = routing(&[("order.*", "orders", "k")]);

@@ -2,10 +2,10 @@
 
 use crate::error::Result;
 use crate::event::Event;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::source::{self, Survey};
 use crate::outbox::{EventKind, Outbox};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// How many pending rows `check` routes.
 const ROUTED_MAX: usize = 100;

@@ -5,7 +5,7 @@
 
 use std::net::IpAddr;
 
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::publisher::Site;
 
 /// Whether someone has named the cluster.

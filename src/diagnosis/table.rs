@@ -3,10 +3,10 @@
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::shell;
 
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 
 /// Up to this many bytes, the plan does not matter.
 const SMALL: u64 = 8 << 20;

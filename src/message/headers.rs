@@ -5,7 +5,7 @@
 use serde_json::{Map, Value};
 
 use crate::event::{Headers, Outcome};
-use crate::reason::Attempt;
+use crate::event::Attempt;
 
 use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, properties};
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::event::{Event, Payload};
-use crate::reason::{Attempt, Reason};
+use crate::event::{Attempt, Reason};
 use crate::route::Template;
 
 /// The longest AMQP short string, in bytes: its length is one byte on the wire.

@@ -16,11 +16,10 @@
 //! [`Relay`](crate::relay::Relay::outbox) lends its own.
 
 pub(crate) mod adopt;
-mod append;
+pub(crate) mod append;
 mod bisect;
 mod claim;
 mod connect;
-mod ids;
 pub mod inbox;
 mod inspect;
 mod listen;
@@ -36,7 +35,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::config::{self, Database, Fallback, TableName};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 pub use append::{Writer, append, append_all};
 pub use operate::backlog::{Backlog, StatusCount, Unfinished};

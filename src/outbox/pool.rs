@@ -9,7 +9,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError, unbounded};
 
 use crate::config::Database;
 use crate::error::{Error, Kind, Result};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::claim::ask::Hints;
 use super::connect::failure::{failure, met_moved_row};

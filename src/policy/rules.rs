@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::config::OnDead;
 use crate::event::Event;
-use crate::last_error;
-use crate::reason::Reason;
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::last_error;
+use crate::event::Reason;
+use crate::event::Row;
+use crate::config::Settings;
 
 use super::Settlement;
 

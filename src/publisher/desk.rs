@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::event::Outcome;
-use crate::reason::{Attempt, Reason};
+use crate::event::{Attempt, Reason};
 
 use super::screen::{Exchanges, Presence};
 use super::suspects::SuspectWindow;

@@ -200,7 +200,7 @@ mod tests {
     fn nothing_is_sent_again_after_a_recall() {
         let (mut nacks, now) = (Nacks::default(), Instant::now());
         nacks.nacked(1, job("q"), now);
-        assert_eq!(nacks.recall()[0].withdrawn().reason, Some(crate::reason::Reason::Nacked));
+        assert_eq!(nacks.recall()[0].withdrawn().reason, Some(crate::event::Reason::Nacked));
         assert!(nacks.nacked(1, job("q"), now).is_some());
         assert!(nacks.take_due(1, now + HOLD).unwrap().is_empty());
     }

@@ -9,7 +9,7 @@ use rayon::ThreadPoolBuilder;
 
 use crate::config::Broker;
 use crate::error::{Error, Result, Server};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::desk::Desk;
 use super::handshake::Handshake;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use crate::reason::{Attempt, Reason};
+use crate::event::{Attempt, Reason};
 
 use super::client::ANSWER_LIMIT;
 use super::lane::{Duty, ExitCause, LaneExit};

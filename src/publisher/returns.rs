@@ -8,9 +8,9 @@ use std::collections::HashMap;
 use amiquip::Return;
 
 use crate::confirm::Ledger;
-use crate::last_error;
+use crate::event::last_error;
 use crate::message::Message;
-use crate::reason::{Attempt, Reason};
+use crate::event::{Attempt, Reason};
 
 use super::{Job, wire};
 

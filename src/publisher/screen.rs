@@ -6,7 +6,7 @@ use amiquip::Channel;
 
 use crate::error::Error;
 use crate::message::{FRAME_MAX, Message, check_frame};
-use crate::reason::{Attempt, Reason};
+use crate::event::{Attempt, Reason};
 
 use super::client::ANSWER_LIMIT;
 use super::wire::{self, ChannelError, Closed};

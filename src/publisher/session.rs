@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, select_biased};
 
-use crate::reason::Reason;
+use crate::event::Reason;
 
 use super::client::Client;
 use super::desk::Desk;
@@ -21,7 +21,7 @@ use super::nacks::Nacks;
 use super::screen::Exchanges;
 use super::window::Window;
 use super::{Heard, Job, News, Site, State, Term};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// How many confirm times are kept until [`Session::answers`] takes them.
 const ANSWERS_MAX: usize = 20_000;

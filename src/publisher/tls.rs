@@ -3,7 +3,7 @@
 use native_tls::{HandshakeError, TlsConnector};
 
 use crate::error::{Error, Kind, Result};
-use crate::tls::TlsFile;
+use crate::config::tls::TlsFile;
 
 use super::guard::Plain;
 use super::url::TlsFiles;

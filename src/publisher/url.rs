@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::connection_string::{has_login, has_stray_password, is_among, names_password, parameter};
+use crate::config::connection_string::{has_login, has_stray_password, is_among, names_password, parameter};
 
 const FORM: &str = "expected amqp://user:password@host:port/vhost";
 const LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// A window does not grow beyond this. It bounds the duplicates after a closed channel.
 const GROWN_MAX: usize = 2000;

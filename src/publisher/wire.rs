@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::error::{Error, Kind, Server};
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::message::{APP_ID, Message, SHORT_STRING_MAX};
-use crate::reason::Reason;
+use crate::event::Reason;
 
 use super::url::BrokerAddress;
 

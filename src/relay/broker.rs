@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::error::Result;
 use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 pub(super) trait Broker {
     type Connection: Connection;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::event::Tally;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// Most rows in flight before the table has taken an outcome. If its disk is full, each new process sends these again.
 pub(super) const FIRST_ROWS: usize = 64;

@@ -7,7 +7,7 @@ use crate::clock;
 use crate::confirm::Receipt;
 use crate::outbox::{Area, Batch, confirms};
 use crate::policy::Settlement;
-use crate::row::Version;
+use crate::event::Version;
 
 use super::budget::Pace;
 

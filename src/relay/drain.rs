@@ -10,7 +10,7 @@ use crate::clock;
 use crate::error::Result;
 use crate::outbox::{Hold, Store, Taken, Wanted};
 use crate::publisher::Heard;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::Stop;
 use super::broker::{Broker, Connection};

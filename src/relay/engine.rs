@@ -9,7 +9,7 @@ use crate::diagnosis::split;
 use crate::error::Result;
 use crate::outbox::{Outbox, Store};
 use crate::publisher::{CLOSE_MAX, Heard, State};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::broker::{Broker, Connection, Rabbit};
 use super::cursor::Cursor;
@@ -46,7 +46,7 @@ pub(super) struct Engine<T: Store = Outbox, B: Broker = Rabbit> {
 
 impl Engine {
     pub(super) fn new(config: Settings) -> Self {
-        for (what, remedy) in crate::routing::false_wildcards(&config.routing.routes) {
+        for (what, remedy) in crate::route::false_wildcards(&config.routing.routes) {
             log::warn!("{what}: {remedy}");
         }
         Self::on(Outbox::with(&config), Rabbit, config)

@@ -8,9 +8,9 @@ use crate::message::Message;
 use crate::outbox::{Batch, Hold};
 use crate::policy::{self, Settlement};
 use crate::publisher::Job;
-use crate::reason::{Attempt, Reason};
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::{Attempt, Reason};
+use crate::event::Row;
+use crate::config::Settings;
 
 use super::followers::{Events, Followers};
 

@@ -13,7 +13,7 @@ use crate::event::Tally;
 use crate::outbox::{Area, Hold, Store, Taken, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::budget::Budget;
 use super::claimed::ClaimedRows;

@@ -57,10 +57,10 @@ use crate::config::Config;
 use crate::event::Tally;
 use crate::outbox::Outbox;
 use crate::outbox::source::Mover;
-use crate::settings::Settings;
+use crate::config::Settings;
 
-pub use crate::finding::Finding;
-pub use crate::reason::Reason;
+pub use crate::error::finding::Finding;
+pub use crate::event::reason::Reason;
 pub use host::background::{RelayHandle, Status, Stopped};
 pub(crate) use host::preview::preview_with;
 pub use host::preview::{Plan, Preview, Previewed, preview};

@@ -13,8 +13,8 @@ use crate::clock;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::{Batch, LateConfirm, Left, PassedOver, Settled, Store, Trial, Unsettled};
 use crate::policy::{self, Settlement};
-use crate::row::{Identity, Row};
-use crate::settings::Settings;
+use crate::event::{Identity, Row};
+use crate::config::Settings;
 
 use super::Stop;
 use super::budget::FIRST_ROWS;

@@ -31,7 +31,7 @@ use std::time::Duration;
 use crate::config::{Config, TableName};
 use crate::error::Result;
 use crate::outbox::{Filter, checkpoint, published};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 pub use rows::Rows;
 

@@ -15,8 +15,8 @@ use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::published::{self, Span};
 use crate::outbox::{Filter, Outbox, Reference};
 use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
-use crate::reason::Reason;
-use crate::settings::Settings;
+use crate::event::Reason;
+use crate::config::Settings;
 
 /// How many listed rows one walk takes.
 const ROWS_AT_ONCE: usize = 900;

@@ -9,8 +9,8 @@ use super::Replay;
 use crate::config::OnDead;
 use crate::event::Event;
 use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::Row;
+use crate::config::Settings;
 
 /// The headers with the exchange and the routing key of the event's first message.
 const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];

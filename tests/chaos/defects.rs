@@ -32,7 +32,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
         }"#,
     ),
     (
-        "policy.rs",
+        "policy/mod.rs",
         "match attempt.outcome {",
         r#"let attempt = match attempt.outcome {
             Outcome::Unknown(reason) if crate::defect("outage-counted") => Attempt::new(Outcome::Refused(reason), None),

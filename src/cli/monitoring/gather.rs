@@ -10,7 +10,7 @@ use crate::diagnosis::sources;
 use crate::error::Result;
 use crate::outbox::source::Survey;
 use crate::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// The least time between two looks at the table.
 const GATHER_EVERY: Duration = Duration::from_secs(30);

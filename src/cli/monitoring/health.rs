@@ -6,7 +6,7 @@ use super::numbers::{Became, Numbers};
 use crate::config::TableName;
 use crate::diagnosis::events;
 use crate::error::Server;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 
 /// The longest silence apart from opening sessions. Several database calls in a row may each time out after 20 s.
 const SILENCE: Duration = Duration::from_secs(150);

@@ -24,7 +24,7 @@ use std::time::Instant;
 use super::exit::Exit;
 use super::print;
 use crate::relay::Relay;
-use crate::settings::Settings;
+use crate::config::Settings;
 use numbers::Numbers;
 use page::Deployment;
 use request::Reply;

@@ -12,7 +12,7 @@ use super::history::{History, Sample};
 use crate::diagnosis::Condition;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::policy::Settlement;
 use crate::relay::{Contact, Happening, Reason};
 use crate::text::cut;

@@ -11,8 +11,8 @@ use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
 use crate::diagnosis::Condition;
 use crate::event::Tally;
-use crate::finding::Finding;
-use crate::reason::Reason;
+use crate::error::finding::Finding;
+use crate::event::Reason;
 
 /// Name, type and help of each metric. A test compares docs/monitoring.md with them.
 const METRICS: &str = include_str!("metrics.txt");

@@ -11,11 +11,11 @@ use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::source::Mover;
 use crate::outbox::{Backlog, Outbox, are_many_scheduled};
 use crate::relay::{Happening, Relay, Stop, Trouble};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// What is known of a run so far.
 #[derive(Default)]

@@ -22,7 +22,7 @@ use crate::configure::Input;
 use crate::error::{Error, Kind};
 use crate::outbox::{Outbox, published};
 use crate::replay::{self, Replay, Replayed, Stopped};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 pub(super) fn command() -> Command {
     let own =

@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::event::Headers;
 use crate::message::Message;
 use crate::outbox::{self, Outbox, Reference, Shown};
-use crate::routing::Routing;
+use crate::route::RouteTable;
 use crate::shell;
 use crate::text;
 
@@ -42,7 +42,7 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }
 
-pub(super) fn show(outbox: &mut Outbox, routing: &Routing, asked: &ArgMatches) -> Result<Exit, Error> {
+pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches) -> Result<Exit, Error> {
     let name: String = filter::one(asked, "show_id").unwrap_or_default();
     let payload = asked.get_flag("payload");
     let rows = outbox.named(std::slice::from_ref(&name))?.concat();

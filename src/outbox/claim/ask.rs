@@ -12,8 +12,8 @@ use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::Row;
+use crate::config::Settings;
 
 use super::batch::{Area, Left, Wanted};
 use super::fetch;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use crate::row::{Identity, Row};
+use crate::event::{Identity, Row};
 
 use super::order::Chain;
 

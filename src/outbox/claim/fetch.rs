@@ -9,7 +9,7 @@ use postgres::types::{FromSql, Type};
 use crate::event::{Event, Headers, Payload};
 use crate::outbox::sql::columns;
 use crate::outbox::table::Queried;
-use crate::row::Row;
+use crate::event::Row;
 
 columns!(Columns:
     id, event_id, event_type, ordering_key, headers_length, headers, exchange, routing_key, created_at,

@@ -7,7 +7,7 @@ use crate::outbox::Ready;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::Pending;
 use crate::outbox::sql::{self, Run, values};
-use crate::row::{Identity, Row};
+use crate::event::{Identity, Row};
 
 /// Between two signs of life on a claim's session. A lost claim is noticed this soon.
 const TOUCH: Duration = Duration::from_secs(1);

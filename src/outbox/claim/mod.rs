@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::error::Result;
-use crate::row::Identity;
+use crate::event::Identity;
 
 use super::Outbox;
 use super::sql::{self, Run, values};

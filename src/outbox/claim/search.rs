@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use crate::error::{Error, Kind, Result};
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::Row;
+use crate::config::Settings;
 
 use super::batch::{Area, Batch, Left, Wanted};
 use super::order::{Locked, Ours};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::connection_string::{is_among, names_password, parameter};
+use crate::config::connection_string::{is_among, names_password, parameter};
 use crate::outbox::sql::quoted;
 
 /// Each keyword's value. The last one given counts, except for the servers that a URL's query lists.

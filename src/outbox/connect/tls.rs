@@ -6,7 +6,7 @@ use native_tls::TlsConnector;
 #[cfg(feature = "tls")]
 use crate::error::{Error, Kind, Result};
 #[cfg(feature = "tls")]
-use crate::tls::TlsFile;
+use crate::config::tls::TlsFile;
 
 use super::keywords::Parameters;
 

@@ -11,7 +11,7 @@ use postgres::Client;
 
 use crate::config::{Claim, Database};
 use crate::error::Result;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::connect::session::{DatabaseSession, Opening, within_limits};
 use super::sql::Fit;

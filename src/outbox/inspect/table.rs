@@ -4,7 +4,7 @@ use postgres::Row;
 
 use crate::config::TableName;
 use crate::error::Result;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 
 use super::Inspector;
 use crate::outbox::connect::failure::failure;

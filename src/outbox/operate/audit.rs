@@ -16,7 +16,7 @@ use crate::error::{Error, Kind, Result};
 use crate::event::Event;
 use crate::outbox::sql::{self, seconds, values};
 use crate::outbox::{Outbox, row_security};
-use crate::routing::Routing;
+use crate::route::RouteTable;
 use evidence::{DESTINATIONS_MAX, Evidence, KEPT_SECONDS, Publication};
 use reader::{InboxReader, report_hidden};
 
@@ -249,7 +249,7 @@ fn publications(
     read_rows(outbox, ids, query, |row| read(row, &config.routing), count)
 }
 
-fn read(row: &Fields, routing: &Routing) -> Result<(Missing, Publication)> {
+fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
     let (id, published): (_, Option<f64>) = (row.get("id")?, row.get("published")?);
     let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|it| String::from_utf8(it).ok());
     let missing = Missing {

@@ -8,7 +8,7 @@ use super::named::rows_of;
 use super::query::{Query, if_denied};
 use super::walk::{Cursor, Selection};
 use crate::error::{Error, Result};
-use crate::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
+use crate::event::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::sql::{self, bigint, seconds, values};

@@ -13,8 +13,8 @@ use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::reader;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, values};
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::Row;
+use crate::config::Settings;
 
 const FETCHING: &str = "fetching events to replay";
 

@@ -12,9 +12,9 @@ use crate::message::Message;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::sql::{self, quoted_table, values};
-use crate::reason::Attempt;
-use crate::routing::Routing;
-use crate::row::Row;
+use crate::event::Attempt;
+use crate::route::RouteTable;
+use crate::event::Row;
 
 /// Which event to show.
 #[derive(Debug, Clone)]
@@ -72,7 +72,7 @@ impl Shown {
     }
 
     /// Its message. If the route has a `body`, the payload must have been fetched.
-    pub(crate) fn message(&self, routing: &Routing) -> std::result::Result<Message, String> {
+    pub(crate) fn message(&self, routing: &RouteTable) -> std::result::Result<Message, String> {
         let listed = &self.listed;
         let created_at =
             listed.created_at.as_ref().and_then(|it| chrono::DateTime::parse_from_rfc3339(it).ok());

@@ -7,7 +7,7 @@ use postgres::{Client, Row};
 
 use super::blocked::age;
 use crate::error::Result;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, bigint, from_row, seconds, values};
 

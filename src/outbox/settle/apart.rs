@@ -9,7 +9,7 @@ use crate::event::Tally;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Run, Values, integer, values};
 use crate::policy::{self, Settlement};
-use crate::row::Identity;
+use crate::event::Identity;
 
 use super::halves::{Before, SETTLE_MAX};
 use super::{Settle, WHAT};

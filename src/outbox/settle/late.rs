@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use crate::confirm::Receipt;
 use crate::error::Result;
-use crate::last_error::{RESENT, RETRIED};
+use crate::event::last_error::{RESENT, RETRIED};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 use crate::policy::Settlement;
-use crate::row::{Identity, Version};
+use crate::event::{Identity, Version};
 
 use super::Settle;
 use super::apart::Unsettled;

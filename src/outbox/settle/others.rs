@@ -1,7 +1,7 @@
 //! Writing the settlements that are no confirms: FAILED, DEAD, EXPIRED and unconfirmed.
 
 use crate::event::Tally;
-use crate::last_error;
+use crate::event::last_error;
 use crate::outbox::sql::{self, Run, Values, integer, values};
 use crate::policy::Settlement;
 

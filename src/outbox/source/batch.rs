@@ -9,7 +9,7 @@ use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::Row;
 use super::table::Table;
 use crate::error::Error;
-use crate::last_error::RESENT;
+use crate::event::last_error::RESENT;
 use crate::outbox::sql::{Run, columns, source, values};
 use crate::outbox::table::widen_event_id;
 

@@ -12,7 +12,7 @@ use super::table::{READ, SCAN, Table, WRITE, are_idle};
 use super::turn::{Moved, Turn};
 use crate::config::Source;
 use crate::error::{Kind, Result, Server};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::{self, StoredBytes};
 use crate::outbox::pool::Ready;
@@ -51,7 +51,7 @@ pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],
     limit: usize,
-    mut each: impl FnMut(crate::row::Row),
+    mut each: impl FnMut(crate::event::Row),
 ) -> Result<Vec<Survey>> {
     let (shared, mut left) = (claim_values(&outbox.config), limit);
     each_table(outbox, sources, false, |ready, table, survey| {

@@ -9,13 +9,13 @@ use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::{HELD_MAX, Row};
 use crate::config::{Source, TableName};
 use crate::error::{Error, Result};
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words;
 use crate::outbox::pool::Ready;
 use crate::outbox::sql::{Run, Statements, Values, quoted_table, session, source, values};
 use crate::outbox::table::{Queried, init_command};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 /// How many tables one round trip asks for pending rows. It holds a lock on each, and on their indexes.
 const ASKED_MAX: usize = 50;

@@ -10,7 +10,7 @@ use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::{HELD_MAX, Held, Row};
 use super::table::{READ, SCAN, Table, WRITE};
 use crate::error::Error;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::pool::Ready;
 use crate::outbox::row_security;
 use crate::outbox::sql::{Run, bigint, columns, source, values};

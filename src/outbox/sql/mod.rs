@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
 

@@ -7,7 +7,7 @@ use crate::config::TableName;
 use super::ddl::dollar_quote;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
 
 /// The quotes around a function's body.

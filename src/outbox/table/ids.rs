@@ -6,7 +6,7 @@ use super::Queried;
 use super::shape::Shape;
 use super::trial::attempt;
 use crate::config::TableName;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
 
 /// What to do about unfinished rows with one id.

@@ -6,7 +6,7 @@ use super::ddl::{INDEX_SUFFIXES, quoted_index};
 use super::shape::Shape;
 use super::{Queried, init_command};
 use crate::config::TableName;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
 /// What the definitions of our partial indexes hold, in the order of the schema.

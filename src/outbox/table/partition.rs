@@ -5,7 +5,7 @@ use postgres::Client;
 use super::trial::attempt;
 use super::{Queried, ddl};
 use crate::config::TableName;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
 
 /// Builds one index beside writers, from wherever an earlier build stopped. If it `gives_up`, it removes it instead.

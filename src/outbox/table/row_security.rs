@@ -6,7 +6,7 @@ use super::Queried;
 use super::trial::attempt;
 use crate::config::TableName;
 use crate::error::{Kind, Server};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// Whether the role's policies let all rows through for these commands. Runs in the caller's transaction.

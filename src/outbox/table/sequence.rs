@@ -4,7 +4,7 @@ use postgres::Client;
 
 use super::{Queried, init_command};
 use crate::config::TableName;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// How a sequence stands to the table's ids.

@@ -7,7 +7,7 @@ use postgres::{Client, Row};
 use super::{Queried, no_outbox};
 use crate::config::TableName;
 use crate::error::Result;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Fit, Run, from_row, quoted_table, values};
 use crate::shell;

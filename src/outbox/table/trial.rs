@@ -11,7 +11,7 @@ use super::shape::{Column, Home, OURS, Shape, column_names};
 use super::{Queried, init_command, missing, no_outbox};
 use crate::config::TableName;
 use crate::error::{Error, Kind, Result};
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 use crate::outbox::connect::failure::{failure, lacks_replica_identity};
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};

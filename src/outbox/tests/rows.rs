@@ -7,7 +7,7 @@ use crate::config::OnDead;
 use crate::error::{Error, Kind};
 use crate::event::{Event, Headers};
 use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::testing::simulated::Chance;
 
 use crate::outbox::{Late, LateConfirm, Unsettled};

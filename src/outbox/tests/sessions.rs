@@ -8,7 +8,7 @@ use crate::clock;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::policy::Settlement;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};

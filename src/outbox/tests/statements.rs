@@ -10,7 +10,7 @@ use super::sessions::Wire;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::search::{Ask, SPAN_ROWS};
 use crate::outbox::{Area, Left, PassedOver, Wanted};
-use crate::row::Row as Fetched;
+use crate::event::Row as Fetched;
 
 pub(super) struct Asker<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::confirm::Ledger;
 use crate::message::Message;
-use crate::reason::{Attempt, Reason};
+use crate::event::{Attempt, Reason};
 
 use super::broker::{Broker, Nature};
 use crate::publisher::desk::Desk;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::error::{Error, Kind, Result, Server};
 use crate::message::Message;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::Broker;

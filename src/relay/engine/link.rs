@@ -6,7 +6,7 @@ use crate::clock;
 use crate::error::Result;
 use crate::publisher::{CLOSE_MAX, Order, State, Term, blocked};
 use crate::relay::broker::{Broker, Connection};
-use crate::settings::Settings;
+use crate::config::Settings;
 
 pub(super) struct Link<B: Broker> {
     broker: B,

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use crate::config::Config;
 use crate::error::Result;
 use crate::event::Event;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::message::Message;
 use crate::outbox::{Area, Claim, Outbox, Wanted, source};
 use crate::policy::{Settlement, decide, end_unsent};
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::Row;
+use crate::config::Settings;
 
 use crate::relay::walk::START;
 

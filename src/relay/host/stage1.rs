@@ -13,7 +13,7 @@ use crossbeam_channel::{Sender, TrySendError, bounded};
 use crate::clock;
 use crate::config::Config;
 use crate::error::Result;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 use super::requests::{Request, Requests};
 use super::thread::Thread;

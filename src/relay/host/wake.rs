@@ -11,7 +11,7 @@ use ulid::Ulid;
 use crate::config::Config;
 use crate::error::{Kind, Result};
 use crate::outbox::Listener;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::shell;
 
 use super::thread::Thread;

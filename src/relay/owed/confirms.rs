@@ -9,7 +9,7 @@ use crate::outbox::{Late, LateConfirm};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 use crate::relay::claimed::ClaimedRows;
-use crate::row::Version;
+use crate::event::Version;
 
 #[derive(Default)]
 pub(in crate::relay) struct Confirms {

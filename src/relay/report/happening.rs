@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::diagnosis::Condition;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::policy::Settlement;
-use crate::reason::Reason;
+use crate::event::Reason;
 
 /// Something that a host may want to count or to log. It holds no payload, no URL and no password.
 #[derive(Debug, Clone, Copy)]

@@ -20,11 +20,11 @@ use crate::config::TableName;
 use crate::diagnosis::Condition;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 use crate::publisher::{Site, State};
-use crate::reason::Reason;
+use crate::event::Reason;
 
 use digest::Digest;
 use fold::Sort;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::finding::{Finding, State};
+use crate::error::finding::{Finding, State};
 
 /// What a browser's tab shows.
 pub(super) fn title(findings: &[Finding]) -> &'static str {

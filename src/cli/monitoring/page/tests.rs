@@ -7,7 +7,7 @@ use crate::event::Event;
 use crate::outbox::{Backlog, BlockedKeys, Unfinished};
 use crate::policy::Settlement;
 use crate::relay::Happening;
-use crate::settings::Settings;
+use crate::config::Settings;
 
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 

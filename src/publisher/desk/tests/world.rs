@@ -7,7 +7,7 @@ use crate::message::Message;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
 use crate::publisher::{Heard, Job, JobId};
-use crate::reason::Attempt;
+use crate::event::Attempt;
 use crate::testing::simulated::Chance;
 
 const WORKERS: usize = 2;

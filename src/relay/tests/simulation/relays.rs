@@ -18,7 +18,7 @@ use crate::relay::Stop;
 use crate::relay::broker::{Broker, Connection};
 use crate::relay::engine::Engine;
 use crate::relay::walk::Walk;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 /// The servers that all relays share.

@@ -11,7 +11,7 @@ use crate::config::OnDead;
 use crate::outbox::tests::rows::Rows;
 use crate::publisher::tests::session::Hub;
 use crate::relay::Stop;
-use crate::settings::Settings;
+use crate::config::Settings;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;

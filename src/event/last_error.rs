@@ -3,7 +3,7 @@
 //! The column is a text for operators. It is also all that a row remembers of earlier attempts, so the marks here are
 //! stored data: older relays write and read them too. A mark stands at the start, because a short column cuts the end.
 
-use crate::reason::Reason;
+use crate::event::Reason;
 
 /// How `last_error` begins after an attempt without a confirm. The number of such attempts in a row follows.
 pub const UNCONFIRMED: &str = "unconfirmed x";

@@ -3,6 +3,8 @@
 //! What happens to one event is an [`Outcome`](crate::event::Outcome), never an error. No text in here holds a
 //! URL, a password or a payload: who builds an error passes only what an operator may see.
 
+pub(crate) mod finding;
+
 use std::fmt;
 
 use crate::text::escaped;

@@ -7,13 +7,13 @@ pub mod properties;
 
 use serde_json::{Map, Value};
 
-use crate::config;
+pub use crate::compat::routing::encode;
 use crate::event::{Event, Outcome, Payload};
-use crate::last_error::may_be_duplicate;
-use crate::reason::Attempt;
+use crate::event::last_error::may_be_duplicate;
+use crate::event::Attempt;
 use crate::route;
-use crate::routing::{Route, Routing};
-use crate::row::Row;
+use crate::route::{RouteEntry, RouteTable};
+use crate::event::Row;
 
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
@@ -52,7 +52,7 @@ pub struct Message {
 
 impl Message {
     /// The message for an event, or why the event cannot be sent.
-    pub(crate) fn of(event: &Row, payload: Payload, routing: &Routing) -> Result<Self, Attempt> {
+    pub(crate) fn of(event: &Row, payload: Payload, routing: &RouteTable) -> Result<Self, Attempt> {
         event.unreadable.clone().map_or(Ok(()), |why| Err(Attempt::invalid(why)))?;
         let route = routing.route(&event.event_type);
         limits::check_texts(event)?;
@@ -100,21 +100,12 @@ impl Message {
     }
 }
 
-impl Route {
+impl RouteEntry {
     /// The event's exchange and routing key. The row's own win.
     pub(crate) fn address(&self, event: &Event) -> Result<(String, String), Attempt> {
         let exchange = event.exchange.as_ref().unwrap_or(&self.exchange).clone();
         Ok((exchange, limits::routing_key(event, &self.routing_key)?))
     }
-}
-
-/// The message for an event.
-///
-/// # Errors
-/// The event's outcome, when it cannot be sent: [`Outcome::Invalid`] when it never can, [`Outcome::Refused`] when
-/// the configuration decides so.
-pub fn encode(event: &Event, payload: Payload, routing: &config::Routing) -> Result<Message, Outcome> {
-    Message::of(&event.clone().into(), payload, &routing.clone().into()).map_err(|attempt| attempt.outcome)
 }
 
 #[cfg(test)]

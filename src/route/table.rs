@@ -5,17 +5,17 @@ use serde_json::{Map, Value};
 use crate::route::{CONTENT_TYPE, Pattern, Template, Unroutable};
 
 #[derive(Debug, Clone)]
-pub(crate) struct Routing {
-    pub(crate) routes: Vec<Route>,
+pub(crate) struct RouteTable {
+    pub(crate) routes: Vec<RouteEntry>,
     /// For events that no route names.
-    pub(crate) fallback: Route,
+    pub(crate) fallback: RouteEntry,
     /// The largest body that is sent, in bytes.
     pub(crate) payload_max: usize,
 }
 
 /// One `[[route]]`; `ROUTE_KEYS` describes the fields.
 #[derive(Debug, Clone)]
-pub(crate) struct Route {
+pub(crate) struct RouteEntry {
     pub(crate) event_type: Pattern,
     pub(crate) exchange: String,
     pub(crate) routing_key: Template,
@@ -26,20 +26,20 @@ pub(crate) struct Route {
     pub(crate) body: Option<String>,
 }
 
-impl Routing {
+impl RouteTable {
     /// The first route that matches.
-    pub(crate) fn route(&self, event_type: &str) -> &Route {
+    pub(crate) fn route(&self, event_type: &str) -> &RouteEntry {
         self.routes.iter().find(|it| it.event_type.matches(event_type)).unwrap_or(&self.fallback)
     }
 }
 
-impl Route {
+impl RouteEntry {
     pub(crate) fn has_envelope(&self) -> bool {
         !self.headers.is_empty() || self.body.is_some()
     }
 }
 
-impl Default for Route {
+impl Default for RouteEntry {
     fn default() -> Self {
         Self {
             event_type: Pattern("*".into()),
@@ -54,7 +54,7 @@ impl Default for Route {
 }
 
 /// A warning and its remedy for each route that uses `#` as a RabbitMQ binding would. Here it is an ordinary character.
-pub(crate) fn false_wildcards(routes: &[Route]) -> impl Iterator<Item = (String, String)> {
+pub(crate) fn false_wildcards(routes: &[RouteEntry]) -> impl Iterator<Item = (String, String)> {
     routes.iter().zip(1..).filter_map(|(route, number)| {
         let pattern = route.event_type.to_string();
         let words: Vec<_> = pattern.split('.').map(|word| if word == "#" { "*" } else { word }).collect();

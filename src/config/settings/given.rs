@@ -5,9 +5,9 @@ use std::fmt;
 use super::setting::Setting;
 use super::table::SETTINGS;
 use crate::config::is_libpq_variable;
-use crate::connection_string::names_password;
+use crate::config::connection_string::names_password;
 use crate::error::Kind;
-use crate::finding::Finding;
+use crate::error::finding::Finding;
 use crate::text::cut;
 
 /// Most characters of a name or a value that a problem shows.

@@ -4,6 +4,9 @@
 //! [`Builder`](crate::config::Builder).
 
 pub(crate) mod placeholders;
+mod table;
+
+pub(crate) use table::{RouteEntry, RouteTable, false_wildcards};
 
 use std::fmt;
 

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use crate::confirm::Receipt;
 use crate::event::Outcome;
-use crate::last_error;
-use crate::reason::Attempt;
-use crate::row::Row;
-use crate::settings::Settings;
+use crate::event::last_error;
+use crate::event::Attempt;
+use crate::event::Row;
+use crate::config::Settings;
 
 #[doc(hidden)]
 pub use crate::compat::event::{end, goes_alone, is_risky, settlement};
 #[doc(hidden)]
-pub use crate::last_error::{
+pub use crate::event::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
 };
 pub(crate) use rules::{Suspicion, end_unsent, suspicion};

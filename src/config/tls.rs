@@ -9,7 +9,7 @@ use openssl::pkey::PKey;
 use openssl::x509::X509;
 
 use crate::error::{Error, Kind, Result};
-use crate::shell;
+use crate::text::shell_word;
 
 /// Most bytes of a file. A bundle of all public CAs has about 200 KiB.
 const FILE_MAX: u64 = 4 << 20;
@@ -45,7 +45,7 @@ impl TlsFile<'_> {
             PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
         let key = key.map_err(|_| {
             let convert =
-                format!("convert it with: openssl pkey -in {} -out plain.key", shell::word(key_file.path));
+                format!("convert it with: openssl pkey -in {} -out plain.key", shell_word(key_file.path));
             key_file.unusable("holds no unencrypted private key").with_remedy(convert)
         })?;
         if !public.public_eq(&key) {

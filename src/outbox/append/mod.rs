@@ -1,5 +1,8 @@
 //! Appends events to the outbox, in the caller's transaction.
 
+mod ids;
+pub(crate) mod new_event;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -8,16 +11,15 @@ use postgres::error::SqlState;
 
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
-use crate::new_event::{Due, NewEvent};
 use crate::shell::DEFAULT_TABLE;
 
 use super::Ready;
 use super::connect::failure::failure;
 use super::connect::session::Opening;
-use super::ids;
 use super::sql::{self, Run, filled, values};
 use super::table::function::Function;
 use super::table::{init_command, widen_event_id};
+use new_event::{Due, NewEvent};
 
 /// The most events that go to the server at once.
 const ROWS_MAX: usize = 10_000;

@@ -2,12 +2,18 @@
 //!
 //! No I/O and no decisions.
 
+pub(crate) mod last_error;
+pub(crate) mod reason;
+mod row;
+
 use std::ops::AddAssign;
 use std::time::Duration;
 
 use crate::confirm::Receipt;
 
-pub use crate::new_event::{NewEvent, NewPayload};
+pub use crate::outbox::append::new_event::{NewEvent, NewPayload};
+pub(crate) use reason::{Attempt, Reason};
+pub(crate) use row::{Identity, Row, Version};
 
 /// An event as the table holds it, without its payload.
 ///

@@ -21,7 +21,7 @@ use super::form::*;
 use super::setting::{Defaults, Group, Lookup, RouteKey, Setting, settings};
 use crate::config::{Database, LogFormat, OnDead, Secret, TableName};
 use crate::route::CONTENT_TYPE;
-use crate::routing::{Route, Routing};
+use crate::route::{RouteEntry, RouteTable};
 
 settings! {
     // Fields that no single row fills, and how they begin.
@@ -34,7 +34,7 @@ settings! {
             claim_max_idle: Duration::ZERO,
             time_zone: None,
         },
-        routing: Routing = Routing { routes: Vec::new(), fallback: Route::default(), payload_max: 0 },
+        routing: RouteTable = RouteTable { routes: Vec::new(), fallback: RouteEntry::default(), payload_max: 0 },
         sources: Vec<super::Source> = Vec::new(),
         is_window_given: bool = false,
     ]
