@@ -84,6 +84,7 @@
 //
 // Hidden modules are public only for programs that use them already.
 
+mod audit;
 #[doc(hidden)]
 pub mod cli;
 mod clock;
@@ -106,6 +107,7 @@ pub mod replay;
 pub mod route;
 #[doc(hidden)]
 pub mod shell;
+mod source;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod testing;

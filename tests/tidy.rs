@@ -21,7 +21,7 @@ struct Source {
 #[test]
 fn each_side_is_spoken_to_in_one_place() {
     let borders = [
-        ("postgres::", &["outbox/"][..]),
+        ("postgres::", &["outbox/", "source/", "audit/"][..]),
         ("amiquip::", &["publisher/"]),
         ("mio::", &["publisher/"]),
         ("clap::", &["cli/"]),

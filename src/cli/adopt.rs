@@ -3,8 +3,8 @@
 use super::exit::Exit;
 use super::print::{self, error as note};
 use crate::config::{Database, TableName};
-use crate::outbox::adopt::{Proposal, propose};
 use crate::shell;
+use crate::source::adopt::{Proposal, propose};
 
 /// The required keys, and what to write where one is not guessed.
 const HINTS: [(&str, &str); 4] = [

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use super::exit::Exit;
 use super::flags::{examples, settings, switch, valued};
 use super::print;
+use crate::config::settings::part;
 use crate::config::{Database, Problems, parse_duration};
 use crate::configure::Input;
 use crate::event::NewEvent;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::outbox;
 use crate::route::RouteTable;
-use crate::config::settings::part;
 use payload::Payload;
 
 /// The settings that `enqueue` uses.

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use crate::config::{Problem, read_text};
 use crate::config::connection_string::may_be_secret;
+use crate::config::{Problem, read_text};
 use crate::shell;
 
 pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";

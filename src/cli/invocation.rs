@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
-use crate::config::{SETTINGS, Setting};
 use crate::config::connection_string::may_be_secret;
+use crate::config::{SETTINGS, Setting};
 use crate::shell::{Invocation, word};
 
 /// Besides the table and the servers, these change what a command finds or writes.

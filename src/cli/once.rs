@@ -18,11 +18,11 @@ use super::print;
 use super::progress::{Progress, Total};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
+use crate::config::Settings;
 use crate::config::parse_duration;
 use crate::event::Tally;
 use crate::outbox::{Backlog, Outbox};
 use crate::relay::Trouble;
-use crate::config::Settings;
 use crate::shell;
 use run::Run;
 

@@ -2,10 +2,10 @@
 
 use super::exit::Exit;
 use super::print;
+use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::relay::{Plan, Previewed, preview_with};
-use crate::config::Settings;
 
 /// Most events that are shown.
 const SHOWN_MAX: usize = 100;

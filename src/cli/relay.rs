@@ -7,10 +7,10 @@ use crossbeam_channel::Sender;
 use super::exit::Exit;
 use super::systemd::Manager;
 use super::{logging, monitoring, once, print, signals};
+use crate::config::Settings;
 use crate::outbox::{self, Outbox};
 use crate::publisher;
 use crate::relay::{Happening, Relay, Stop};
-use crate::config::Settings;
 
 /// Relays until it is told to end.
 pub(crate) fn run(config: Settings, manager: Manager) -> Exit {

@@ -10,12 +10,12 @@ use super::environment::{Environment, variable};
 use super::installed;
 use super::logging;
 use super::secrets::{self, why};
+use crate::config::connection_string::may_be_secret;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
     is_libpq_variable, read_text,
 };
 use crate::configure::Input;
-use crate::config::connection_string::may_be_secret;
 use crate::error::finding::Finding;
 
 /// Collects the given values, and has `build` read them.
@@ -221,8 +221,8 @@ mod tests {
 
     use super::*;
     use crate::cli::args;
-    use crate::config::{Database, TableName};
     use crate::config::Settings;
+    use crate::config::{Database, TableName};
 
     fn database(
         matches: &ArgMatches,

@@ -7,15 +7,15 @@ use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
 use super::print;
+use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::{self, events};
-use crate::error::{Error, Result};
 use crate::error::finding::Finding;
-use crate::outbox::source::Survey;
+use crate::error::{Error, Result};
 use crate::outbox::{self, Backlog, BlockedKeys, Outbox, ServerInfo, SnapshotHolder, StatusCount};
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
-use crate::config::Settings;
 use crate::shell;
+use crate::source::Survey;
 use crate::text;
 
 /// The statuses in the order of an event's life; others that the table holds follow.

@@ -1,11 +1,11 @@
 //! The released way to what `outboxd check` finds.
 
 use crate::config::Parts;
+use crate::config::Settings;
 use crate::diagnosis::{self, Subject};
 pub use crate::diagnosis::{Report, Routed, Seen};
 use crate::error::Result;
 pub use crate::error::finding::{Finding, State};
-use crate::config::Settings;
 
 /// Checks the parts that are there.
 pub fn check(parts: &Parts) -> Report {

@@ -1,9 +1,9 @@
 //! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
 
+use crate::config::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
 use crate::configure::{Builder, Input, Reading};
 use crate::route::{RouteEntry, RouteTable};
-use crate::config::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 
 /// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
 macro_rules! released {

@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use crate::config::Retry;
+use crate::config::Settings;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
-use crate::event::{Event, Outcome, Payload};
+use crate::event::Attempt;
 use crate::event::last_error;
+use crate::event::{Event, Outcome, Payload};
+use crate::event::{Row, Version};
 use crate::outbox::{
     self, Area, Batch, Chain, Claim, Late, LateConfirm, Left, Outbox, Settled, Store, Wanted,
 };
 use crate::policy::{self, Settlement};
-use crate::event::Attempt;
-use crate::event::{Row, Version};
-use crate::config::Settings;
 
 /// Where a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,17 +12,19 @@ impl From<config::Routing> for RouteTable {
             let Destination { exchange, routing_key, content_type, unroutable } = it;
             RouteEntry { exchange, routing_key, content_type, unroutable, ..RouteEntry::default() }
         };
-        let routes = routes.into_iter().map(|it| RouteEntry { event_type: it.event_type, ..of(it.destination) });
+        let routes =
+            routes.into_iter().map(|it| RouteEntry { event_type: it.event_type, ..of(it.destination) });
         Self { routes: routes.collect(), fallback: of(fallback), payload_max }
     }
 }
 
 impl From<RouteTable> for config::Routing {
     fn from(RouteTable { routes, fallback, payload_max }: RouteTable) -> Self {
-        let of = |RouteEntry { event_type, exchange, routing_key, content_type, unroutable, .. }| route::Route {
-            event_type,
-            destination: Destination { exchange, routing_key, content_type, unroutable },
-        };
+        let of =
+            |RouteEntry { event_type, exchange, routing_key, content_type, unroutable, .. }| route::Route {
+                event_type,
+                destination: Destination { exchange, routing_key, content_type, unroutable },
+            };
         Self { routes: routes.into_iter().map(of).collect(), fallback: of(fallback).destination, payload_max }
     }
 }

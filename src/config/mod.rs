@@ -20,18 +20,16 @@ use crate::route::{Destination, Route};
 #[doc(hidden)]
 pub use crate::configure::InEffect;
 pub use crate::configure::{Builder, parse_toml};
+pub use libpq::Fallback;
+#[doc(hidden)]
+pub use libpq::{is_ignored_variable, is_libpq_variable};
 pub(crate) use secret::Login;
 pub use secret::Secret;
 #[doc(hidden)]
 pub use secret::file::read_text;
-pub use settings::{
-    Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source,
-};
+pub use settings::{Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source};
 #[doc(hidden)]
 pub use settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
-pub use libpq::Fallback;
-#[doc(hidden)]
-pub use libpq::{is_ignored_variable, is_libpq_variable};
 pub use table_name::TableName;
 
 /// The whole configuration. The constructors check it. A field that you set yourself is not checked: keep it within the

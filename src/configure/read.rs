@@ -6,11 +6,8 @@ use std::time::Duration;
 
 use super::file;
 use super::logins;
-use crate::config::{Fallback, Secret};
-use crate::config::connection_string::may_be_secret;
-use crate::error::Server;
-use crate::route::RouteEntry;
 use crate::config::Source;
+use crate::config::connection_string::may_be_secret;
 use crate::config::settings::form::{
     BODY, EXCHANGE, HEADERS, MEDIA_TYPE, NO_URL, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
 };
@@ -21,6 +18,9 @@ use crate::config::settings::given::{
 use crate::config::settings::pasted::lookalike;
 use crate::config::settings::{Lookup, RouteKey, Setting};
 use crate::config::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
+use crate::config::{Fallback, Secret};
+use crate::error::Server;
+use crate::route::RouteEntry;
 use crate::text::cut;
 use crate::{outbox, publisher};
 

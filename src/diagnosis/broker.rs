@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::{Kind, Result};
 use crate::outbox::Inspector;
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
-use crate::config::Settings;
 use crate::shell;
 use crate::text;
 

@@ -1,8 +1,8 @@
 //! What a running relay knows of a server. Pure.
 
 use crate::config::TableName;
-use crate::error::{Kind, Server};
 use crate::error::finding::Finding;
+use crate::error::{Kind, Server};
 use crate::publisher::State;
 use crate::shell;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::outbox::{Backlog, Outbox};
-use crate::config::Settings;
 use crate::{shell, text};
 
 const ITEM: &str = "events";

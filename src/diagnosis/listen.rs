@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Listener;
-use crate::config::Settings;
 use crate::shell;
 use crate::text;
 

@@ -13,10 +13,10 @@ pub(crate) mod sources;
 pub(crate) mod split;
 mod table;
 
+use crate::config::settings::{Settings, part};
 use crate::configure::Input;
 use crate::error::finding::{Finding, State};
 use crate::outbox::Inspector;
-use crate::config::settings::{Settings, part};
 
 pub use condition::Condition;
 pub use routing::{Routed, Seen};

@@ -1,10 +1,10 @@
 //! Where each type of event would go, by which route, and which routes no event comes to. Pure.
 
 use crate::error::{Kind, Server};
+use crate::event::Attempt;
 use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::EventKind;
-use crate::event::Attempt;
 use crate::route::Unroutable;
 use crate::route::{RouteEntry, RouteTable, false_wildcards};
 

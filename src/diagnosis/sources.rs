@@ -1,11 +1,11 @@
 //! The state of the sources. Each `[[source]]` counts as one, however many tenants' tables it has.
 
-use crate::error::Result;
-use crate::event::Event;
-use crate::error::finding::Finding;
-use crate::outbox::source::{self, Survey};
-use crate::outbox::{EventKind, Outbox};
 use crate::config::Settings;
+use crate::error::Result;
+use crate::error::finding::Finding;
+use crate::event::Event;
+use crate::outbox::{EventKind, Outbox};
+use crate::source::{self, Survey};
 
 /// How many pending rows `check` routes.
 const ROUTED_MAX: usize = 100;

@@ -1,9 +1,9 @@
 //! Findings about the table: privileges, columns, constraints, indexes, the claim's plan, and unreadable rows.
 
+use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
-use crate::config::Settings;
 use crate::shell;
 
 use crate::error::finding::{Finding, State};

@@ -2,8 +2,8 @@
 
 use std::ops::Deref;
 
-use crate::event::{Event, Payload};
 use crate::event::last_error::was_retried;
+use crate::event::{Event, Payload};
 
 /// Which event a row holds: the number that the SQL part `identity` makes of it. Row ids are given out again after a restore
 /// or a failover, so whatever is remembered of a row beyond its claim is remembered with this.

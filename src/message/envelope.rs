@@ -11,9 +11,9 @@ use serde_json::{Map, Value};
 use ulid::Ulid;
 
 use crate::event::Headers;
+use crate::event::Row;
 use crate::event::{Attempt, Reason};
 use crate::route::placeholders::{expand, sample};
-use crate::event::Row;
 
 use super::{FRAME_MAX, Message, SHORT_STRING_MAX, check_frame, headers};
 

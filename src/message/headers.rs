@@ -4,8 +4,8 @@
 
 use serde_json::{Map, Value};
 
-use crate::event::{Headers, Outcome};
 use crate::event::Attempt;
+use crate::event::{Headers, Outcome};
 
 use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, properties};
 

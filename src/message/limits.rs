@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use crate::event::{Event, Payload};
 use crate::event::{Attempt, Reason};
+use crate::event::{Event, Payload};
 use crate::route::Template;
 
 /// The longest AMQP short string, in bytes: its length is one byte on the wire.

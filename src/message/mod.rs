@@ -8,12 +8,12 @@ pub mod properties;
 use serde_json::{Map, Value};
 
 pub use crate::compat::routing::encode;
-use crate::event::{Event, Outcome, Payload};
-use crate::event::last_error::may_be_duplicate;
 use crate::event::Attempt;
+use crate::event::Row;
+use crate::event::last_error::may_be_duplicate;
+use crate::event::{Event, Outcome, Payload};
 use crate::route;
 use crate::route::{RouteEntry, RouteTable};
-use crate::event::Row;
 
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};

@@ -159,7 +159,7 @@ fn record_purge(client: &mut Client, older_than: Duration) -> Answer<SystemTime>
     Ok(before)
 }
 
-pub(super) fn check_name(what: &str, text: &str) -> Result<()> {
+pub(crate) fn check_name(what: &str, text: &str) -> Result<()> {
     if text.is_empty() || text.len() > SHORT_STRING_MAX || text.contains('\0') {
         let what = format!("the {what} must have 1 to {SHORT_STRING_MAX} bytes and no NUL");
         return Err(Error::new(Kind::Invalid, what));
@@ -168,7 +168,7 @@ pub(super) fn check_name(what: &str, text: &str) -> Result<()> {
 }
 
 /// Gives a missing inbox this remedy, in place of the one for a missing outbox.
-pub(super) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: &str) -> Error {
+pub(crate) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: &str) -> Error {
     match error.code() {
         Some(&postgres::error::SqlState::UNDEFINED_TABLE) => ours.with_remedy(remedy),
         _ => ours,

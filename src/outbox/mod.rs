@@ -15,33 +15,32 @@
 //! session when it is first asked, and waits 20 s at most for each answer of the server, besides what opening takes. A
 //! [`Relay`](crate::relay::Relay::outbox) lends its own.
 
-pub(crate) mod adopt;
 pub(crate) mod append;
 mod bisect;
-mod claim;
-mod connect;
+pub(crate) mod claim;
+pub(crate) mod connect;
 pub mod inbox;
 mod inspect;
 mod listen;
-mod operate;
-mod pool;
+pub(crate) mod operate;
+pub(crate) mod pool;
 mod settle;
-pub(crate) mod source;
-mod sql;
+pub(crate) mod sql;
 mod store;
-mod table;
+pub(crate) mod table;
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::config::{self, Database, Fallback, TableName};
 use crate::config::Settings;
+use crate::config::{self, Database, Fallback, TableName};
 
+pub use crate::audit::{Audit, Audited, Missing};
 pub use append::{Writer, append, append_all};
 pub use operate::backlog::{Backlog, StatusCount, Unfinished};
 pub use operate::{
-    Audit, Audited, BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Missing,
-    Moment, Purge, Reference, Retry, Show, Shown, Skip, Standing, Status, Way, When,
+    BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, Purge, Reference,
+    Retry, Show, Shown, Skip, Standing, Status, Way, When,
 };
 pub use table::schema::{Initialised, init, init_notify, notify_sql, schema_sql};
 
@@ -78,13 +77,13 @@ pub use postgres;
 
 use connect::address::Address;
 use pool::{Pool, Ready};
-use table::row_security;
+pub(crate) use table::row_security;
 
 /// The outbox, with the sessions that are open on it and at rest.
 pub struct Outbox {
-    database: Database,
+    pub(crate) database: Database,
     pub(crate) config: Arc<Settings>,
-    pool: Pool,
+    pub(crate) pool: Pool,
     /// How many rows are likely to fit into `batch_bytes`, by the last claims.
     rows_fitting: usize,
     /// Claims do not ask for scheduled events until then.

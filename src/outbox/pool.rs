@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError, unbounded};
 
 use crate::config::Database;
-use crate::error::{Error, Kind, Result};
 use crate::config::Settings;
+use crate::error::{Error, Kind, Result};
 
 use super::claim::ask::Hints;
 use super::connect::failure::{failure, met_moved_row};
@@ -32,8 +32,8 @@ const REPEATS_MAX: usize = 64;
 const PATROL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(super) struct Pool {
-    pub(super) resting: Vec<Ready>,
+pub(crate) struct Pool {
+    pub(crate) resting: Vec<Ready>,
     opening: Opening,
     /// Sessions that are being opened in the background.
     spares: Option<Receiver<Result<Ready>>>,
@@ -46,9 +46,9 @@ pub(super) struct Pool {
 }
 
 /// A session on a table that was looked at, with the statements that fit it.
-pub(super) struct Ready {
-    pub(super) session: DatabaseSession,
-    pub(super) statements: Arc<Statements>,
+pub(crate) struct Ready {
+    pub(crate) session: DatabaseSession,
+    pub(crate) statements: Arc<Statements>,
     opened: Instant,
     pub(super) has_met_peers: bool,
     /// The other relays, until the pool takes them.
@@ -114,7 +114,7 @@ impl Outbox {
     }
 
     /// Does `work` on a session, which then goes back to rest.
-    pub(super) fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
+    pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
         let (ready, done) = self.take_session(work)?;
         self.pool.resting.push(ready);
         Ok(done)
@@ -123,7 +123,7 @@ impl Outbox {
     /// Does `work` on a session, and hands the session over. An error drops it, and with it any open transaction.
     ///
     /// A resting session may have been closed meanwhile. `work` is then done again on a new one, so it must be repeatable.
-    pub(super) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
+    pub(crate) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
         self.pool.await_spare()?;
         if let Some(mut ready) = self.pool.resting.pop() {
             match self.run_on(&mut ready, &work) {
@@ -214,7 +214,7 @@ impl Ready {
     }
 
     /// Without a claim's configuration it is not for claiming.
-    pub(super) fn open(database: &Database, claim: Option<&Settings>, opening: &mut Opening) -> Result<Self> {
+    pub(crate) fn open(database: &Database, claim: Option<&Settings>, opening: &mut Opening) -> Result<Self> {
         let mut session = opening.open(database)?;
         let table = database.table.clone();
         let begin = session.begin();

@@ -7,12 +7,12 @@ mod rules;
 
 use std::time::Duration;
 
-use crate::confirm::Receipt;
-use crate::event::Outcome;
-use crate::event::last_error;
-use crate::event::Attempt;
-use crate::event::Row;
 use crate::config::Settings;
+use crate::confirm::Receipt;
+use crate::event::Attempt;
+use crate::event::Outcome;
+use crate::event::Row;
+use crate::event::last_error;
 
 #[doc(hidden)]
 pub use crate::compat::event::{end, goes_alone, is_risky, settlement};

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::config::OnDead;
+use crate::config::Settings;
 use crate::event::Event;
-use crate::event::last_error;
 use crate::event::Reason;
 use crate::event::Row;
-use crate::config::Settings;
+use crate::event::last_error;
 
 use super::Settlement;
 

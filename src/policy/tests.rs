@@ -4,8 +4,8 @@ use super::*;
 use crate::config::{OnDead, Retry};
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Event;
-use crate::event::last_error::in_doubt;
 use crate::event::Reason;
+use crate::event::last_error::in_doubt;
 
 const RETRY: Retry =
     Retry { max_failures: 3, backoff_base: Duration::from_secs(30), backoff_max: Duration::from_secs(100) };

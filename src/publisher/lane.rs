@@ -11,8 +11,8 @@ use amiquip::{Channel, Confirm, Return};
 use crossbeam_channel::{Receiver, TryRecvError, never, select};
 
 use crate::confirm::{Ledger, Verdict};
-use crate::event::last_error;
 use crate::event::Attempt;
+use crate::event::last_error;
 
 use super::client::ANSWER_LIMIT;
 use super::wire::{self, Closed};

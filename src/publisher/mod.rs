@@ -57,11 +57,11 @@ pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table}
 use std::time::{Duration, Instant};
 
 use crate::confirm::{Ledger, Receipt, Verdict};
-use crate::event::{Event, Outcome};
 use crate::event::last_error;
+use crate::event::{Attempt, Reason};
+use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
 use crate::policy::{self, Suspicion};
-use crate::event::{Attempt, Reason};
 
 /// How long to wait for the broker's goodbye in [`Session::close`].
 pub const CLOSE_MAX: Duration = Duration::from_secs(2);

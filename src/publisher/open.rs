@@ -8,8 +8,8 @@ use crossbeam_channel::unbounded;
 use rayon::ThreadPoolBuilder;
 
 use crate::config::Broker;
-use crate::error::{Error, Result, Server};
 use crate::config::Settings;
+use crate::error::{Error, Result, Server};
 
 use super::desk::Desk;
 use super::handshake::Handshake;

@@ -9,8 +9,8 @@ use amiquip::Return;
 
 use crate::confirm::Ledger;
 use crate::event::last_error;
-use crate::message::Message;
 use crate::event::{Attempt, Reason};
+use crate::message::Message;
 
 use super::{Job, wire};
 

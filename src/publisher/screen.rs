@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use amiquip::Channel;
 
 use crate::error::Error;
-use crate::message::{FRAME_MAX, Message, check_frame};
 use crate::event::{Attempt, Reason};
+use crate::message::{FRAME_MAX, Message, check_frame};
 
 use super::client::ANSWER_LIMIT;
 use super::wire::{self, ChannelError, Closed};

@@ -2,8 +2,8 @@
 
 use native_tls::{HandshakeError, TlsConnector};
 
-use crate::error::{Error, Kind, Result};
 use crate::config::tls::TlsFile;
+use crate::error::{Error, Kind, Result};
 
 use super::guard::Plain;
 use super::url::TlsFiles;

@@ -5,9 +5,9 @@ use amiquip::{AmqpProperties, AmqpValue, Channel, FieldTable, Publish};
 use serde_json::Value;
 
 use crate::error::{Error, Kind, Server};
+use crate::event::Reason;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::message::{APP_ID, Message, SHORT_STRING_MAX};
-use crate::event::Reason;
 
 use super::url::BrokerAddress;
 

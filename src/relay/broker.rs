@@ -5,9 +5,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::Result;
 use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
-use crate::config::Settings;
 
 pub(super) trait Broker {
     type Connection: Connection;

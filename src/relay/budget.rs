@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::event::Tally;
 use crate::config::Settings;
+use crate::event::Tally;
 
 /// Most rows in flight before the table has taken an outcome. If its disk is full, each new process sends these again.
 pub(super) const FIRST_ROWS: usize = 64;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::confirm::Receipt;
+use crate::event::Version;
 use crate::outbox::{Area, Batch, confirms};
 use crate::policy::Settlement;
-use crate::event::Version;
 
 use super::budget::Pace;
 

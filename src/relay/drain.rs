@@ -7,10 +7,10 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::{Hold, Store, Taken, Wanted};
 use crate::publisher::Heard;
-use crate::config::Settings;
 
 use super::Stop;
 use super::broker::{Broker, Connection};

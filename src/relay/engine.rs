@@ -5,11 +5,11 @@ mod link;
 use std::time::Duration;
 
 use crate::clock;
+use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::Result;
 use crate::outbox::{Outbox, Store};
 use crate::publisher::{CLOSE_MAX, Heard, State};
-use crate::config::Settings;
 
 use super::broker::{Broker, Connection, Rabbit};
 use super::cursor::Cursor;

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use crate::clock;
+use crate::config::Settings;
+use crate::event::Row;
+use crate::event::{Attempt, Reason};
 use crate::message::Message;
 use crate::outbox::{Batch, Hold};
 use crate::policy::{self, Settlement};
 use crate::publisher::Job;
-use crate::event::{Attempt, Reason};
-use crate::event::Row;
-use crate::config::Settings;
 
 use super::followers::{Events, Followers};
 

@@ -3,9 +3,9 @@
 use std::collections::{HashMap, VecDeque};
 
 use crate::config::OnDead;
+use crate::event::Row;
 use crate::outbox::Chain;
 use crate::policy::{self, Settlement};
-use crate::event::Row;
 
 /// Boxed, so that each is freed at its outcome.
 pub(super) type Events = VecDeque<Box<Row>>;

@@ -7,13 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use crate::config::Settings;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::Tally;
 use crate::outbox::{Area, Hold, Store, Taken, Wanted};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
-use crate::config::Settings;
 
 use super::budget::Budget;
 use super::claimed::ClaimedRows;

@@ -54,10 +54,10 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::config::Config;
+use crate::config::Settings;
 use crate::event::Tally;
 use crate::outbox::Outbox;
-use crate::outbox::source::Mover;
-use crate::config::Settings;
+use crate::source::Mover;
 
 pub use crate::error::finding::Finding;
 pub use crate::event::reason::Reason;

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Instant;
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
+use crate::event::{Identity, Row};
 use crate::outbox::{Batch, LateConfirm, Left, PassedOver, Settled, Store, Trial, Unsettled};
 use crate::policy::{self, Settlement};
-use crate::event::{Identity, Row};
-use crate::config::Settings;
 
 use super::Stop;
 use super::budget::FIRST_ROWS;

@@ -17,7 +17,7 @@ use super::report::line::Line;
 use super::walk::Walk;
 use super::{Happening, Stop, Tick};
 use crate::error::Result;
-use crate::outbox::source::{LISTED_MAX, Moved, Mover};
+use crate::source::{LISTED_MAX, Moved, Mover};
 
 /// The first turn is small, so that the first event of a backlog is published at once.
 const ROWS_FIRST: usize = 500;

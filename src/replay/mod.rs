@@ -28,10 +28,10 @@ mod window;
 
 use std::time::Duration;
 
+use crate::config::Settings;
 use crate::config::{Config, TableName};
 use crate::error::Result;
 use crate::outbox::{Filter, checkpoint, published};
-use crate::config::Settings;
 
 pub use rows::Rows;
 

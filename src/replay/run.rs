@@ -8,15 +8,15 @@ use super::start::Start;
 use super::window::{Fate, Window};
 use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::OnDead;
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
+use crate::event::Reason;
 use crate::message::SHORT_STRING_MAX;
 use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::published::{self, Span};
 use crate::outbox::{Filter, Outbox, Reference};
 use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
-use crate::event::Reason;
-use crate::config::Settings;
 
 /// How many listed rows one walk takes.
 const ROWS_AT_ONCE: usize = 900;

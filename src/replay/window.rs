@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use super::Replay;
 use crate::config::OnDead;
-use crate::event::Event;
-use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
-use crate::event::Row;
 use crate::config::Settings;
+use crate::event::Event;
+use crate::event::Row;
+use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 
 /// The headers with the exchange and the routing key of the event's first message.
 const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];

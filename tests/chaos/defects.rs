@@ -57,7 +57,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
         r#"if crate::defect("kill-switch-off") { return; }"#,
     ),
     (
-        "outbox/operate/audit.rs",
+        "audit/mod.rs",
         "let handled = inbox.handled(",
         r#"if crate::defect("audit-skips-a-row") { rows.pop(); }"#,
     ),

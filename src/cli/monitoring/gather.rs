@@ -6,11 +6,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
+use crate::config::Settings;
 use crate::diagnosis::sources;
 use crate::error::Result;
-use crate::outbox::source::Survey;
 use crate::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
-use crate::config::Settings;
+use crate::source::Survey;
 
 /// The least time between two looks at the table.
 const GATHER_EVERY: Duration = Duration::from_secs(30);

@@ -23,8 +23,8 @@ use std::time::Instant;
 
 use super::exit::Exit;
 use super::print;
-use crate::relay::Relay;
 use crate::config::Settings;
+use crate::relay::Relay;
 use numbers::Numbers;
 use page::Deployment;
 use request::Reply;

@@ -10,9 +10,9 @@ use super::gather::Figures;
 use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
 use crate::diagnosis::Condition;
-use crate::event::Tally;
 use crate::error::finding::Finding;
 use crate::event::Reason;
+use crate::event::Tally;
 
 /// Name, type and help of each metric. A test compares docs/monitoring.md with them.
 const METRICS: &str = include_str!("metrics.txt");

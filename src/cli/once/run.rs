@@ -9,13 +9,13 @@ use crossbeam_channel::{Receiver, at, bounded, never, select};
 use super::Once;
 use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
+use crate::config::Settings;
+use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
-use crate::error::finding::Finding;
-use crate::outbox::source::Mover;
 use crate::outbox::{Backlog, Outbox, are_many_scheduled};
 use crate::relay::{Happening, Relay, Stop, Trouble};
-use crate::config::Settings;
+use crate::source::Mover;
 
 /// What is known of a run so far.
 #[derive(Default)]

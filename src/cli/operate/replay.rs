@@ -17,12 +17,12 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::progress::{Progress, Total};
 use crate::cli::{print, settings};
+use crate::config::Settings;
 use crate::config::{Problems, TableName};
 use crate::configure::Input;
 use crate::error::{Error, Kind};
 use crate::outbox::{Outbox, published};
 use crate::replay::{self, Replay, Replayed, Stopped};
-use crate::config::Settings;
 
 pub(super) fn command() -> Command {
     let own =

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cli::print;
-use crate::outbox::source::Survey;
+use crate::source::Survey;
 use crate::text;
 
 pub(super) fn print(Survey { name, pending, oldest, findings }: &Survey) {

@@ -7,13 +7,13 @@ use postgres::fallible_iterator::FallibleIterator;
 use postgres::{Client, SimpleQueryMessage as Answer};
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
+use crate::event::Row;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
-use crate::event::Row;
-use crate::config::Settings;
 
 use super::batch::{Area, Left, Wanted};
 use super::fetch;

@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 use postgres::row::RowIndex;
 use postgres::types::{FromSql, Type};
 
+use crate::event::Row;
 use crate::event::{Event, Headers, Payload};
 use crate::outbox::sql::columns;
 use crate::outbox::table::Queried;
-use crate::event::Row;
 
 columns!(Columns:
     id, event_id, event_type, ordering_key, headers_length, headers, exchange, routing_key, created_at,

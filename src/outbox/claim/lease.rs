@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use crate::error::Result;
+use crate::event::{Identity, Row};
 use crate::outbox::Ready;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::Pending;
 use crate::outbox::sql::{self, Run, values};
-use crate::event::{Identity, Row};
 
 /// Between two signs of life on a claim's session. A lost claim is noticed this soon.
 const TOUCH: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 mod ahead;
 pub(super) mod ask;
 pub(super) mod batch;
-pub(super) mod fetch;
+pub(crate) mod fetch;
 pub(super) mod lease;
 pub(super) mod order;
 pub(super) mod search;

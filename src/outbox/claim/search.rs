@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
-use crate::config::Settings;
 
 use super::batch::{Area, Batch, Left, Wanted};
 use super::order::{Locked, Ours};

@@ -8,11 +8,11 @@ use std::str::Utf8Error;
 
 use crate::error::{Error, Result};
 use crate::event::Event;
+use crate::event::Row;
 use crate::event::last_error::RESENT;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
-use crate::event::Row;
 
 use super::ask::{Asker, locked_reader};
 use super::batch::{Area, Batch, Left};

@@ -1,14 +1,14 @@
 //! Database sessions: where the server is, how a session is opened, and what its errors mean.
 
 pub(super) mod address;
-pub(super) mod failure;
+pub(crate) mod failure;
 mod keywords;
 #[cfg(feature = "tls")]
 mod late_tls;
 mod parameters;
 mod passfile;
-pub(super) mod session;
+pub(crate) mod session;
 mod socket;
 mod target;
 mod tls;
-pub(super) mod words;
+pub(crate) mod words;

@@ -4,9 +4,9 @@
 use native_tls::TlsConnector;
 
 #[cfg(feature = "tls")]
-use crate::error::{Error, Kind, Result};
-#[cfg(feature = "tls")]
 use crate::config::tls::TlsFile;
+#[cfg(feature = "tls")]
+use crate::error::{Error, Kind, Result};
 
 use super::keywords::Parameters;
 

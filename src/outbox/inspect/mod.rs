@@ -9,9 +9,9 @@ mod table;
 
 use postgres::Client;
 
+use crate::config::Settings;
 use crate::config::{Claim, Database};
 use crate::error::Result;
-use crate::config::Settings;
 
 use super::connect::session::{DatabaseSession, Opening, within_limits};
 use super::sql::Fit;

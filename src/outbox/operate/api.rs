@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::audit::{self, Audit, Audited, Missing};
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
 use super::change::{self, Changes, Purge, Retry, Skip};
 use super::list::{self, List, Listing};
@@ -101,25 +100,6 @@ impl Outbox {
         let (changes, why_kept) = change::purge(self, purge, go_on)?;
         why_kept.inspect(|why| log::warn!("{why}"));
         Ok(changes)
-    }
-}
-
-/// What a consumer has missed.
-impl Outbox {
-    /// Finds the PUBLISHED events that a consumer's [inbox](crate::inbox) does not have, in id order. It locks no row.
-    ///
-    /// After each page, `go_on` gets that page's missing events, at most 1,000, and the counts so far. It may end the audit.
-    ///
-    /// # Errors
-    /// A database cannot be reached, refuses, or lacks its table. `Kind::Configuration` if the inbox has no row of the
-    /// consumer, if no types are given and none can be found, or if this is the outbox of a relay whose `retention` is zero.
-    /// `Kind::Denied` if row security hides all rows.
-    pub fn audit(
-        &mut self,
-        audit: &Audit,
-        go_on: impl FnMut(&[Missing], &Audited) -> bool,
-    ) -> Result<Audited> {
-        audit::audit(self, audit, go_on)
     }
 }
 

@@ -125,7 +125,7 @@ impl Listed {
 }
 
 /// Reads at most so many characters of a column of the part `text`.
-pub(super) fn text(row: &Fields, name: &str, most: usize, unreadable: &[&str]) -> Result<Option<String>> {
+pub(crate) fn text(row: &Fields, name: &str, most: usize, unreadable: &[&str]) -> Result<Option<String>> {
     let bytes = if unreadable.contains(&name) { Some(UNREADABLE.as_bytes()) } else { row.get(name)? };
     Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).chars().take(most).collect()))
 }

@@ -1,4 +1,4 @@
-//! What an operator does with events by hand: list, show, retry, skip, purge, audit. Each change is made in short
+//! What an operator does with events by hand: list, show, retry, skip, purge. Each change is made in short
 //! transactions of bounded batches, along the table in id order, and leaves out the rows that a relay is sending.
 //!
 //! If the process dies, finished batches stay done. Running the command again does the rest.
@@ -6,22 +6,20 @@
 //! `api.rs` lists the public methods.
 
 mod api;
-mod audit;
 pub(super) mod backlog;
 mod blocked;
 mod change;
 pub(crate) mod checkpoint;
-mod filter;
-mod list;
-mod named;
+pub(crate) mod filter;
+pub(crate) mod list;
+pub(crate) mod named;
 pub(crate) mod published;
-mod query;
+pub(crate) mod query;
 mod show;
 mod snapshots;
 mod standing;
 mod walk;
 
-pub use audit::{Audit, Audited, Missing};
 pub use blocked::{BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX};
 pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
 pub use filter::{Filter, Reference, Status, When};

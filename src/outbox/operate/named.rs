@@ -22,7 +22,7 @@ pub(super) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64
 }
 
 /// The rows of each of these events, the lowest first.
-pub(super) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<Vec<i64>>> {
+pub(crate) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<Vec<i64>>> {
     if events.is_empty() {
         return Ok(Vec::new());
     }

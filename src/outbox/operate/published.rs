@@ -7,14 +7,14 @@ use super::filter::{Filter, Reference, Status, When};
 use super::list::listed;
 use super::query::{BadValue, Query, read_rows};
 use super::walk::{Cursor, Selection};
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
+use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::reader;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, values};
-use crate::event::Row;
-use crate::config::Settings;
 
 const FETCHING: &str = "fetching events to replay";
 

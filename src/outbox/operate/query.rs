@@ -13,7 +13,7 @@ use crate::outbox::connect::failure::{failure, is_vetoed};
 use crate::outbox::sql::{self, Run, Values, claim_values};
 
 /// A statement with its own parameters. Those of its parts come from the outbox's configuration.
-pub(super) struct Query {
+pub(crate) struct Query {
     what: &'static str,
     text: String,
     parameters: Values<'static>,
@@ -22,10 +22,10 @@ pub(super) struct Query {
 }
 
 /// A row of a result, read by the names of its columns.
-pub(super) struct Fields(pub(super) Row);
+pub(crate) struct Fields(pub(crate) Row);
 
 /// A statement failed because of a value in some row.
-pub(super) struct BadValue {
+pub(crate) struct BadValue {
     /// In our words: the server's may quote a payload.
     pub(super) why: &'static str,
     pub(super) error: Error,
@@ -33,7 +33,7 @@ pub(super) struct BadValue {
 
 impl Query {
     /// `what` says in an error what was being done.
-    pub(super) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
+    pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
         Self { what, text: text.into(), parameters, setup: Vec::new() }
     }
 
@@ -44,7 +44,7 @@ impl Query {
     }
 
     /// Makes it follow an index, whatever the statistics say.
-    pub(super) fn by_index(self) -> Self {
+    pub(crate) fn by_index(self) -> Self {
         self.after(sql::session::BY_INDEX)
     }
 
@@ -58,12 +58,12 @@ impl Query {
         self.after(sql::operate::CHECK_AT_ONCE)
     }
 
-    pub(super) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
+    pub(crate) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
         self.attempt(outbox)?.map_err(|bad| bad.error)
     }
 
     /// For a statement that always returns a row.
-    pub(super) fn row(self, outbox: &mut Outbox) -> Result<Fields> {
+    pub(crate) fn row(self, outbox: &mut Outbox) -> Result<Fields> {
         let missing = Error::new(Kind::Internal, format!("{} returned no row", self.what));
         self.rows(outbox)?.pop().ok_or(missing)
     }
@@ -89,7 +89,7 @@ impl Query {
 }
 
 /// Reads these rows in their order. A row with a bad value stops no other: `instead` says what stands for it.
-pub(super) fn read_rows<T>(
+pub(crate) fn read_rows<T>(
     outbox: &mut Outbox,
     rows: &[i64],
     query: impl Fn(Vec<i64>) -> Query,
@@ -130,16 +130,16 @@ impl BadValue {
 }
 
 impl Fields {
-    pub(super) fn get<'a, T: FromSql<'a>>(&'a self, name: &str) -> Result<T> {
+    pub(crate) fn get<'a, T: FromSql<'a>>(&'a self, name: &str) -> Result<T> {
         self.0.try_get(name).map_err(|error| failure("reading the database's answer", &error))
     }
 
-    pub(super) fn count(&self, name: &str) -> Result<u64> {
+    pub(crate) fn count(&self, name: &str) -> Result<u64> {
         Ok(u64::try_from(self.get::<i64>(name)?).unwrap_or(0))
     }
 
     /// Reads seconds. None if they are null or negative.
-    pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>> {
+    pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>> {
         Ok(self.get::<Option<f64>>(name)?.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
     }
 }

@@ -7,14 +7,14 @@ use super::query::{Fields, Query};
 use super::standing::{Moment, Standing};
 use crate::config::{self, OnDead};
 use crate::error::Result;
+use crate::event::Attempt;
+use crate::event::Row;
 use crate::event::{Event, Headers, Payload};
 use crate::message::Message;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::sql::{self, quoted_table, values};
-use crate::event::Attempt;
 use crate::route::RouteTable;
-use crate::event::Row;
 
 /// Which event to show.
 #[derive(Debug, Clone)]

@@ -41,7 +41,7 @@ pub(crate) struct Cursor {
     filter: Values<'static>,
     page_rows: u64,
     /// The last row that was looked at.
-    pub(super) after: Option<i64>,
+    pub(crate) after: Option<i64>,
     /// Matches left until the limit.
     pub(super) left: u64,
     /// Those of the last page's matches that are past their deadline.

@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use crate::confirm::Receipt;
 use crate::error::{Error, Kind, Result};
+use crate::event::Identity;
 use crate::event::Tally;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Run, Values, integer, values};
 use crate::policy::{self, Settlement};
-use crate::event::Identity;
 
 use super::halves::{Before, SETTLE_MAX};
 use super::{Settle, WHAT};

@@ -6,10 +6,10 @@ use std::time::Instant;
 use crate::confirm::Receipt;
 use crate::error::Result;
 use crate::event::last_error::{RESENT, RETRIED};
+use crate::event::{Identity, Version};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 use crate::policy::Settlement;
-use crate::event::{Identity, Version};
 
 use super::Settle;
 use super::apart::Unsettled;

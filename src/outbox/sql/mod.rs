@@ -15,9 +15,9 @@ mod named;
 
 use std::time::Duration;
 
+use crate::config::Settings;
 use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
-use crate::config::Settings;
 
 pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
 
@@ -42,7 +42,7 @@ const PARTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 
 /// What the statements need to know of a table's columns.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Fit {
+pub(crate) struct Fit {
     /// The payload as an expression whose length is that of the published bytes.
     pub(super) payload_text: &'static str,
     /// How many characters `last_error` takes.
@@ -61,7 +61,7 @@ impl Default for Fit {
 
 /// Fits statements to one table.
 #[derive(Debug, Clone)]
-pub(super) struct Statements {
+pub(crate) struct Statements {
     pub(super) fit: Fit,
     /// Whether a settle deletes confirmed events.
     pub(super) deletes: bool,
@@ -88,12 +88,12 @@ impl Statements {
     }
 
     /// The statement for this table.
-    pub(super) fn of(&self, text: &str) -> String {
+    pub(crate) fn of(&self, text: &str) -> String {
         self.with(text, &[])
     }
 
     /// The statement for this table, with further values that take precedence.
-    pub(super) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
+    pub(crate) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
         filled(&with_parts(text), &further.iter().copied().chain(own).collect::<Vec<_>>())
     }
@@ -109,7 +109,7 @@ pub(super) fn with_parts(statement: &str) -> String {
 }
 
 /// The text with each `{name}` replaced by the value of that name.
-pub(super) fn filled(text: &str, values: &[(&str, &str)]) -> String {
+pub(crate) fn filled(text: &str, values: &[(&str, &str)]) -> String {
     replaced(text, |name| values.iter().find(|(known, _)| *known == name).map(|(_, value)| *value))
 }
 
@@ -153,7 +153,7 @@ fn time_zone(database: &Database) -> String {
 }
 
 /// The parameters of the parts `state`, `size` and `fetched`, outside a drain.
-pub(super) fn claim_values(config: &Settings) -> Values<'static> {
+pub(crate) fn claim_values(config: &Settings) -> Values<'static> {
     values![
         min_age = seconds(config.min_age),
         max_age = config.max_age.map(seconds),
@@ -164,7 +164,7 @@ pub(super) fn claim_values(config: &Settings) -> Values<'static> {
     ]
 }
 
-pub(super) fn seconds(time: Duration) -> f64 {
+pub(crate) fn seconds(time: Duration) -> f64 {
     time.min(TIME_MAX).as_secs_f64()
 }
 
@@ -172,7 +172,7 @@ pub(super) fn integer(count: impl TryInto<i32>) -> i32 {
     count.try_into().unwrap_or(i32::MAX)
 }
 
-pub(super) fn bigint(count: impl TryInto<i64>) -> i64 {
+pub(crate) fn bigint(count: impl TryInto<i64>) -> i64 {
     count.try_into().unwrap_or(i64::MAX)
 }
 
@@ -186,7 +186,7 @@ pub(super) fn suffixed(table: &TableName, suffix: &str) -> String {
 }
 
 /// The table's name as SQL text.
-pub(super) fn quoted_table(table: &TableName) -> String {
+pub(crate) fn quoted_table(table: &TableName) -> String {
     match &table.schema {
         Some(schema) => format!("{}.{}", quoted(schema), quoted(&table.name)),
         None => quoted(&table.name),

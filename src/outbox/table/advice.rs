@@ -4,13 +4,13 @@ use postgres::Client;
 
 use super::shape::{Home, Shape, column_names};
 use super::{Queried, function, ids, index, partition, row_security, trial};
+use crate::config::Settings;
 use crate::config::{Database, TableName};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::outbox::Outbox;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, quoted_table, values};
-use crate::config::Settings;
 
 const WHAT: &str = "looking at the table";
 

@@ -6,10 +6,10 @@ pub(super) mod function;
 pub(super) mod ids;
 mod index;
 mod partition;
-pub(super) mod row_security;
+pub(crate) mod row_security;
 pub(super) mod schema;
 pub(super) mod sequence;
-pub(super) mod shape;
+pub(crate) mod shape;
 pub(super) mod trial;
 mod wait;
 
@@ -18,10 +18,10 @@ use crate::error::{Error, Kind};
 use crate::shell;
 
 /// The client's own result. The caller that opened the transaction turns its error into ours.
-pub(super) type Queried<T> = Result<T, postgres::Error>;
+pub(crate) type Queried<T> = Result<T, postgres::Error>;
 
 /// The command that creates or completes the table.
-pub(super) fn init_command(table: &TableName) -> String {
+pub(crate) fn init_command(table: &TableName) -> String {
     shell::outboxd("init", table)
 }
 
@@ -32,7 +32,7 @@ pub(super) fn missing(table: &TableName) -> Error {
 }
 
 /// The remedy for an event id that is longer than its column.
-pub(super) fn widen_event_id(table: &TableName) -> String {
+pub(crate) fn widen_event_id(table: &TableName) -> String {
     format!("widen event_id with: alter table {} alter event_id type text", super::sql::quoted_table(table))
 }
 

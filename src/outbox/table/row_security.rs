@@ -5,8 +5,8 @@ use postgres::{Client, Row};
 use super::Queried;
 use super::trial::attempt;
 use crate::config::TableName;
-use crate::error::{Kind, Server};
 use crate::error::finding::Finding;
+use crate::error::{Kind, Server};
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// Whether the role's policies let all rows through for these commands. Runs in the caller's transaction.

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use crate::clock;
 use crate::config::OnDead;
+use crate::config::Settings;
 use crate::error::{Error, Kind};
 use crate::event::{Event, Headers};
 use crate::policy::{RESENT, RETRIED, Settlement, UNCONFIRMED, was_retried};
-use crate::config::Settings;
 use crate::testing::simulated::Chance;
 
 use crate::outbox::{Late, LateConfirm, Unsettled};

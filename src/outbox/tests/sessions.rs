@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::policy::Settlement;
-use crate::config::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};

@@ -7,10 +7,10 @@ use crate::event::Payload;
 
 use super::rows::{Row, Rows, event_id, micros};
 use super::sessions::Wire;
+use crate::event::Row as Fetched;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::search::{Ask, SPAN_ROWS};
 use crate::outbox::{Area, Left, PassedOver, Wanted};
-use crate::event::Row as Fetched;
 
 pub(super) struct Asker<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,

@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 
 use crate::confirm::Ledger;
-use crate::message::Message;
 use crate::event::{Attempt, Reason};
+use crate::message::Message;
 
 use super::broker::{Broker, Nature};
 use crate::publisher::desk::Desk;

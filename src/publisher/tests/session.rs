@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::message::Message;
-use crate::config::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::Broker;

@@ -3,10 +3,10 @@
 use std::thread::JoinHandle;
 
 use crate::clock;
+use crate::config::Settings;
 use crate::error::Result;
 use crate::publisher::{CLOSE_MAX, Order, State, Term, blocked};
 use crate::relay::broker::{Broker, Connection};
-use crate::config::Settings;
 
 pub(super) struct Link<B: Broker> {
     broker: B,

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use crate::config::Config;
-use crate::error::Result;
-use crate::event::Event;
-use crate::error::finding::Finding;
-use crate::message::Message;
-use crate::outbox::{Area, Claim, Outbox, Wanted, source};
-use crate::policy::{Settlement, decide, end_unsent};
-use crate::event::Row;
 use crate::config::Settings;
+use crate::error::Result;
+use crate::error::finding::Finding;
+use crate::event::Event;
+use crate::event::Row;
+use crate::message::Message;
+use crate::outbox::{Area, Claim, Outbox, Wanted};
+use crate::policy::{Settlement, decide, end_unsent};
+use crate::source;
 
 use crate::relay::walk::START;
 

@@ -12,8 +12,8 @@ use crossbeam_channel::{Sender, TrySendError, bounded};
 
 use crate::clock;
 use crate::config::Config;
-use crate::error::Result;
 use crate::config::Settings;
+use crate::error::Result;
 
 use super::requests::{Request, Requests};
 use super::thread::Thread;

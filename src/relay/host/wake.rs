@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use ulid::Ulid;
 
 use crate::config::Config;
+use crate::config::Settings;
 use crate::error::{Kind, Result};
 use crate::outbox::Listener;
-use crate::config::Settings;
 use crate::shell;
 
 use super::thread::Thread;

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, HashSet};
 use crate::clock;
 use crate::confirm::Receipt;
 use crate::event::Tally;
+use crate::event::Version;
 use crate::outbox::{Late, LateConfirm};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 use crate::relay::claimed::ClaimedRows;
-use crate::event::Version;
 
 #[derive(Default)]
 pub(in crate::relay) struct Confirms {

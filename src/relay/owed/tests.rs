@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::*;
+use crate::config::Settings;
 use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::event::Event;
 use crate::event::last_error;
 use crate::outbox::Late;
 use crate::publisher::JobId;
-use crate::config::Settings;
 use crate::testing::simulated::set_clock;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::diagnosis::Condition;
-use crate::error::{Error, Server};
-use crate::event::{Event, Tally};
 use crate::error::finding::Finding;
-use crate::policy::Settlement;
+use crate::error::{Error, Server};
 use crate::event::Reason;
+use crate::event::{Event, Tally};
+use crate::policy::Settlement;
 
 /// Something that a host may want to count or to log. It holds no payload, no URL and no password.
 #[derive(Debug, Clone, Copy)]

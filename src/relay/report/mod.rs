@@ -18,13 +18,13 @@ use log::Level;
 use crate::clock;
 use crate::config::TableName;
 use crate::diagnosis::Condition;
-use crate::error::{Error, Server};
-use crate::event::{Event, Tally};
 use crate::error::finding::Finding;
+use crate::error::{Error, Server};
+use crate::event::Reason;
+use crate::event::{Event, Tally};
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 use crate::publisher::{Site, State};
-use crate::event::Reason;
 
 use digest::Digest;
 use fold::Sort;

@@ -2,12 +2,12 @@
 
 use super::super::gather::Figures;
 use super::*;
+use crate::config::Settings;
 use crate::config::TableName;
 use crate::event::Event;
 use crate::outbox::{Backlog, BlockedKeys, Unfinished};
 use crate::policy::Settlement;
 use crate::relay::Happening;
-use crate::config::Settings;
 
 const EVIL: &str = "<script>alert('x')</script>\"&\u{202e}";
 
@@ -22,7 +22,7 @@ fn figures() -> Figures {
     Figures {
         at: SystemTime::now(),
         looked: Instant::now(),
-        sources: vec![crate::outbox::source::Survey { name: EVIL.into(), ..Default::default() }],
+        sources: vec![crate::source::Survey { name: EVIL.into(), ..Default::default() }],
         unfinished: Unfinished { waiting: 12_345, failed: 2, dead: 1 },
         backlog: Some(Backlog {
             due: 3,

@@ -26,7 +26,7 @@ fn figures() -> Figures {
             oldest_refused: Some(Duration::from_secs(1500)),
         }),
         blocked: Some(BlockedKeys { count: 1, more: false, heads: Vec::new() }),
-        sources: vec![crate::outbox::source::Survey {
+        sources: vec![crate::source::Survey {
             name: "tenant_*.outbox".into(),
             pending: 4,
             oldest: Some(Duration::from_secs(7)),

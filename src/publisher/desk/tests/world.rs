@@ -2,12 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
+use crate::event::Attempt;
 use crate::event::Outcome;
 use crate::message::Message;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
 use crate::publisher::{Heard, Job, JobId};
-use crate::event::Attempt;
 use crate::testing::simulated::Chance;
 
 const WORKERS: usize = 2;

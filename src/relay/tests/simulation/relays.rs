@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use corosensei::{Coroutine, Yielder};
 
+use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
 use crate::outbox::tests::sessions::{Claim, Claiming, Settling, Table as ModelledTable, Wire};
@@ -18,7 +19,6 @@ use crate::relay::Stop;
 use crate::relay::broker::{Broker, Connection};
 use crate::relay::engine::Engine;
 use crate::relay::walk::Walk;
-use crate::config::Settings;
 use crate::testing::simulated::{Pause, Wish};
 
 /// The servers that all relays share.

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use corosensei::CoroutineResult;
 
 use crate::config::OnDead;
+use crate::config::Settings;
 use crate::outbox::tests::rows::Rows;
 use crate::publisher::tests::session::Hub;
 use crate::relay::Stop;
-use crate::config::Settings;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;

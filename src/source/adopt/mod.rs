@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use postgres::Row;
 
-use super::connect::session::{DatabaseSession, Opening};
-use super::source;
-use super::sql::{self, Run, filled, from_row, quoted_table, values};
-use super::table::Queried;
-use super::table::shape::Shape;
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
+use crate::outbox::connect::session::{DatabaseSession, Opening};
+use crate::outbox::sql::{self, Run, filled, from_row, quoted_table, values};
+use crate::outbox::table::Queried;
+use crate::outbox::table::shape::Shape;
+use crate::source;
 use guess::{Column, Guess};
 
 const WHAT: &str = "reading the catalog";

@@ -6,8 +6,8 @@ use postgres::Client;
 
 use super::Audit;
 use crate::config::TableName;
-use crate::error::{Error, Kind, Result, Server};
 use crate::error::finding::Finding;
+use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{DatabaseSession, Opening};
 use crate::outbox::inbox::{check_name, with_inbox_remedy};

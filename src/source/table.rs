@@ -7,15 +7,15 @@ use serde_json::json;
 
 use super::fault::{FIX_ROW, Fault, Tried, refusal};
 use super::held::{HELD_MAX, Row};
+use crate::config::Settings;
 use crate::config::{Source, TableName};
-use crate::error::{Error, Result};
 use crate::error::finding::{Finding, State};
+use crate::error::{Error, Result};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words;
 use crate::outbox::pool::Ready;
 use crate::outbox::sql::{Run, Statements, Values, quoted_table, session, source, values};
 use crate::outbox::table::{Queried, init_command};
-use crate::config::Settings;
 
 /// How many tables one round trip asks for pending rows. It holds a lock on each, and on their indexes.
 const ASKED_MAX: usize = 50;

@@ -2,6 +2,7 @@
 //!
 //! In reading order: `mover` gives each table its `turn`, in which each `batch` is one transaction of `sql/source.sql`.
 
+pub(crate) mod adopt;
 mod batch;
 mod fault;
 mod held;

@@ -8,11 +8,11 @@ use super::fault::Fault;
 use super::held::Held;
 use super::table::{Table, are_idle};
 use super::turn::{Moved, Turn};
+use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::pool::Ready;
-use crate::config::Settings;
 
 /// After this time no further table begins its turn before the next drain.
 const MOVING_MAX: Duration = Duration::from_millis(500);

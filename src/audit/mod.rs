@@ -6,14 +6,14 @@ mod reader;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::filter::{Filter, Reference};
-use super::list::text;
-use super::named::rows_of;
-use super::published::{self, Span, id_range};
-use super::query::{Fields, Query, read_rows};
 use crate::config::Database;
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
+use crate::outbox::operate::filter::{Filter, Reference};
+use crate::outbox::operate::list::text;
+use crate::outbox::operate::named::rows_of;
+use crate::outbox::operate::published::{self, Span, id_range};
+use crate::outbox::operate::query::{Fields, Query, read_rows};
 use crate::outbox::sql::{self, seconds, values};
 use crate::outbox::{Outbox, row_security};
 use crate::route::RouteTable;
@@ -155,12 +155,30 @@ impl Audited {
     }
 }
 
-pub(super) fn audit(
+impl Outbox {
+    /// Finds the PUBLISHED events that a consumer's [inbox](crate::inbox) does not have, in id order. It locks no row.
+    ///
+    /// After each page, `go_on` gets that page's missing events, at most 1,000, and the counts so far. It may end the audit.
+    ///
+    /// # Errors
+    /// A database cannot be reached, refuses, or lacks its table. `Kind::Configuration` if the inbox has no row of the
+    /// consumer, if no types are given and none can be found, or if this is the outbox of a relay whose `retention` is zero.
+    /// `Kind::Denied` if row security hides all rows.
+    pub fn audit(
+        &mut self,
+        audit: &Audit,
+        go_on: impl FnMut(&[Missing], &Audited) -> bool,
+    ) -> Result<Audited> {
+        run(self, audit, go_on)
+    }
+}
+
+fn run(
     outbox: &mut Outbox,
     audit: &Audit,
     mut go_on: impl FnMut(&[Missing], &Audited) -> bool,
 ) -> Result<Audited> {
-    super::published::require_history(&outbox.config)?;
+    published::require_history(&outbox.config)?;
     let range = id_range(outbox)?;
     let table = outbox.table().clone();
     let hidden = outbox.with_session(|ready| {
