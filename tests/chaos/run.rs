@@ -91,10 +91,11 @@ impl Plan {
         }
     }
 
-    /// How many kinds of faults have to be met, and how much longer faults may go on for that.
+    /// How many kinds of faults have to be met, and how much longer faults may go on for that. One fault can last 16 s,
+    /// so the extra time does not shrink with the run.
     pub fn least(&self) -> (usize, Duration) {
         match self.nodes {
-            1 => (kinds_least(self.kinds.len()), self.faults),
+            1 => (kinds_least(self.kinds.len()), Duration::from_secs(180)),
             _ => (self.kinds.len(), Duration::from_secs(3600)),
         }
     }
