@@ -55,7 +55,7 @@ select exists (
 -- $rows_max int4
 -- $first_id int8
 -- $among int8[]: if not null, only these rows. See `scheduled::due_ids`
--- $barred text[]: keys to leave out
+-- $blocked_keys text[]: keys to leave out
 -- $skipped int8[]: rows to leave out, because the table does not hold their last outcome
 --
 -- Plan: an index scan that stops at $rows_max rows, whatever the statistics say (see `begin`). Measured on PostgreSQL 15,
@@ -65,7 +65,7 @@ select exists (
 --   the same, 200,000 of them just published, behind a
 --   snapshot from before                                  5,600 pages and the locks     27 to 33 ms
 --   the same after the snapshot's end and a vacuum        17 pages and the locks        0.6 ms
---   behind 100,000 followers of two keys in $barred       2,900 pages and the locks     27 to 29 ms
+--   behind 100,000 followers of two keys in $blocked_keys       2,900 pages and the locks     27 to 29 ms
 select
     outbox.id::bigint,
     {size} as bytes,
@@ -75,7 +75,7 @@ where status in ('WAITING', 'FAILED')
     and outbox.id >= $first_id
     and ($among is null or outbox.id = any($among))
     and outbox.id <> all ($skipped)
-    and (ordering_key is null or (ordering_key collate "C") <> all ($barred))
+    and (ordering_key is null or (ordering_key collate "C") <> all ($blocked_keys))
     and {due}
 order by outbox.id
 limit $rows_max
@@ -88,7 +88,7 @@ for no key update skip locked
 -- $rows_max int4
 -- $first_id int8
 -- $among int8[]
--- $barred text[]
+-- $blocked_keys text[]
 -- $skipped int8[]
 select {stored}, last_error, {size} as bytes
 from {table}
@@ -96,7 +96,7 @@ where status in ('WAITING', 'FAILED')
     and id >= $first_id
     and ($among is null or id = any($among))
     and id <> all ($skipped)
-    and (ordering_key is null or (ordering_key collate "C") <> all ($barred))
+    and (ordering_key is null or (ordering_key collate "C") <> all ($blocked_keys))
     and {due}
 order by id
 limit $rows_max
@@ -168,7 +168,7 @@ where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
 -- Index: the one of unfinished rows, backwards, and the one on key and id. Locks: as `walk`.
 -- Its work is bounded: it skips at most 200,000 rows that are not due, and considers 5,000 that are.
 -- $rows_max int4
--- $barred text[]: as in `walk`
+-- $blocked_keys text[]: as in `walk`
 -- $skipped int8[]: as in `walk`
 select {stored}, last_error, {size} as bytes
 from {table} as outbox
@@ -192,7 +192,7 @@ where status in ('WAITING', 'FAILED')
     and {due}
     and (
         ordering_key is null
-        or (ordering_key collate "C") <> all ($barred)
+        or (ordering_key collate "C") <> all ($blocked_keys)
         and outbox.id = (select id {head_of outbox.ordering_key})
     )
 order by outbox.id desc

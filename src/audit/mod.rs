@@ -181,9 +181,9 @@ fn run(
     published::require_history(&outbox.config)?;
     let range = id_range(outbox)?;
     let table = outbox.table().clone();
-    let hidden = outbox.with_session(|ready| {
+    let hidden = outbox.with_session(|pooled| {
         let table = table.clone();
-        ready.session.within_limits(WHAT, move |client| row_security::hidden(client, &table))
+        pooled.session.within_limits(WHAT, move |client| row_security::hidden(client, &table))
     })?;
     report_hidden(hidden, "missing events would be overlooked")?;
     let mut inbox = InboxReader::open(audit, outbox)?;

@@ -11,7 +11,7 @@ use crate::event::last_error;
 use crate::event::{Event, Outcome, Payload};
 use crate::event::{Row, Version};
 use crate::outbox::{
-    self, Area, Batch, Chain, Claim, Late, LateConfirm, Left, Outbox, Settled, Store, Wanted,
+    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Late, LateConfirm, Left, Outbox, Settled, Store,
 };
 use crate::policy::{self, Settlement};
 
@@ -112,16 +112,16 @@ impl Outbox {
     #[doc(hidden)]
     pub fn claim(&mut self, scope: &Scope, drain_age: Duration) -> Result<Look> {
         let began = Instant::now().checked_sub(drain_age).unwrap_or_else(Instant::now);
-        let area = match scope.clone() {
-            Scope::Walk { after, fresh, barred } => Area::Walk { after, fresh, barred },
-            Scope::Keys(keys) => Area::Keys(keys),
-            Scope::Events(event_ids) => Area::Events(event_ids),
+        let scope = match scope.clone() {
+            Scope::Walk { after, fresh, barred } => ClaimScope::Walk { after, fresh, blocked_keys: barred },
+            Scope::Keys(keys) => ClaimScope::Keys(keys),
+            Scope::Events(event_ids) => ClaimScope::Events(event_ids),
         };
-        let (claim, batch) = self.claim_batch(Wanted::new(area, self.config.batch_rows, began))?;
-        let Batch { events, chains, withheld, barred, unasked, left, more_after, .. } = batch;
+        let (claim, batch) = self.claim_batch(ClaimRequest::new(scope, self.config.batch_rows, began))?;
+        let Batch { events, chains, withheld, blocked_keys, overflow, left, more_after, .. } = batch;
         let events = events.into_iter().map(|row| (row.event, row.payload)).collect();
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
-        Ok(Look { claimed, barred, unasked, left, more_after })
+        Ok(Look { claimed, barred: blocked_keys, unasked: overflow, left, more_after })
     }
 
     /// Writes confirms by row id alone. The caller must know that these rows still hold the events that were confirmed.

@@ -7,7 +7,7 @@ use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::{Kind, Result};
 use crate::outbox::Inspector;
-use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Presence, Session, Site, Survey};
+use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session};
 use crate::shell;
 use crate::text;
 
@@ -68,7 +68,7 @@ pub(super) fn look(
 }
 
 /// A finding for each node, if there are several. One that is down is no error: the relay takes another.
-fn nodes(Survey { usable, failed, .. }: &Survey) -> Vec<Finding> {
+fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     if usable.len() + failed.len() < 2 {
         return Vec::new();
     }
@@ -90,7 +90,7 @@ fn nodes(Survey { usable, failed, .. }: &Survey) -> Vec<Finding> {
 }
 
 /// Whether a relay that runs on this table has another broker.
-fn relays(mut table: Inspector, site: &Site) -> Finding {
+fn relays(mut table: Inspector, site: &ConnectedNode) -> Finding {
     let peers = match table.peers(split::facts(site, "check")) {
         Ok(peers) => peers,
         Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),

@@ -36,5 +36,5 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
             None => kinds.push(EventKind { event_type, exchange, routing_key, count: 1, keyless }),
         }
     })?;
-    source::trial(&mut outbox, &settings.sources)
+    source::check(&mut outbox, &settings.sources)
 }

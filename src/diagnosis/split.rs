@@ -6,15 +6,15 @@
 use std::net::IpAddr;
 
 use crate::error::finding::Finding;
-use crate::publisher::Site;
+use crate::publisher::ConnectedNode;
 
 /// Whether someone has named the cluster.
-pub(crate) fn is_named(site: &Site) -> bool {
+pub(crate) fn is_named(site: &ConnectedNode) -> bool {
     !site.cluster.is_empty() && !site.cluster.contains('@')
 }
 
 /// What a relay with this random id shows to others. Other versions read it too, so the places stay.
-pub(crate) fn facts(site: &Site, relay: &str) -> Vec<String> {
+pub(crate) fn facts(site: &ConnectedNode, relay: &str) -> Vec<String> {
     let mut hosts: Vec<_> = site.hosts.iter().map(ToString::to_string).collect();
     hosts.sort();
     // On another machine this is another broker.
@@ -28,7 +28,7 @@ pub(crate) fn facts(site: &Site, relay: &str) -> Vec<String> {
 }
 
 /// The worst difference: an error if it is certain. Each peer comes with which of the [`facts`] it shares.
-pub(crate) fn find(site: &Site, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
+pub(crate) fn find(site: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
     let judge = |(who, same): &(String, Vec<bool>)| {
         let [same_relay, same_vhost, same_cluster, same_naming, same_hosts] = same[..] else { return None };
         let (is_certain, what, ours) = if same_relay {
@@ -77,7 +77,7 @@ mod tests {
             (("localhost", "rabbit@a"), ("localhost", "rabbit@b"), Some(false)),
         ] {
             let [ours, theirs] =
-                [ours, theirs].map(|(url, cluster)| Site::of(&format!("amqp://{url}"), cluster));
+                [ours, theirs].map(|(url, cluster)| ConnectedNode::of(&format!("amqp://{url}"), cluster));
             let found = |relay| {
                 let same = facts(&ours, "we").into_iter().zip(facts(&theirs, relay)).map(|(a, b)| a == b);
                 find(&ours, &[(String::new(), same.collect())]).map(|it| it.is_error())

@@ -65,18 +65,18 @@ pub use {
     table::advice::advice,
 };
 
-pub(crate) use claim::batch::{Area, Batch, PassedOver, Trial, Wanted};
-pub(crate) use claim::lease::Hold;
-pub(crate) use claim::search::BARRED_MAX;
+pub(crate) use claim::batch::{Batch, ClaimRequest, ClaimScope, ExcludedRows, WriteProbe};
+pub(crate) use claim::lease::Lease;
+pub(crate) use claim::search::BLOCKED_KEYS_MAX;
 pub(crate) use operate::{SnapshotHolder, backlog::are_many_scheduled, checkpoint, listed, published, purge};
 pub(crate) use settle::{apart::confirms, late::LateConfirm, late::write_confirms};
-pub(crate) use store::{Store, Taken};
+pub(crate) use store::{ClaimResult, Store};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;
 
 use connect::address::Address;
-use pool::{Pool, Ready};
+use pool::{Pool, PooledSession};
 pub(crate) use table::row_security;
 
 /// The outbox, with the sessions that are open on it and at rest.

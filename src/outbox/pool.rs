@@ -33,10 +33,10 @@ const PATROL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Pool {
-    pub(crate) resting: Vec<Ready>,
+    pub(crate) idle: Vec<PooledSession>,
     opening: Opening,
     /// Sessions that are being opened in the background.
-    spares: Option<Receiver<Result<Ready>>>,
+    spares: Option<Receiver<Result<PooledSession>>>,
     spare_failed: Option<Instant>,
     /// Counts the sessions wherever they are: each holds a weak reference.
     members: Arc<()>,
@@ -46,7 +46,7 @@ pub(crate) struct Pool {
 }
 
 /// A session on a table that was looked at, with the statements that fit it.
-pub(crate) struct Ready {
+pub(crate) struct PooledSession {
     pub(crate) session: DatabaseSession,
     pub(crate) statements: Arc<Statements>,
     opened: Instant,
@@ -103,46 +103,53 @@ impl Outbox {
 
     /// A second outbox with one of the sessions at rest, if that leaves another.
     pub(crate) fn split_off(&mut self) -> Option<Self> {
-        let has_two = self.pool.has_session() && self.pool.resting.len() > 1;
-        let resting = vec![has_two.then(|| self.pool.resting.remove(0))?];
+        let has_two = self.pool.has_session() && self.pool.idle.len() > 1;
+        let idle = vec![has_two.then(|| self.pool.idle.remove(0))?];
         let (members, facts) = (Arc::clone(&self.pool.members), self.pool.facts.clone());
-        Some(Self { pool: Pool { resting, members, facts, ..Pool::default() }, ..Self::with(&self.config) })
+        Some(Self { pool: Pool { idle, members, facts, ..Pool::default() }, ..Self::with(&self.config) })
     }
 
     pub(crate) fn rejoin(&mut self, other: Self) {
-        self.pool.resting.splice(..0, other.pool.resting);
+        self.pool.idle.splice(..0, other.pool.idle);
     }
 
     /// Does `work` on a session, which then goes back to rest.
-    pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
-        let (ready, done) = self.take_session(work)?;
-        self.pool.resting.push(ready);
+    pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut PooledSession) -> Result<T>) -> Result<T> {
+        let (pooled, done) = self.take_session(work)?;
+        self.pool.idle.push(pooled);
         Ok(done)
     }
 
     /// Does `work` on a session, and hands the session over. An error drops it, and with it any open transaction.
     ///
     /// A resting session may have been closed meanwhile. `work` is then done again on a new one, so it must be repeatable.
-    pub(crate) fn take_session<T>(&mut self, work: impl Fn(&mut Ready) -> Result<T>) -> Result<(Ready, T)> {
+    pub(crate) fn take_session<T>(
+        &mut self,
+        work: impl Fn(&mut PooledSession) -> Result<T>,
+    ) -> Result<(PooledSession, T)> {
         self.pool.await_spare()?;
-        if let Some(mut ready) = self.pool.resting.pop() {
-            match self.run_on(&mut ready, &work) {
-                Ok(done) => return Ok((ready, done)),
+        if let Some(mut pooled) = self.pool.idle.pop() {
+            match self.run_on(&mut pooled, &work) {
+                Ok(done) => return Ok((pooled, done)),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The others are as old, and not worth a try.
-                Err(_) => self.pool.resting.clear(),
+                Err(_) => self.pool.idle.clear(),
             }
         }
-        let mut ready = Ready::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
-        ready._member = Arc::downgrade(&self.pool.members);
-        self.run_on(&mut ready, &work).map(|done| (ready, done))
+        let mut pooled = PooledSession::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
+        pooled._member = Arc::downgrade(&self.pool.members);
+        self.run_on(&mut pooled, &work).map(|done| (pooled, done))
     }
 
-    fn run_on<T>(&mut self, ready: &mut Ready, work: impl Fn(&mut Ready) -> Result<T>) -> Result<T> {
-        ready.ahead = None; // rolls it back
-        ready.meet_peers(&self.database, &self.pool.facts)?;
-        self.pool.peers = ready.peers.take().or(self.pool.peers.take());
-        ready.run(work)
+    fn run_on<T>(
+        &mut self,
+        pooled: &mut PooledSession,
+        work: impl Fn(&mut PooledSession) -> Result<T>,
+    ) -> Result<T> {
+        pooled.ahead = None; // rolls it back
+        pooled.meet_peers(&self.database, &self.pool.facts)?;
+        self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
+        pooled.run(work)
     }
 
     /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
@@ -157,8 +164,8 @@ impl Outbox {
             let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
             let (member, facts) = (Arc::downgrade(&pool.members), pool.facts.clone());
             let open = move || {
-                let mut ready = Ready::open(&database, Some(&claim), &mut Opening::default())?;
-                ready.meet_peers(&database, &facts).map(|()| Ready { _member: member, ..ready })
+                let mut pooled = PooledSession::open(&database, Some(&claim), &mut Opening::default())?;
+                pooled.meet_peers(&database, &facts).map(|()| PooledSession { _member: member, ..pooled })
             };
             // Without a thread there is no spare, and a claim opens its session itself.
             let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
@@ -176,8 +183,8 @@ impl Pool {
                 Err(TryRecvError::Empty) => break,
             }
         }
-        self.resting.retain(|ready| ready.opened.elapsed() < SESSION_LIFE);
-        !self.resting.is_empty()
+        self.idle.retain(|pooled| pooled.opened.elapsed() < SESSION_LIFE);
+        !self.idle.is_empty()
     }
 
     /// If no session rests, waits for the spares that are being opened, which have their own deadlines. Fails if all do.
@@ -190,15 +197,15 @@ impl Pool {
         Ok(())
     }
 
-    fn add(&mut self, spare: Result<Ready>) -> Result<()> {
+    fn add(&mut self, spare: Result<PooledSession>) -> Result<()> {
         // At the bottom: sessions that were used last come first, and their threads have their memory already.
         spare
-            .map(|ready| self.resting.insert(0, ready))
+            .map(|pooled| self.idle.insert(0, pooled))
             .inspect_err(|_| self.spare_failed = Some(Instant::now()))
     }
 }
 
-impl Ready {
+impl PooledSession {
     /// Does `work`, and again if it met a row that changed partition.
     fn run<T>(&mut self, work: impl Fn(&mut Self) -> Result<T>) -> Result<T> {
         let what = "rolling back";
@@ -219,7 +226,7 @@ impl Ready {
         let table = database.table.clone();
         let begin = session.begin();
         let shape = session
-            .call("looking at the table", move |client| table::trial::complete(client, &begin, &table))?;
+            .call("looking at the table", move |client| table::check::complete(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);
         let statements = Arc::new(Statements::new(database, on_dead, shape.fit()).deleting(deletes));

@@ -9,10 +9,10 @@ use crate::policy::Settlement;
 use super::inspect::Peer;
 use super::pool::Task;
 use super::settle::{self, Settling, late};
-use super::{Batch, Claim, Hold, Late, LateConfirm, Outbox, Settled, Wanted};
+use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
 
 /// A claim, if any events were due, and what it brought.
-pub(crate) type Taken<C> = (Option<C>, Batch);
+pub(crate) type ClaimResult<C> = (Option<C>, Batch);
 
 pub(crate) trait Store {
     /// Dropped, it frees its rows.
@@ -23,13 +23,17 @@ pub(crate) trait Store {
     /// Whether a claim could begin without opening a session first.
     fn has_session(&mut self) -> bool;
 
-    fn begin_claim(&mut self, wanted: Wanted) -> Self::Claiming;
+    fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming;
 
     /// The claim, if it is taken by `until`.
-    fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<Taken<Self::Claim>>>;
+    fn claimed(
+        &mut self,
+        task: &mut Self::Claiming,
+        until: Instant,
+    ) -> Option<Result<ClaimResult<Self::Claim>>>;
 
     /// Keeps the server from ending a claim. Fails if it is lost.
-    fn keep_alive(claim: &mut Self::Claim) -> Result<Hold>;
+    fn keep_alive(claim: &mut Self::Claim) -> Result<Lease>;
 
     fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
 
@@ -48,22 +52,22 @@ pub(crate) trait Store {
 
 impl Store for Outbox {
     type Claim = Claim;
-    type Claiming = Task<Taken<Claim>>;
+    type Claiming = Task<ClaimResult<Claim>>;
     type Settling = Settling;
 
     fn has_session(&mut self) -> bool {
         self.pool.has_session()
     }
 
-    fn begin_claim(&mut self, wanted: Wanted) -> Self::Claiming {
-        self.start(|outbox| outbox.claim_batch(wanted))
+    fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming {
+        self.start(|outbox| outbox.claim_batch(request))
     }
 
-    fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<Taken<Claim>>> {
+    fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<ClaimResult<Claim>>> {
         self.finished(task, until)
     }
 
-    fn keep_alive(claim: &mut Claim) -> Result<Hold> {
+    fn keep_alive(claim: &mut Claim) -> Result<Lease> {
         claim.keep_alive()
     }
 
@@ -73,7 +77,7 @@ impl Store for Outbox {
 
     fn settled(&mut self, task: &mut Settling, until: Instant) -> Option<Result<(Settled, Duration)>> {
         let result = task.result.wait(until)?;
-        self.pool.resting.extend(task.ready.take().filter(|_| result.is_ok()));
+        self.pool.idle.extend(task.pooled.take().filter(|_| result.is_ok()));
         Some(result)
     }
 

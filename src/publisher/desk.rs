@@ -11,7 +11,7 @@ use crate::event::{Attempt, Reason};
 use super::screen::{Exchanges, Presence};
 use super::suspects::SuspectWindow;
 use super::wire::ChannelError;
-use super::{Heard, Job, JobId};
+use super::{Job, JobId, JobResult};
 
 #[derive(Debug, Default)]
 pub(super) struct Desk {
@@ -36,7 +36,7 @@ pub(super) struct Desk {
     outstanding: BTreeSet<JobId>,
     /// Given up as unknown; their confirm may still come.
     late: BTreeSet<JobId>,
-    heard: VecDeque<Heard>,
+    heard: VecDeque<JobResult>,
 }
 
 impl Desk {
@@ -57,7 +57,7 @@ impl Desk {
     /// Whether a job may be taken over. If there is an objection, that is the job's outcome.
     pub(super) fn admits(&mut self, id: JobId, objection: Option<Attempt>) -> bool {
         let Some(attempt) = objection else { return true };
-        self.heard.push_back(Heard::Attempt(id, attempt));
+        self.heard.push_back(JobResult::Attempt(id, attempt));
         false
     }
 
@@ -127,10 +127,10 @@ impl Desk {
     /// A job's outcome. The first one counts.
     pub(super) fn decide(&mut self, id: JobId, attempt: Attempt) {
         if self.outstanding.remove(&id) {
-            self.heard.push_back(Heard::Attempt(id, attempt));
+            self.heard.push_back(JobResult::Attempt(id, attempt));
         } else if self.late.remove(&id) {
             if let Outcome::Confirmed(receipt) = attempt.outcome {
-                self.heard.push_back(Heard::Late(id, receipt));
+                self.heard.push_back(JobResult::Late(id, receipt));
             }
         }
     }
@@ -184,7 +184,7 @@ impl Desk {
         let last = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
             self.late.insert(id);
-            self.heard.push_back(Heard::Attempt(id, Attempt::unknown(Reason::NoConfirm, reason)));
+            self.heard.push_back(JobResult::Attempt(id, Attempt::unknown(Reason::NoConfirm, reason)));
         }
         last.map_or(0, |last| last.saturating_add(1))
     }
@@ -196,12 +196,12 @@ impl Desk {
         let is_shared = self.outstanding.len() > 1;
         let attempt = Attempt { is_shared, ..Attempt::unknown(reason, format!("connection lost: {why}")) };
         for id in std::mem::take(&mut self.outstanding) {
-            self.heard.push_back(Heard::Attempt(id, attempt.clone()));
+            self.heard.push_back(JobResult::Attempt(id, attempt.clone()));
         }
     }
 
     /// The next outcome or late confirm, oldest first.
-    pub(super) fn heard(&mut self) -> Option<Heard> {
+    pub(super) fn heard(&mut self) -> Option<JobResult> {
         self.heard.pop_front()
     }
 

@@ -16,7 +16,7 @@
 //! | `state.rs` | open, blocked by an alarm, or lost |
 //! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a connection |
 //! | `nodes.rs` | which node of a cluster gets it |
-//! | `term.rs` | when its token ends |
+//! | `token_expiry.rs` | when its token ends |
 //! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |
 //! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
 
@@ -36,20 +36,20 @@ mod session;
 mod socket;
 mod state;
 mod suspects;
-mod term;
 #[cfg(feature = "tls")]
 mod tls;
+mod token_expiry;
 mod url;
 mod window;
 mod wire;
 
 pub use client::BrokerInfo;
-pub(crate) use nodes::Order;
-pub(crate) use open::{Site, Survey};
+pub(crate) use nodes::NodeOrder;
+pub(crate) use open::{ConnectedNode, NodeSurvey};
 pub(crate) use screen::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
-pub(crate) use term::Term;
+pub(crate) use token_expiry::TokenExpiry;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table};
@@ -160,7 +160,7 @@ impl Job {
 
 /// What the relay hears from a session.
 #[derive(Debug)]
-pub(crate) enum Heard {
+pub(crate) enum JobResult {
     /// A job's one outcome, with its reason.
     Attempt(JobId, Attempt),
     /// The confirm of a job whose outcome was given as unknown before.

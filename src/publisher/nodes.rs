@@ -44,7 +44,7 @@ impl fmt::Display for Node {
 
 /// What the last session means for the order of the nodes.
 #[derive(Debug, Clone, Default)]
-pub(crate) enum Order {
+pub(crate) enum NodeOrder {
     #[default]
     Random,
     /// This node works.
@@ -86,7 +86,7 @@ pub(super) fn no_thread(error: impl fmt::Display) -> Error {
 /// One pass over the nodes.
 pub(super) struct Nodes {
     untried: VecDeque<Node>,
-    order: Order,
+    order: NodeOrder,
     deadline: Instant,
     open_timeout: Duration,
     /// Those that took a TCP connection.
@@ -95,9 +95,9 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    pub(super) fn new(hosts: &[Host], order: Order, began: Instant, open_timeout: Duration) -> Self {
+    pub(super) fn new(hosts: &[Host], order: NodeOrder, began: Instant, open_timeout: Duration) -> Self {
         let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
-        let is_first = |host: &Host| matches!(&order, Order::First(it) if it.host == *host);
+        let is_first = |host: &Host| matches!(&order, NodeOrder::First(it) if it.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
         let untried = hosts.into_iter().map(Node::from).collect();
         let deadline = began + open_timeout;
@@ -140,16 +140,17 @@ impl Nodes {
     /// Queues a host's addresses. The family that the resolver prefers stays in front.
     fn add(&mut self, host: &Host, mut addresses: Vec<SocketAddr>) {
         let (random, family) = (RandomState::new(), addresses.first().map(SocketAddr::is_ipv4));
-        let is_first = |at: &SocketAddr| matches!(&self.order, Order::First(it) if it.address == Some(*at));
+        let is_first =
+            |at: &SocketAddr| matches!(&self.order, NodeOrder::First(it) if it.address == Some(*at));
         addresses.sort_by_key(|it| (!is_first(it), Some(it.is_ipv4()) != family, random.hash_one(it)));
         addresses.dedup();
         for address in addresses.iter().rev() {
             let node =
                 Node { host: host.clone(), address: Some(*address), has_siblings: addresses.len() > 1 };
             match &self.order {
-                Order::Last(lost) if lost.address == node.address => self.untried.push_back(node),
+                NodeOrder::Last(lost) if lost.address == node.address => self.untried.push_back(node),
                 // Its other addresses may lead to the same machine, so other hosts go before them.
-                Order::Last(lost) if lost.host == *host => {
+                NodeOrder::Last(lost) if lost.host == *host => {
                     let place = self.untried.iter().take_while(|it| it.host != *host).count();
                     self.untried.insert(place, node);
                 }

@@ -15,16 +15,16 @@ use super::desk::Desk;
 use super::handshake::Handshake;
 use super::lane::{Duty, LaneShared, Update};
 use super::nacks::Nacks;
-use super::nodes::{Node, Nodes, Order, Share, no_thread};
+use super::nodes::{Node, NodeOrder, Nodes, Share, no_thread};
 use super::screen::Exchanges;
 use super::url::{BrokerAddress, Host};
 use super::window::Window;
 use super::wire::opening_failed;
-use super::{BrokerInfo, Session, State, Term};
+use super::{BrokerInfo, Session, State, TokenExpiry};
 
 /// Where a session is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Site {
+pub(crate) struct ConnectedNode {
     pub(crate) node: Node,
     /// All that the URL names.
     pub(crate) hosts: Vec<Host>,
@@ -33,7 +33,7 @@ pub(crate) struct Site {
     pub(crate) vhost: String,
 }
 
-impl Site {
+impl ConnectedNode {
     /// The node, if there are several.
     pub(crate) fn choice(&self) -> Option<String> {
         (self.hosts.len() > 1 || self.node.has_siblings).then(|| self.node.to_string())
@@ -41,10 +41,10 @@ impl Site {
 }
 
 /// What all nodes have answered.
-pub(crate) struct Survey {
+pub(crate) struct NodeSurvey {
     /// On the first node that gave one.
     pub(crate) session: Session,
-    pub(crate) usable: Vec<Site>,
+    pub(crate) usable: Vec<ConnectedNode>,
     pub(crate) failed: Vec<(Node, Error)>,
 }
 
@@ -58,16 +58,16 @@ impl Session {
     }
 
     pub(crate) fn with(config: &Settings) -> Result<Self> {
-        Self::open_in(config, Order::Random)
+        Self::open_in(config, NodeOrder::Random)
     }
 
-    pub(crate) fn open_in(config: &Settings, order: Order) -> Result<Self> {
+    pub(crate) fn open_in(config: &Settings, order: NodeOrder) -> Result<Self> {
         Ok(Self::open_first(config, order)?.0)
     }
 
     /// Like [`Session::open`], and tries the other nodes too.
-    pub(crate) fn survey(config: &Settings) -> Result<Survey> {
-        let (session, mut nodes, handshake) = Self::open_first(config, Order::Random)?;
+    pub(crate) fn survey(config: &Settings) -> Result<NodeSurvey> {
+        let (session, mut nodes, handshake) = Self::open_first(config, NodeOrder::Random)?;
         let look = |node: &Node, socket, share: Share| {
             let other = Self::open_on(config, &handshake, node, socket, share)?;
             let site = other.site.clone();
@@ -76,11 +76,11 @@ impl Session {
         };
         let usable =
             [session.site.clone()].into_iter().chain(std::iter::from_fn(|| nodes.next(look))).collect();
-        Ok(Survey { session, usable, failed: nodes.failures() })
+        Ok(NodeSurvey { session, usable, failed: nodes.failures() })
     }
 
     /// Opens a session, and returns it with the nodes that are left.
-    fn open_first(config: &Settings, order: Order) -> Result<(Self, Nodes, Handshake)> {
+    fn open_first(config: &Settings, order: NodeOrder) -> Result<(Self, Nodes, Handshake)> {
         let began = Instant::now();
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
         let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
@@ -89,7 +89,7 @@ impl Session {
         let handshake = Handshake::new(address)?;
         match nodes.next(|node, socket, share| Self::open_on(config, &handshake, node, socket, share)) {
             Some(mut session) => {
-                session.term = login.expires.map(|expires| Term::new(Instant::now(), expires));
+                session.token_expiry = login.expires.map(|expires| TokenExpiry::new(Instant::now(), expires));
                 Ok((session, nodes, handshake))
             }
             None => Err(login.explain(nodes.error(&handshake.address))),
@@ -105,8 +105,12 @@ impl Session {
     ) -> Result<Self> {
         let (client, address) = (handshake.run(&node.host, socket, &mut share)?, &handshake.address);
         let cluster = client.property("cluster_name").unwrap_or_default();
-        let site =
-            Site { node: node.clone(), hosts: address.hosts.clone(), cluster, vhost: address.vhost.clone() };
+        let site = ConnectedNode {
+            node: node.clone(),
+            hosts: address.hosts.clone(),
+            cluster,
+            vhost: address.vhost.clone(),
+        };
         // One more than the workers: suspects are tried on a lane of their own.
         let pool = ThreadPoolBuilder::new()
             .num_threads(config.workers + 1)
@@ -119,7 +123,7 @@ impl Session {
         let mut session = Self {
             config: config.clone(),
             site,
-            term: None,
+            token_expiry: None,
             state: State::Open,
             client,
             exchanges: Exchanges::default(),

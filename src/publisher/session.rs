@@ -20,7 +20,7 @@ use super::lane::{LaneShared, Update, attempt};
 use super::nacks::Nacks;
 use super::screen::Exchanges;
 use super::window::Window;
-use super::{Heard, Job, News, Site, State, Term};
+use super::{ConnectedNode, Job, JobResult, News, State, TokenExpiry};
 use crate::config::Settings;
 
 /// How many confirm times are kept until [`Session::answers`] takes them.
@@ -29,9 +29,9 @@ const ANSWERS_MAX: usize = 20_000;
 /// A connection to the broker with its lanes: workers that have a channel each.
 pub struct Session {
     pub(super) config: Settings,
-    pub(crate) site: Site,
+    pub(crate) site: ConnectedNode,
     /// None if its password does not expire.
-    pub(crate) term: Option<Term>,
+    pub(crate) token_expiry: Option<TokenExpiry>,
     pub(super) state: State,
     pub(super) client: Client,
     pub(super) exchanges: Exchanges,
@@ -54,7 +54,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Takes messages over, and refuses those for a missing exchange. Each comes out of [`Session::hear`] once.
+    /// Takes messages over, and refuses those for a missing exchange. Each comes out of [`Session::receive`] once.
     pub(crate) fn publish(&mut self, mut jobs: Vec<Job>) {
         self.screen_exchanges(&mut jobs);
         self.send(jobs);
@@ -87,7 +87,7 @@ impl Session {
     }
 
     /// The next outcome; none when `deadline` passes, the state changes, or the connection is lost.
-    pub(crate) fn hear(&mut self, deadline: Instant) -> Option<Heard> {
+    pub(crate) fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
         let before = discriminant(&self.state);
         loop {
             if let Some(heard) = self.desk.heard() {
@@ -118,9 +118,9 @@ impl Session {
 
     /// The next outcome; none when `deadline` passes, the state changes, or the connection is lost.
     pub fn wait(&mut self, deadline: Instant) -> Option<News> {
-        self.hear(deadline).map(|heard| match heard {
-            Heard::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
-            Heard::Late(id, receipt) => News::Late(id, receipt),
+        self.receive(deadline).map(|heard| match heard {
+            JobResult::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
+            JobResult::Late(id, receipt) => News::Late(id, receipt),
         })
     }
 

@@ -5,7 +5,7 @@ pub(crate) mod broker;
 pub(crate) mod connection;
 pub(crate) mod session;
 
-impl super::Site {
+impl super::ConnectedNode {
     /// On the first host of this URL.
     pub(crate) fn of(url: &str, cluster: &str) -> Self {
         let super::Address { hosts, vhost, .. } = super::Address::parse(url).unwrap();

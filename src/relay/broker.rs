@@ -7,15 +7,19 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::publisher::{Heard, Job, Order, Session, Site, State, Term};
+use crate::publisher::{ConnectedNode, Job, JobResult, NodeOrder, Session, State, TokenExpiry};
 
 pub(super) trait Broker {
     type Connection: Connection;
 
-    fn open_in(&self, config: &Settings, order: Order) -> Result<Self::Connection>;
+    fn open_in(&self, config: &Settings, order: NodeOrder) -> Result<Self::Connection>;
 
     /// Opens on another thread, if there is one to be had.
-    fn open_aside(&self, _config: &Settings, _order: Order) -> Option<JoinHandle<Result<Self::Connection>>> {
+    fn open_aside(
+        &self,
+        _config: &Settings,
+        _order: NodeOrder,
+    ) -> Option<JoinHandle<Result<Self::Connection>>> {
         None
     }
 }
@@ -23,27 +27,27 @@ pub(super) trait Broker {
 pub(super) trait Connection: Sized {
     fn state(&mut self) -> &State;
     fn publish(&mut self, jobs: Vec<Job>);
-    fn hear(&mut self, deadline: Instant) -> Option<Heard>;
+    fn receive(&mut self, deadline: Instant) -> Option<JobResult>;
     fn answers(&mut self) -> Vec<Duration>;
-    fn recall(&mut self);
-    fn forsake(&mut self, reason: &str);
+    fn cancel_unsent(&mut self);
+    fn abandon(&mut self, reason: &str);
     fn awaits_late(&self) -> bool;
 
     fn windows(&self) -> usize {
         0
     }
 
-    fn site(&self) -> Option<&Site> {
+    fn site(&self) -> Option<&ConnectedNode> {
         None
     }
 
-    fn term(&mut self) -> Option<&mut Term> {
+    fn token_expiry(&mut self) -> Option<&mut TokenExpiry> {
         None
     }
 
     /// Whether its token ends soon. The drain then takes no more claims, so that the connection can be replaced.
     fn needs_renewal(&mut self) -> bool {
-        self.term().is_some_and(|term| clock::now() >= term.renew_at)
+        self.token_expiry().is_some_and(|token_expiry| clock::now() >= token_expiry.renew_at)
     }
 
     fn close(self, _limit: Duration) {}
@@ -56,11 +60,11 @@ pub(super) struct Rabbit;
 impl Broker for Rabbit {
     type Connection = Session;
 
-    fn open_in(&self, config: &Settings, order: Order) -> Result<Session> {
+    fn open_in(&self, config: &Settings, order: NodeOrder) -> Result<Session> {
         Session::open_in(config, order)
     }
 
-    fn open_aside(&self, config: &Settings, order: Order) -> Option<JoinHandle<Result<Session>>> {
+    fn open_aside(&self, config: &Settings, order: NodeOrder) -> Option<JoinHandle<Result<Session>>> {
         let config = config.clone();
         thread::Builder::new()
             .name("outboxd-broker-open".into())
@@ -78,19 +82,19 @@ impl Connection for Session {
         Self::publish(self, jobs);
     }
 
-    fn hear(&mut self, deadline: Instant) -> Option<Heard> {
-        Self::hear(self, deadline)
+    fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
+        Self::receive(self, deadline)
     }
 
     fn answers(&mut self) -> Vec<Duration> {
         Self::answers(self)
     }
 
-    fn recall(&mut self) {
+    fn cancel_unsent(&mut self) {
         Self::recall(self);
     }
 
-    fn forsake(&mut self, reason: &str) {
+    fn abandon(&mut self, reason: &str) {
         Self::forsake(self, reason);
     }
 
@@ -102,12 +106,12 @@ impl Connection for Session {
         Self::windows(self)
     }
 
-    fn site(&self) -> Option<&Site> {
+    fn site(&self) -> Option<&ConnectedNode> {
         Some(&self.site)
     }
 
-    fn term(&mut self) -> Option<&mut Term> {
-        self.term.as_mut()
+    fn token_expiry(&mut self) -> Option<&mut TokenExpiry> {
+        self.token_expiry.as_mut()
     }
 
     fn close(self, limit: Duration) {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::confirm::Receipt;
 use crate::event::Version;
-use crate::outbox::{Area, Batch, confirms};
+use crate::outbox::{Batch, ClaimScope, confirms};
 use crate::policy::Settlement;
 
 use super::budget::Pace;
@@ -36,11 +36,11 @@ impl ClaimedRows {
     }
 
     /// Its rows that a claim of this area could meet. A key is never claimed by name while it is in flight.
-    pub(super) fn within(&self, area: &Area) -> impl Iterator<Item = i64> {
-        self.versions.keys().copied().filter(move |row| match area {
-            Area::Walk { after, .. } => row >= after,
-            Area::Keys(_) => false,
-            Area::Newest { .. } | Area::Events(_) => true,
+    pub(super) fn within(&self, scope: &ClaimScope) -> impl Iterator<Item = i64> {
+        self.versions.keys().copied().filter(move |row| match scope {
+            ClaimScope::Walk { after, .. } => row >= after,
+            ClaimScope::Keys(_) => false,
+            ClaimScope::Newest { .. } | ClaimScope::Events(_) => true,
         })
     }
 }

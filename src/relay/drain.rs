@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::outbox::{Hold, Store, Taken, Wanted};
-use crate::publisher::Heard;
+use crate::outbox::{ClaimRequest, ClaimResult, Lease, Store};
+use crate::publisher::JobResult;
 
 use super::Stop;
 use super::broker::{Broker, Connection};
@@ -39,7 +39,7 @@ pub(super) fn drain<T: Store, B: Broker>(
             drain.settle(); // frees a session for the next claim
         }
         drain.send();
-        drain.hear(drain.next_patrol(!drain.settling.is_empty()));
+        drain.receive(drain.next_patrol(!drain.settling.is_empty()));
         drain.settle();
     }
     drain.end(stop)
@@ -64,14 +64,14 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     fn claim(&mut self, stop: &Stop) -> bool {
         let Some(rows_max) = self.room() else { return false };
         let busy_keys =
-            self.flights.iter().chain(&self.settling).flat_map(|it| it.followers.keys()).collect();
+            self.flights.iter().chain(&self.settling).flat_map(|it| it.key_queues.keys()).collect();
         let next = self.cursor.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
-        let Some(area) = next else { return false };
+        let Some(scope) = next else { return false };
         let began = clock::now();
-        match self.take(Wanted::new(area.clone(), rows_max, self.began), stop) {
+        match self.take(ClaimRequest::new(scope.clone(), rows_max, self.began), stop) {
             Ok(Some(taken)) => {
-                let (claim, batch) = self.leases.hold(taken, &area, began);
-                self.cursor.saw(&area, &batch, clock::since(began));
+                let (claim, batch) = self.leases.hold(taken, &scope, began);
+                self.cursor.claimed(&scope, &batch, clock::since(began));
                 self.report.claimed(batch.events.len(), began);
                 let is_small = batch.events.len() <= FIRST_ROWS;
                 self.flights.extend(claim.map(|claim| Flight::new(claim, batch)));
@@ -80,16 +80,16 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 }
                 return claim.is_some();
             }
-            Ok(None) => self.cursor.missed(area),
-            Err(error) => self.claim_failed(area, error),
+            Ok(None) => self.cursor.claim_failed(scope),
+            Err(error) => self.claim_failed(scope, error),
         }
         false
     }
 
     /// Waits for a claim, unless a stop is requested. The open claims go on to their commit meanwhile, because this one
     /// may be waiting for them: behind a migration, or for a pooler's connection. Their results are taken in after it.
-    fn take(&mut self, wanted: Wanted, stop: &Stop) -> Result<Option<Taken<T::Claim>>> {
-        let (mut claiming, stop_at) = (self.leases.begin_claim(wanted)?, clock::after(STOP_MAX));
+    fn take(&mut self, request: ClaimRequest, stop: &Stop) -> Result<Option<ClaimResult<T::Claim>>> {
+        let (mut claiming, stop_at) = (self.leases.begin_claim(request)?, clock::after(STOP_MAX));
         // A large claim is sent only now: its messages are made while this one waits for the database.
         self.send();
         loop {
@@ -99,7 +99,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 return taken.transpose();
             }
             let _ = self.watch(stop);
-            self.hear(clock::now());
+            self.receive(clock::now());
             self.begin_settles();
         }
     }
@@ -108,7 +108,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     fn send(&mut self) {
         self.keep_claims_alive();
         let may_send = matches!(self.phase, Phase::Claiming { .. });
-        for flight in self.flights.iter_mut().filter(|it| !may_send || it.hold == Hold::Firm) {
+        for flight in self.flights.iter_mut().filter(|it| !may_send || it.hold == Lease::Held) {
             let jobs = flight.jobs(may_send, self.config);
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
@@ -121,18 +121,18 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     }
 
     /// Takes in outcomes until a flight is complete. A confirm frees the next event of its key, which is sent at once.
-    fn hear(&mut self, deadline: Instant) {
+    fn receive(&mut self, deadline: Instant) {
         while !self.flights.is_empty() && !self.flights.iter().any(Flight::is_complete) {
-            let first = self.broker.hear(deadline);
+            let first = self.broker.receive(deadline);
             let is_last = first.is_none() || clock::now() >= deadline;
-            for heard in std::iter::successors(first, |_| self.broker.hear(clock::now())) {
+            for heard in std::iter::successors(first, |_| self.broker.receive(clock::now())) {
                 match heard {
-                    Heard::Attempt(job, attempt) => {
+                    JobResult::Attempt(job, attempt) => {
                         if let Some(flight) = self.flights.iter_mut().find(|it| it.claim == job.claim) {
-                            flight.hear(job.row, attempt, self.config);
+                            flight.receive(job.row, attempt, self.config);
                         }
                     }
-                    Heard::Late(job, receipt) => self.leases.confirmed_late(job, receipt),
+                    JobResult::Late(job, receipt) => self.leases.confirmed_late(job, receipt),
                 }
             }
             self.send();
@@ -160,7 +160,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         self.begin_settles();
         for flight in std::mem::take(&mut self.settling) {
             match self.leases.settled(flight.claim, until, self.report) {
-                Some(Ok(tally)) => self.cursor.settled(flight.followers.left(), &tally),
+                Some(Ok(tally)) => self.cursor.settled(flight.key_queues.left(), &tally),
                 Some(Err(error)) => self.fail(error),
                 None => self.settling.push(flight),
             }

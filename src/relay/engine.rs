@@ -9,7 +9,7 @@ use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::Result;
 use crate::outbox::{Outbox, Store};
-use crate::publisher::{CLOSE_MAX, Heard, State};
+use crate::publisher::{CLOSE_MAX, JobResult, State};
 
 use super::broker::{Broker, Connection, Rabbit};
 use super::cursor::Cursor;
@@ -181,8 +181,8 @@ impl<T: Store, B: Broker> Engine<T, B> {
 /// Takes in confirms that came after their claim was settled, such as those that an alarm held back.
 fn hear_late<T: Store>(broker: &mut impl Connection, leases: &mut Leases<T>, limit: Duration) {
     let deadline = clock::after(limit);
-    while let Some(heard) = broker.hear(if broker.awaits_late() { deadline } else { clock::now() }) {
-        if let Heard::Late(job, receipt) = heard {
+    while let Some(heard) = broker.receive(if broker.awaits_late() { deadline } else { clock::now() }) {
+        if let JobResult::Late(job, receipt) = heard {
             leases.confirmed_late(job, receipt);
         }
     }

@@ -8,19 +8,19 @@ use crate::config::Settings;
 use crate::event::Row;
 use crate::event::{Attempt, Reason};
 use crate::message::Message;
-use crate::outbox::{Batch, Hold};
+use crate::outbox::{Batch, Lease};
 use crate::policy::{self, Settlement};
 use crate::publisher::Job;
 
-use super::followers::{Events, Followers};
+use super::key_queues::{Events, KeyQueues};
 
 pub(super) struct Flight {
     /// The number of its claim.
     pub(super) claim: u64,
-    pub(super) hold: Hold,
+    pub(super) hold: Lease,
     pub(super) departed: Instant,
     /// Events that wait for an earlier one of their key.
-    pub(super) followers: Followers,
+    pub(super) key_queues: KeyQueues,
     pub(super) ready: Events,
     /// With the workers or the broker, by row.
     pub(super) sent: HashMap<i64, Box<Row>>,
@@ -34,9 +34,9 @@ impl Flight {
     pub(super) fn new(claim: u64, batch: Batch) -> Self {
         let (sent, settlements) =
             (HashMap::with_capacity(batch.events.len()), Vec::with_capacity(batch.events.len()));
-        let (ready, followers) = Followers::split(batch.events, batch.chains, batch.withheld.is_some());
-        let (hold, departed) = (Hold::Firm, clock::now());
-        Self { claim, hold, departed, followers, ready, sent, decided: Vec::new(), settlements }
+        let (ready, key_queues) = KeyQueues::split(batch.events, batch.chains, batch.withheld.is_some());
+        let (hold, departed) = (Lease::Held, clock::now());
+        Self { claim, hold, departed, key_queues, ready, sent, decided: Vec::new(), settlements }
     }
 
     /// The messages of the ready events. An event that has expired, or cannot be sent, is decided here.
@@ -63,7 +63,7 @@ impl Flight {
     }
 
     /// Takes in what the broker said of an event.
-    pub(super) fn hear(&mut self, id: i64, attempt: Attempt, config: &Settings) {
+    pub(super) fn receive(&mut self, id: i64, attempt: Attempt, config: &Settings) {
         if let Some(row) = self.sent.remove(&id) {
             self.decide(row, attempt, config);
         }
@@ -76,7 +76,7 @@ impl Flight {
     }
 
     fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
-        self.ready.extend(self.followers.after(row.id, &settlement, config.on_dead));
+        self.ready.extend(self.key_queues.after(row.id, &settlement, config.on_dead));
         self.settlements.push((row.id, settlement.clone()));
         self.decided.push((row, settlement, reason));
     }

@@ -11,7 +11,7 @@ use crate::config::Settings;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
 use crate::event::Tally;
-use crate::outbox::{Area, Hold, Store, Taken, Wanted};
+use crate::outbox::{ClaimRequest, ClaimResult, ClaimScope, Lease, Store};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
 
@@ -25,11 +25,11 @@ pub(super) struct Leases<T: Store> {
     pub(super) owed: Owed,
     pub(super) budget: Budget,
     /// The claims by their numbers. Each stays here until the result of its commit is known.
-    open: BTreeMap<u64, (Lease<T>, ClaimedRows)>,
+    open: BTreeMap<u64, (ClaimState<T>, ClaimedRows)>,
     last_number: u64,
 }
 
-enum Lease<T: Store> {
+enum ClaimState<T: Store> {
     Held(T::Claim),
     Settling(T::Settling),
     Lost(Error),
@@ -42,28 +42,33 @@ impl<T: Store> Leases<T> {
     }
 
     /// Begins to claim due events, but none whose outcome is owed.
-    pub(super) fn begin_claim(&mut self, mut wanted: Wanted) -> Result<T::Claiming> {
+    pub(super) fn begin_claim(&mut self, mut request: ClaimRequest) -> Result<T::Claiming> {
         self.owed.within_bounds()?;
-        (wanted.passed_over, wanted.trial) = (self.owed.passed_over(), self.owed.trial());
+        (request.excluded, request.write_probe) = (self.owed.excluded(), self.owed.write_probe());
         // An open claim may have lost its locks without our knowing yet. Its rows must not be sent twice.
-        wanted.passed_over.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&wanted.area)));
-        Ok(self.table.begin_claim(wanted))
+        request.excluded.rows.extend(self.open.values().flat_map(|(_, rows)| rows.within(&request.scope)));
+        Ok(self.table.begin_claim(request))
     }
 
     /// Holds the claim that was taken, and gives it its number.
-    pub(super) fn hold(&mut self, taken: Taken<T::Claim>, area: &Area, began: Instant) -> Taken<u64> {
+    pub(super) fn hold(
+        &mut self,
+        taken: ClaimResult<T::Claim>,
+        scope: &ClaimScope,
+        began: Instant,
+    ) -> ClaimResult<u64> {
         let (claim, mut batch) = taken;
         self.owed.forget(&batch.stale);
         let Some(claim) = claim else { return (None, batch) };
         let rows = ClaimedRows::of(&batch, began);
-        if let Area::Events(_) = area {
+        if let ClaimScope::Events(_) = scope {
             self.owed.leave_out_sent(&mut batch, |row| {
                 self.open.values().any(|(_, rows)| rows.versions.contains_key(&row))
             });
         }
         self.budget.claimed(rows.versions.len());
         self.last_number += 1;
-        self.open.insert(self.last_number, (Lease::Held(claim), rows));
+        self.open.insert(self.last_number, (ClaimState::Held(claim), rows));
         (Some(self.last_number), batch)
     }
 
@@ -77,8 +82,8 @@ impl<T: Store> Leases<T> {
         let Some((mut lease, mut rows)) = self.open.remove(&number) else { return };
         rows.settling(&settlements);
         self.owed.confirms.expect_late(number, &rows, &settlements);
-        if let Lease::Held(claim) = lease {
-            lease = Lease::Settling(T::begin_settle(claim, settlements));
+        if let ClaimState::Held(claim) = lease {
+            lease = ClaimState::Settling(T::begin_settle(claim, settlements));
         }
         self.open.insert(number, (lease, rows));
     }
@@ -91,9 +96,9 @@ impl<T: Store> Leases<T> {
         report: &mut Report,
     ) -> Option<Result<Tally>> {
         let result = match &mut self.open.get_mut(&claim)?.0 {
-            Lease::Held(_) => return None,
-            Lease::Settling(settling) => self.table.settled(settling, until)?,
-            Lease::Lost(error) => Err(error.clone()),
+            ClaimState::Held(_) => return None,
+            ClaimState::Settling(settling) => self.table.settled(settling, until)?,
+            ClaimState::Lost(error) => Err(error.clone()),
         };
         let (_, rows) = self.open.remove(&claim)?;
         self.budget.ended(rows.versions.len(), rows.decided);
@@ -107,10 +112,10 @@ impl<T: Store> Leases<T> {
     }
 
     /// Keeps the server from ending a claim. Fails when it finds it lost.
-    pub(super) fn keep_alive(&mut self, number: u64) -> Result<Hold> {
-        let Some((lease, _)) = self.open.get_mut(&number) else { return Ok(Hold::InDoubt) };
-        let Lease::Held(claim) = lease else { return Ok(Hold::InDoubt) };
-        T::keep_alive(claim).inspect_err(|error| *lease = Lease::Lost(error.clone()))
+    pub(super) fn keep_alive(&mut self, number: u64) -> Result<Lease> {
+        let Some((lease, _)) = self.open.get_mut(&number) else { return Ok(Lease::InDoubt) };
+        let ClaimState::Held(claim) = lease else { return Ok(Lease::InDoubt) };
+        T::keep_alive(claim).inspect_err(|error| *lease = ClaimState::Lost(error.clone()))
     }
 
     /// Takes a confirm that came after the wait for it was given up.

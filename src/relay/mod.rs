@@ -39,7 +39,7 @@ mod budget;
 mod claimed;
 mod cursor;
 mod engine;
-mod followers;
+mod key_queues;
 mod owed;
 mod phase;
 mod report;
@@ -185,11 +185,11 @@ impl Relay {
     /// It also logs what a tick did, and purges where `retention` is set. After the request it finishes or hands back
     /// what is in flight, which takes `grace` at most, as long as the database answers.
     pub fn run(&mut self, stop: &Stop) -> Tally {
-        self.run_telling(stop, |_| {})
+        self.run_reporting(stop, |_| {})
     }
 
-    /// Runs, and calls `tell` after each tick.
-    fn run_telling(&mut self, stop: &Stop, mut tell: impl FnMut(&Tick)) -> Tally {
+    /// Runs, and calls `on_tick` after each tick.
+    fn run_reporting(&mut self, stop: &Stop, mut on_tick: impl FnMut(&Tick)) -> Tally {
         let _wake_up = self.wake_up(stop);
         let mut total = Tally::default();
         let mut beat = Instant::now();
@@ -198,7 +198,7 @@ impl Relay {
         while !stop.requested() {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
-            tell(&tick);
+            on_tick(&tick);
             self.inspect(&tick, stop);
             let next = self.next_tick(&tick, &mut beat);
             self.idle(&tick, next, stop);
@@ -240,11 +240,11 @@ impl Relay {
             let earliest = next.min(Instant::now() + NUDGED_AGAIN);
             self.rest(stop, earliest, |until| stop.wait_until(until));
         } else if let Some(retention) = self.engine.config.retention {
-            let alive = || self.engine.report.tell(Happening::Alive);
+            let alive = || self.engine.report.emit(Happening::Alive);
             self.retention.purge(&mut self.engine.leases.table, retention, stop, next, alive);
         }
         if self.rest(stop, next, |until| stop.wait_for_nudge(until)) {
-            self.engine.report.tell(Happening::Woken);
+            self.engine.report.emit(Happening::Woken);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Identity, Row};
-use crate::outbox::{Batch, LateConfirm, Left, PassedOver, Settled, Store, Trial, Unsettled};
+use crate::outbox::{Batch, ExcludedRows, LateConfirm, Left, Settled, Store, Unsettled, WriteProbe};
 use crate::policy::{self, Settlement};
 
 use super::Stop;
@@ -54,19 +54,19 @@ impl Owed {
     }
 
     /// Until the table has taken a confirm, claims make sure that it can. Or each new process would send the whole backlog.
-    pub(super) fn trial(&self) -> Trial {
+    pub(super) fn write_probe(&self) -> WriteProbe {
         match self.refused() {
-            _ if self.has_published => Trial::None,
-            (count, _) if count >= FIRST_ROWS as u64 / 2 => Trial::Strict,
-            _ => Trial::Probe,
+            _ if self.has_published => WriteProbe::None,
+            (count, _) if count >= FIRST_ROWS as u64 / 2 => WriteProbe::Strict,
+            _ => WriteProbe::Probe,
         }
     }
 
     /// The rows that the next claim is to leave alone.
-    pub(super) fn passed_over(&self) -> PassedOver {
+    pub(super) fn excluded(&self) -> ExcludedRows {
         let confirmed = self.confirms.kept.values().map(|(it, _)| (it.row, it.version.identity));
         let all = || confirmed.clone().chain(self.backing_off());
-        PassedOver {
+        ExcludedRows {
             rows: all().map(|(row, _)| row).collect(),
             free: self.confirms.kept.keys().copied().collect(),
             // An identity that could not be read is 0, and asking for it would fail again.

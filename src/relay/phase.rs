@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::outbox::{Area, Hold, Store};
+use crate::outbox::{ClaimScope, Lease, Store};
 use crate::publisher::{State, blocked, lost};
 
 use super::Stop;
@@ -67,7 +67,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         self.keep_claims_alive();
         self.watch_broker();
         for flight in self.flights.iter_mut().filter(|it| clock::since(it.departed) > FOLLOWERS_MAX) {
-            flight.followers.hand_back();
+            flight.key_queues.hand_back();
         }
         let has_work = self.open_claims() > 0 || (self.room().is_some() && !self.cursor.is_over());
         if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -89,7 +89,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let (on_request, settles) = (self.leases.budget.on_request, !self.settling.is_empty());
         let ends_soon = settles || (!on_request && self.leases.first_took_all());
         let awaits_commit = ends_soon && (on_request || !self.leases.table.has_session());
-        let is_wide = |it: &&Flight| it.sent.len() + it.ready.len() >= NARROW || !it.followers.any_waits();
+        let is_wide = |it: &&Flight| it.sent.len() + it.ready.len() >= NARROW || !it.key_queues.any_waits();
         // Windows that have grown hold two claims. A third one fills them while the next is taken.
         let is_far = self.broker.windows() > self.config.window.saturating_mul(self.config.workers);
         let has_room = self.open_claims()
@@ -115,14 +115,14 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    pub(super) fn claim_failed(&mut self, area: Area, error: Error) {
+    pub(super) fn claim_failed(&mut self, scope: ClaimScope, error: Error) {
         self.keep_claims_alive();
         match self.phase {
             // The server may only lack room for a second session.
             Phase::Claiming { .. } if error.is_transient() && self.open_claims() > 0 => {
                 self.phase = Phase::Claiming { flights_max: 1 };
                 self.report.narrowed(&error);
-                self.cursor.missed(area);
+                self.cursor.claim_failed(scope);
             }
             _ => self.fail(error),
         }
@@ -135,7 +135,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             self.fail(error);
         }
         // The application's writers wait behind it. Confirms that come after the settle are written late.
-        if self.flights.iter().any(|it| it.hold == Hold::BlocksMigration) {
+        if self.flights.iter().any(|it| it.hold == Lease::BlocksMigration) {
             self.wind_down(Duration::ZERO, None);
         }
     }
@@ -153,11 +153,11 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             State::Open | State::Blocked { .. } => None,
         };
         if let Some(error) = error {
-            self.broker.forsake(&error.to_string());
+            self.broker.abandon(&error.to_string());
             self.fail(error);
         }
         if matches!(self.phase, Phase::WindingDown { until, .. } if clock::now() > until) {
-            self.broker.forsake("no confirm before the relay had to go on");
+            self.broker.abandon("no confirm before the relay had to go on");
         }
     }
 
@@ -174,8 +174,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             }
             Phase::Claiming { .. } => {
                 self.phase = Phase::WindingDown { until: deadline, error: why };
-                self.flights.iter_mut().for_each(|it| it.followers.hand_back());
-                self.broker.recall();
+                self.flights.iter_mut().for_each(|it| it.key_queues.hand_back());
+                self.broker.cancel_unsent();
             }
         }
     }

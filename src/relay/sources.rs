@@ -79,7 +79,7 @@ impl Sources {
             if let Some(finished) = outbox.finished(&task, Instant::now() + PATROL) {
                 break finished;
             }
-            engine.report.tell(Happening::Alive);
+            engine.report.emit(Happening::Alive);
             if aside.is_some() && drained.is_none() && progress.load(Ordering::Relaxed) >= ROWS_FIRST {
                 engine.leases.budget.lends_session = true;
                 drained = Some(drain(engine, walk, stop));

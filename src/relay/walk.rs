@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::event::Tally;
-use crate::outbox::{Area, BARRED_MAX, Batch};
+use crate::outbox::{BLOCKED_KEYS_MAX, Batch, ClaimScope};
 
 use super::cursor::Cursor;
-use super::followers::{Leftover, Remaining};
+use super::key_queues::{KeyState, KeysLeft};
 use newest::Newest;
 
 /// Before the first row. Ids may be negative.
@@ -54,7 +54,7 @@ struct Pass {
     began: Instant,
     position: Position,
     /// Keys that it found to be held back.
-    barred: HashSet<String>,
+    blocked_keys: HashSet<String>,
     repeat: Repeat,
 }
 
@@ -110,12 +110,12 @@ enum Scan {
 impl Pass {
     fn after(start: i64) -> Self {
         let (position, repeat) = (Position::Start, Repeat::IfItClaimed);
-        Self { start, began: clock::now(), position, barred: HashSet::new(), repeat }
+        Self { start, began: clock::now(), position, blocked_keys: HashSet::new(), repeat }
     }
 
     fn bar(&mut self, key: String) {
-        if self.barred.len() < BARRED_MAX {
-            self.barred.insert(key);
+        if self.blocked_keys.len() < BLOCKED_KEYS_MAX {
+            self.blocked_keys.insert(key);
         }
     }
 }
@@ -173,15 +173,23 @@ impl Cursor for Walk {
         self.start_over();
     }
 
-    fn next(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: Vec<String>) -> Option<Area> {
+    fn next(
+        &mut self,
+        beat: Duration,
+        rows_max: usize,
+        in_flight: bool,
+        busy: Vec<String>,
+    ) -> Option<ClaimScope> {
         if self.newest.is_due() && !self.is_over() && self.pass.repeat != Repeat::Never {
-            return Some(Area::Newest { barred: self.resumed.iter().cloned().chain(busy).collect() });
+            return Some(ClaimScope::Newest {
+                blocked_keys: self.resumed.iter().cloned().chain(busy).collect(),
+            });
         }
         let is_worth_it = self.resumed.len() >= FEW || clock::now() >= self.few_keys_at;
         let is_turn = self.turn == Turn::Keys && is_worth_it;
         if !self.resumed.is_empty() && (is_turn || self.pass.position == Position::End) {
             self.turn = Turn::Pass;
-            return Some(Area::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
+            return Some(ClaimScope::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
         }
         self.turn = Turn::Keys;
         match (self.pass.position, self.pass.repeat) {
@@ -195,24 +203,28 @@ impl Cursor for Walk {
             Position::Searching(row) | Position::Claiming(row) => (row, false),
             Position::End => return None,
         };
-        Some(Area::Walk { after, fresh, barred: self.pass.barred.iter().cloned().chain(busy).collect() })
+        Some(ClaimScope::Walk {
+            after,
+            fresh,
+            blocked_keys: self.pass.blocked_keys.iter().cloned().chain(busy).collect(),
+        })
     }
 
-    fn saw(&mut self, area: &Area, batch: &Batch, took: Duration) {
-        if matches!(area, Area::Newest { .. }) {
+    fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration) {
+        if matches!(scope, ClaimScope::Newest { .. }) {
             return self.newest.claimed_newest(took);
         }
         if !batch.events.is_empty() {
             self.newest.claimed_backlog();
         }
-        batch.barred.iter().for_each(|key| self.pass.bar(key.clone()));
-        if !matches!(area, Area::Walk { .. }) {
+        batch.blocked_keys.iter().for_each(|key| self.pass.bar(key.clone()));
+        if !matches!(scope, ClaimScope::Walk { .. }) {
             if batch.events.len() < FEW {
                 self.few_keys_at = clock::after(took * FEW_REST);
             }
-            return self.resumed.extend(batch.unasked.iter().cloned());
+            return self.resumed.extend(batch.overflow.iter().cloned());
         }
-        if matches!(area, Area::Walk { fresh: true, .. }) {
+        if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
             // The pass's next claim takes a key that this one has only cut, if this one is settled by then.
             self.few_keys_at = self.few_keys_at.max(clock::after(took));
         }
@@ -232,15 +244,15 @@ impl Cursor for Walk {
         }
     }
 
-    fn missed(&mut self, area: Area) {
-        match area {
-            Area::Keys(keys) => self.resumed.extend(keys),
-            Area::Newest { .. } => self.newest = Newest::default(),
-            Area::Walk { .. } | Area::Events(_) => {}
+    fn claim_failed(&mut self, scope: ClaimScope) {
+        match scope {
+            ClaimScope::Keys(keys) => self.resumed.extend(keys),
+            ClaimScope::Newest { .. } => self.newest = Newest::default(),
+            ClaimScope::Walk { .. } | ClaimScope::Events(_) => {}
         }
     }
 
-    fn settled(&mut self, left: Leftover, tally: &Tally) {
+    fn settled(&mut self, left: KeysLeft, tally: &Tally) {
         if tally.gone > 0 {
             self.pass.repeat = Repeat::Never;
             self.resumed.clear();
@@ -250,14 +262,14 @@ impl Cursor for Walk {
         }
         for (key, rest) in left.keys {
             match rest {
-                Remaining::Next if self.pass.repeat != Repeat::Never => {
-                    self.pass.barred.remove(&key);
+                KeyState::Next if self.pass.repeat != Repeat::Never => {
+                    self.pass.blocked_keys.remove(&key);
                     if self.resumed.len() < RESUMED_MAX {
                         self.resumed.push_back(key);
                     }
                 }
-                Remaining::Held => self.pass.bar(key),
-                Remaining::Next | Remaining::Nothing => {}
+                KeyState::Held => self.pass.bar(key),
+                KeyState::Next | KeyState::Nothing => {}
             }
         }
     }

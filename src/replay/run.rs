@@ -16,7 +16,7 @@ use crate::message::SHORT_STRING_MAX;
 use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::published::{self, Span};
 use crate::outbox::{Filter, Outbox, Reference};
-use crate::publisher::{self, CLOSE_MAX, Heard, Job, JobId, Order, Session, State};
+use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, Session, State};
 
 /// How many listed rows one walk takes.
 const ROWS_AT_ONCE: usize = 900;
@@ -60,7 +60,7 @@ pub(super) fn run(
 ) -> Result<Replayed> {
     let (vhost, selection) = (publisher::vhost(config.amqp_url.expose()), selection(replay)?);
     let mut store = CheckpointStore::new(Outbox::with(config), vhost, replay.queue.clone(), selection);
-    let mut session = open(config, Order::Random)?;
+    let mut session = open(config, NodeOrder::Random)?;
     if !replay.dry_run && !store.lock()? {
         session.close(CLOSE_MAX);
         return Ok(Replayed { stopped: Some(Stopped::AnotherReplay), ..Replayed::default() });
@@ -99,7 +99,7 @@ pub(super) fn run(
 }
 
 /// With one channel, a window of the replay is a window of the broker's.
-fn open(config: &Settings, order: Order) -> Result<Session> {
+fn open(config: &Settings, order: NodeOrder) -> Result<Session> {
     Session::open_in(&Settings { workers: 1, ..config.clone() }, order)
 }
 
@@ -226,7 +226,7 @@ impl Run<'_> {
             && !matches!(self.session.state(), State::Blocked { .. })
         {
             // A long replay outlives tokens and nodes, so each window gets a second connection.
-            let order = Order::Last(self.session.site.node.clone());
+            let order = NodeOrder::Last(self.session.site.node.clone());
             sent = open(self.config, order).and_then(|session| {
                 self.session = session;
                 self.send(&mut window, fetched)
@@ -259,7 +259,7 @@ impl Run<'_> {
             self.session.send(ready.into_iter().map(job).collect());
             let mut nacks = 0;
             for _ in 0..count {
-                match self.hear()? {
+                match self.receive()? {
                     (row, Some(fate)) => {
                         self.replayed.sent += u64::from(fate == Fate::Sent);
                         window.decide(row, fate);
@@ -295,11 +295,11 @@ impl Run<'_> {
     }
 
     /// The next outcome; no fate for a nack. What would hit all other events too is an error.
-    fn hear(&mut self) -> Result<(i64, Option<Fate>)> {
+    fn receive(&mut self) -> Result<(i64, Option<Fate>)> {
         // An open session gives up by itself when confirms stay away.
         let (id, attempt) = loop {
             self.store.keep_lock(RENEWAL)?;
-            if let Some(Heard::Attempt(id, attempt)) = self.session.hear(Instant::now() + RENEWAL) {
+            if let Some(JobResult::Attempt(id, attempt)) = self.session.receive(Instant::now() + RENEWAL) {
                 break (id, attempt);
             }
             self.check_broker()?;

@@ -12,6 +12,6 @@ mod table;
 mod turn;
 
 pub(crate) use mover::Mover;
-pub(crate) use survey::{Survey, preview, survey, trial};
+pub(crate) use survey::{Survey, check, preview, survey};
 pub(crate) use table::tables;
 pub(crate) use turn::{LISTED_MAX, Moved};

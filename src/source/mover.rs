@@ -12,7 +12,7 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
-use crate::outbox::pool::Ready;
+use crate::outbox::pool::PooledSession;
 
 /// After this time no further table begins its turn before the next drain.
 const MOVING_MAX: Duration = Duration::from_millis(500);
@@ -60,9 +60,9 @@ impl Mover {
         goes_on: &dyn Fn(usize) -> bool,
     ) -> Result<Moved> {
         let config = outbox.config.clone();
-        let (mut ready, tables) = outbox.take_session(|ready| self.find(ready, &config))?;
+        let (mut pooled, tables) = outbox.take_session(|pooled| self.find(pooled, &config))?;
         if self.round.is_empty() {
-            self.begin_round(&mut ready, tables)?;
+            self.begin_round(&mut pooled, tables)?;
         }
         let (mut moved, began) = (Moved::default(), Instant::now());
         while moved.rows < rows && began.elapsed() < MOVING_MAX && goes_on(moved.rows) {
@@ -70,9 +70,9 @@ impl Mover {
             let left = rows - moved.rows;
             let share = (left / (self.round.len() + 1)).max(SHARE_MIN).min(left);
             let (state, began) = (self.states.entry(name).or_default(), Instant::now());
-            let taken = table.described(&mut ready).and_then(|ref table| {
-                let (ready, held, moved) = (&mut ready, &mut state.held, &mut moved);
-                let mut turn = Turn { ready, table, held, moved, dry_run: None };
+            let taken = table.described(&mut pooled).and_then(|ref table| {
+                let (pooled, held, moved) = (&mut pooled, &mut state.held, &mut moved);
+                let mut turn = Turn { pooled, table, held, moved, dry_run: None };
                 let is_through = turn.take(share, goes_on)?;
                 // Beside an endless backlog, held rows get another try whenever moving has been most of the work.
                 let starts_over = is_through || turn.held.moved > turn.held.skipped;
@@ -86,7 +86,7 @@ impl Mover {
                 Err(fault) => state.failed(&table, fault, began)?,
             }
         }
-        outbox.pool.resting.push(ready);
+        outbox.pool.idle.push(pooled);
         Ok(moved)
     }
 
@@ -100,17 +100,17 @@ impl Mover {
         self.states.values().flat_map(|it| &it.outage).chain(self.states.values().flat_map(|it| &it.stuck))
     }
 
-    fn find(&self, ready: &mut Ready, config: &Arc<Settings>) -> Result<Vec<(Name, Table)>> {
+    fn find(&self, pooled: &mut PooledSession, config: &Arc<Settings>) -> Result<Vec<(Name, Table)>> {
         let mut all = Vec::new();
         for (number, source) in config.sources.iter().enumerate() {
             let tables =
-                Table::all(ready, config, source, |it| self.states.contains_key(&(number, it.to_string())))?;
+                Table::all(pooled, config, source, |it| self.states.contains_key(&(number, it.to_string())))?;
             all.extend(tables.into_iter().map(|it| ((number, it.found.name.to_string()), it)));
         }
         Ok(all)
     }
 
-    fn begin_round(&mut self, ready: &mut Ready, tables: Vec<(Name, Table)>) -> Result<()> {
+    fn begin_round(&mut self, pooled: &mut PooledSession, tables: Vec<(Name, Table)>) -> Result<()> {
         let (mut before, mut quiet) = (std::mem::take(&mut self.states), Vec::new());
         for (name, table) in tables {
             let state = self.states.entry(name.clone()).or_insert(before.remove(&name).unwrap_or_default());
@@ -120,7 +120,7 @@ impl Mover {
                 self.round.push_back((name, table));
             }
         }
-        let idle = are_idle(ready, &quiet.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
+        let idle = are_idle(pooled, &quiet.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
         self.round.extend(quiet.into_iter().zip(idle).filter_map(|(it, is_idle)| (!is_idle).then_some(it)));
         // Backlogs come last, and get what the others leave of their shares.
         self.round.make_contiguous().sort_by_key(|(name, _)| self.states.get(name).map(|it| it.has_more));

@@ -15,7 +15,7 @@ use crate::error::finding::Finding;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::{self, StoredBytes};
-use crate::outbox::pool::Ready;
+use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, claim_values, inspect, source, values};
 
 /// How many rows of each table are tried. Stuck rows gather at the front.
@@ -37,9 +37,9 @@ pub(crate) struct Survey {
 
 /// Counts pending rows, and tries the first ones. It needs only the privilege to read them.
 pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Survey>> {
-    each_table(outbox, sources, false, |ready, table, survey| {
-        let (table, _) = survey.add(ready, table)?;
-        match table.transact(ready, READ, plan_done) {
+    each_table(outbox, sources, false, |pooled, table, survey| {
+        let (table, _) = survey.add(pooled, table)?;
+        match table.transact(pooled, READ, plan_done) {
             Err(Fault::Table(error)) if error.kind() == DENIED => Ok(()),
             planned => planned,
         }
@@ -54,15 +54,15 @@ pub(crate) fn preview(
     mut each: impl FnMut(crate::event::Row),
 ) -> Result<Vec<Survey>> {
     let (shared, mut left) = (claim_values(&outbox.config), limit);
-    each_table(outbox, sources, false, |ready, table, survey| {
-        let (table, rows) = survey.add(ready, table)?;
+    each_table(outbox, sources, false, |pooled, table, survey| {
+        let (table, rows) = survey.add(pooled, table)?;
         let id = format!("coalesce(({})::text, repeat('0', 26))", table.sql("{event_id}"));
         let too_old = table.sql("{state} = 'over_max_age'");
         let sql = table.sql_with(source::PREVIEW, &[("event_id", &id), ("over_max_age", &too_old)]);
         // One at a time, as payloads may be large.
         for row in rows.into_iter().take(left) {
             let (sql, values) = (sql.clone(), values![rows = vec![row.version]].or(&shared));
-            let due = table.transact(ready, READ, move |client, _| Ok(client.rows(&sql, values)?))?;
+            let due = table.transact(pooled, READ, move |client, _| Ok(client.rows(&sql, values)?))?;
             due.iter().try_for_each(|row| fetch::reader()(row).map(&mut each))?;
             left -= 1;
         }
@@ -71,17 +71,17 @@ pub(crate) fn preview(
 }
 
 /// Everything that would keep rows from being moved, or slow it.
-pub(crate) fn trial(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Finding>> {
-    let surveys = each_table(outbox, sources, true, |ready, table, survey| {
+pub(crate) fn check(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Finding>> {
+    let surveys = each_table(outbox, sources, true, |pooled, table, survey| {
         if table.found.exists {
-            table.transact(ready, SCAN, privileges)?;
+            table.transact(pooled, SCAN, privileges)?;
         }
-        let (table, rows) = survey.add(ready, table)?;
-        survey.findings.extend(table.transact(ready, READ, advice)?);
-        table.transact(ready, READ, plan_done)?;
+        let (table, rows) = survey.add(pooled, table)?;
+        survey.findings.extend(table.transact(pooled, READ, advice)?);
+        table.transact(pooled, READ, plan_done)?;
         // A rollback does not undo all that a trigger may do.
         let row = rows.into_iter().next().filter(|_| table.sql("{has_triggers}") == "false");
-        row.map_or(Ok(()), |row| table.transact(ready, WRITE, |client, table| try_done(client, table, row)))
+        row.map_or(Ok(()), |row| table.transact(pooled, WRITE, |client, table| try_done(client, table, row)))
     })?;
     let findings = |it: Survey| {
         let well = Finding::ok("source", format!("source {}: {} pending", it.name, it.pending));
@@ -94,20 +94,20 @@ fn each_table(
     outbox: &mut Outbox,
     sources: &[Source],
     also_idle: bool,
-    mut look: impl FnMut(&mut Ready, &Table, &mut Survey) -> Tried<()>,
+    mut look: impl FnMut(&mut PooledSession, &Table, &mut Survey) -> Tried<()>,
 ) -> Result<Vec<Survey>> {
     let (config, mut surveys) = (outbox.config.clone(), Vec::new());
     for source in sources {
-        let (mut ready, tables) =
-            outbox.take_session(|ready| Table::all(ready, &config, source, |_| false))?;
+        let (mut pooled, tables) =
+            outbox.take_session(|pooled| Table::all(pooled, &config, source, |_| false))?;
         let mut survey = Survey { name: source.get("table").unwrap_or_default().into(), ..Survey::default() };
-        let idle = are_idle(&mut ready, &Vec::from_iter(&tables))?;
+        let idle = are_idle(&mut pooled, &Vec::from_iter(&tables))?;
         for (table, _) in tables.iter().zip(idle).filter(|(_, is_idle)| also_idle || !is_idle) {
-            if let Err(fault) = look(&mut ready, table, &mut survey) {
+            if let Err(fault) = look(&mut pooled, table, &mut survey) {
                 survey.findings.extend(fault.outage()?.map(|error| table.outage(error)));
             }
         }
-        outbox.pool.resting.push(ready);
+        outbox.pool.idle.push(pooled);
         surveys.push(survey);
     }
     Ok(surveys)
@@ -115,15 +115,15 @@ fn each_table(
 
 impl Survey {
     /// Adds a table. Returns it described, and the first rows that would be moved.
-    fn add(&mut self, ready: &mut Ready, table: &Table) -> Tried<(Table, Vec<Row>)> {
-        let (table, mut held, mut rows) = (table.described(ready)?, Held::default(), Vec::new());
+    fn add(&mut self, pooled: &mut PooledSession, table: &Table) -> Tried<(Table, Vec<Row>)> {
+        let (table, mut held, mut rows) = (table.described(pooled)?, Held::default(), Vec::new());
         let (moved, dry_run) = (&mut Moved::default(), Some(&mut rows));
-        let mut turn = Turn { ready, table: &table, held: &mut held, moved, dry_run };
+        let mut turn = Turn { pooled, table: &table, held: &mut held, moved, dry_run };
         let findings = turn.take(SAMPLE, &|_| true).and_then(|_| turn.findings());
         // Rows are counted also while an expression fails, as they pile up then.
         let mut count = |further: &[(&str, &str)]| {
             let (sql, failing) = (table.sql_with(source::COUNT, further), held.failing.clone());
-            table.transact(ready, SCAN, move |client, _| Ok(client.row(&sql, values![failing])?))
+            table.transact(pooled, SCAN, move |client, _| Ok(client.row(&sql, values![failing])?))
         };
         let counted = count(&[]).or_else(|_| count(&[("created_at", "null")]))?;
         let oldest = counted.try_get::<_, Option<f64>>("oldest")?;

@@ -13,7 +13,7 @@ use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words;
-use crate::outbox::pool::Ready;
+use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, Statements, Values, quoted_table, session, source, values};
 use crate::outbox::table::{Queried, init_command};
 
@@ -59,12 +59,12 @@ pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<Found
 }
 
 /// For each table, whether it certainly has no pending row.
-pub(super) fn are_idle(ready: &mut Ready, tables: &[&Table]) -> Result<Vec<bool>> {
+pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&Table]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
         let questions = tables.iter().map(|it| it.sql(source::HAS_PENDING)).collect::<Vec<_>>().join(";\n");
         let Some(first) = tables.first() else { break };
-        match first.transact(ready, SCAN, move |client, _| Ok(client.simple_query(&questions)?)) {
+        match first.transact(pooled, SCAN, move |client, _| Ok(client.simple_query(&questions)?)) {
             Ok(answers) => idle.extend(answers.iter().filter_map(|it| match it {
                 SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("f")))),
                 _ => None,
@@ -79,7 +79,7 @@ impl Table {
     /// The tables of a source. A schema that lacks its table is left out, as it may just be being set up, unless it `had`
     /// one. If nothing is left, the result is one table that does not exist.
     pub(super) fn all(
-        ready: &mut Ready,
+        pooled: &mut PooledSession,
         config: &Arc<Settings>,
         source: &Source,
         had: impl Fn(&TableName) -> bool,
@@ -87,7 +87,7 @@ impl Table {
         let Some(name) = source.table() else { return Ok(Vec::new()) };
         let (wanted, source) = (name.clone(), Arc::new(source.clone()));
         let mut all =
-            ready.session.within_limits("looking for a source", move |client| tables(client, &wanted))?;
+            pooled.session.within_limits("looking for a source", move |client| tables(client, &wanted))?;
         all.retain(|it| it.exists || had(&it.name));
         if all.is_empty() {
             all.push(Found { name, exists: false, has_row_security: false, schema_literal: String::new() });
@@ -101,7 +101,7 @@ impl Table {
             };
             let given = Source::keys().filter(|key| *key != "table").map(|key| (key.into(), value(key)));
             let values = given.chain([("source".into(), quoted_table(&found.name))]).collect();
-            let statements = ready.statements.clone();
+            let statements = pooled.statements.clone();
             Self { source: source.clone(), found, config: config.clone(), statements, values }
         };
         Ok(all.into_iter().map(table).collect())
@@ -137,14 +137,14 @@ impl Table {
     /// Does `work` in a transaction, which a fault rolls back.
     pub(super) fn transact<T: Send + 'static>(
         &self,
-        ready: &mut Ready,
+        pooled: &mut PooledSession,
         kind: &[&str],
         work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
     ) -> Tried<T> {
         const WHAT: &str = "reading a source";
         let (table, begin) =
-            (self.clone(), [&[&*ready.session.begin(), source::LIMITS], kind].concat().join(";\n"));
-        let tried = ready.session.call(WHAT, move |client| {
+            (self.clone(), [&[&*pooled.session.begin(), source::LIMITS], kind].concat().join(";\n"));
+        let tried = pooled.session.call(WHAT, move |client| {
             client.batch_execute(&begin).map_err(|error| failure(WHAT, &error))?;
             let tried =
                 work(client, &table).and_then(|done| Ok(client.batch_execute("commit").map(|()| done)?));
@@ -157,12 +157,12 @@ impl Table {
     }
 
     /// Adds what the catalog says, which all statements but `has_pending` need.
-    pub(super) fn described(&self, ready: &mut Ready) -> Tried<Self> {
+    pub(super) fn described(&self, pooled: &mut PooledSession) -> Tried<Self> {
         let refused = |what| Fault::Table(refusal(what, "check `table` of the [[source]]; case counts"));
         if !self.found.exists {
             return Err(refused("the table does not exist"));
         }
-        self.transact(ready, SCAN, move |client, table| {
+        self.transact(pooled, SCAN, move |client, table| {
             let row =
                 client.rows(source::DESCRIBE, table.names().with("order_by", table.sql("{order_by}")))?.pop();
             let row =
@@ -187,7 +187,11 @@ impl Table {
     }
 
     /// Those of `rows` on which an expression fails. Without `rows`: all rows that keep the table from being listed.
-    pub(super) fn failing(&self, ready: &mut Ready, rows: Option<Vec<String>>) -> Tried<Vec<(Row, Error)>> {
+    pub(super) fn failing(
+        &self,
+        pooled: &mut PooledSession,
+        rows: Option<Vec<String>>,
+    ) -> Tried<Vec<(Row, Error)>> {
         let expression = |key: &'static str| {
             let sql = match key {
                 "pending" | "ordering_key" => format!("{{{key}}}"),
@@ -208,7 +212,7 @@ impl Table {
             "rows": rows,
             "rows_max": HELD_MAX,
         });
-        self.transact(ready, READ, move |client, table| {
+        self.transact(pooled, READ, move |client, table| {
             client.row(source::FAILING_INPUT, values![input = input.to_string()])?;
             client.batch_execute(&table.sql(source::FAILING))?;
             let read = |row: &postgres::Row| {

@@ -11,7 +11,7 @@ use super::held::{HELD_MAX, Held, Row};
 use super::table::{READ, SCAN, Table, WRITE};
 use crate::error::Error;
 use crate::error::finding::Finding;
-use crate::outbox::pool::Ready;
+use crate::outbox::pool::PooledSession;
 use crate::outbox::row_security;
 use crate::outbox::sql::{Run, bigint, columns, source, values};
 
@@ -39,7 +39,7 @@ pub(crate) struct Moved {
 }
 
 pub(super) struct Turn<'a> {
-    pub(super) ready: &'a mut Ready,
+    pub(super) pooled: &'a mut PooledSession,
     pub(super) table: &'a Table,
     pub(super) held: &'a mut Held,
     pub(super) moved: &'a mut Moved,
@@ -82,7 +82,7 @@ impl Turn<'_> {
                 Err(Fault::SomeRow(_)) if tried < size => {
                     tried = size.max(BATCH_FIRST);
                     let rows = rest.iter().take(tried).map(|it| it.version.clone()).collect();
-                    let failing = self.table.failing(self.ready, Some(rows))?;
+                    let failing = self.table.failing(self.pooled, Some(rows))?;
                     faults.extend(failing.into_iter().map(|(row, why)| (row.version, why)));
                     continue;
                 }
@@ -113,7 +113,7 @@ impl Turn<'_> {
             listed => return listed,
         }
         self.held.failing.clear();
-        for (row, why) in self.table.failing(self.ready, None)? {
+        for (row, why) in self.table.failing(self.pooled, None)? {
             self.held.stick(&row, Some(why));
             self.held.failing.push(row.version);
         }
@@ -131,7 +131,7 @@ impl Turn<'_> {
             failing = self.held.failing.clone(),
             rows_max = bigint(rows_max),
         ];
-        self.table.transact(self.ready, SCAN, move |client, table| {
+        self.table.transact(self.pooled, SCAN, move |client, table| {
             // Row by row: each session's thread keeps the memory of its largest listing.
             let (text, parameters) = values.bind(&table.sql(source::LIST));
             let mut columns = None;
@@ -153,8 +153,8 @@ impl Turn<'_> {
 
     fn run(&mut self, batch: Batch) -> Tried<Vec<Outcome>> {
         match self.dry_run {
-            None => self.table.transact(self.ready, WRITE, move |client, it| batch.move_rows(client, it)),
-            _ => self.table.transact(self.ready, READ, move |client, it| batch.examine(client, it, "")),
+            None => self.table.transact(self.pooled, WRITE, move |client, it| batch.move_rows(client, it)),
+            _ => self.table.transact(self.pooled, READ, move |client, it| batch.examine(client, it, "")),
         }
     }
 
@@ -179,7 +179,7 @@ impl Turn<'_> {
         if stuck == 0 && !self.table.found.has_row_security {
             return Ok(Vec::new());
         }
-        self.table.transact(self.ready, READ, move |client, table| {
+        self.table.transact(self.pooled, READ, move |client, table| {
             let hidden =
                 row_security::hidden_from(client, &table.found.name, &["select", &table.sql("{command}")])?;
             let (mut findings, rows) = (Vec::from_iter(hidden), Vec::from_iter(named.iter().map(|it| &it.0)));

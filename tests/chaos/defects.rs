@@ -105,9 +105,9 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "impl Settle<'_> {",
         "impl super::Outbox {
             pub(crate) fn unclaimed(&mut self, settlements: &[(i64, Settlement)]) {
-                let _ = self.with_session(|ready| {
-                    let (settlements, statements) = (settlements.to_vec(), Arc::clone(&ready.statements));
-                    ready.session.call(WHAT, move |client| {
+                let _ = self.with_session(|pooled| {
+                    let (settlements, statements) = (settlements.to_vec(), Arc::clone(&pooled.statements));
+                    pooled.session.call(WHAT, move |client| {
                         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
                         settle.write(&settlements).map_err(apart::failed)
                     })

@@ -13,7 +13,7 @@ use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::shell::DEFAULT_TABLE;
 
-use super::Ready;
+use super::PooledSession;
 use super::connect::failure::failure;
 use super::connect::session::Opening;
 use super::sql::{self, Run, filled, values};
@@ -245,9 +245,9 @@ fn default_writer() -> Writer {
 /// As [`append`], and when the database cannot be reached.
 pub fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
     let (writer, event) = (Writer::new(database.table.clone()), event.clone());
-    let mut ready = Ready::open(database, None, &mut Opening::default())?;
+    let mut pooled = PooledSession::open(database, None, &mut Opening::default())?;
     let what = format!("writing an event into {}", database.table);
-    ready.session.transact(&what, move |transaction| writer.append(transaction, &event))
+    pooled.session.transact(&what, move |transaction| writer.append(transaction, &event))
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crossbeam_channel::bounded;
 
-use crate::outbox::pool::{Pool, Ready};
+use crate::outbox::pool::{Pool, PooledSession};
 
 use super::ask::Hints;
-use super::batch::Area;
+use super::batch::ClaimScope;
 
 /// How long such a transaction waits for its claim, and the claim for it. It holds up a migration, and a pooler's connection.
 const WAIT_MAX: Duration = Duration::from_millis(250);
@@ -18,12 +18,12 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 /// Nearer than this it gains nothing. Further away the waits would run out.
 const ROUND_TRIPS: Range<Duration> = Duration::from_millis(5)..Duration::from_millis(200);
 
-/// Puts the session for a claim of `area` on top, and has another one begin if more claims are likely to follow.
-pub(super) fn prepare(pool: &mut Pool, area: &Area) {
+/// Puts the session for a claim of `scope` on top, and has another one begin if more claims are likely to follow.
+pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     pool.has_session();
-    pool.resting.sort_by_key(|it| it.ahead.is_some());
-    let Some((own, others)) = pool.resting.split_last_mut() else { return };
-    let is_backlog = !matches!(area, Area::Walk { fresh: true, .. } | Area::Events(_));
+    pool.idle.sort_by_key(|it| it.ahead.is_some());
+    let Some((own, others)) = pool.idle.split_last_mut() else { return };
+    let is_backlog = !matches!(scope, ClaimScope::Walk { fresh: true, .. } | ClaimScope::Events(_));
     let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
     // This claim's transaction comes first: a pooler may have only one connection to give.
     if next.is_some() && own.ahead.is_none() {
@@ -36,10 +36,10 @@ pub(super) fn prepare(pool: &mut Pool, area: &Area) {
 }
 
 /// Opens a transaction, and rolls it back unless it is taken over. After an error the claim begins anew, and reports its own.
-fn begin(ready: &mut Ready) {
-    let ((offer, ahead), statements) = (bounded(0), Arc::clone(&ready.statements));
-    ready.ahead = Some(ahead);
-    ready.session.start("opening a claim", move |client| {
+fn begin(pooled: &mut PooledSession) {
+    let ((offer, ahead), statements) = (bounded(0), Arc::clone(&pooled.statements));
+    pooled.ahead = Some(ahead);
+    pooled.session.start("opening a claim", move |client| {
         if !Hints::begin(client, &statements, true, true)
             .is_ok_and(|it| offer.send_timeout(it, WAIT_MAX).is_ok())
         {

@@ -15,10 +15,10 @@ use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
 
-use super::batch::{Area, Left, Wanted};
+use super::batch::{ClaimRequest, ClaimScope, Left};
 use super::fetch;
 use super::order::Locked;
-use super::search::{Ask, BARRED_MAX, SPAN_ROWS};
+use super::search::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
 
 const WHAT: &str = "claiming events";
 
@@ -53,11 +53,11 @@ impl Hints {
 }
 
 /// A session's client, with all that a claim's statements need.
-pub(super) struct Asker<'a> {
+pub(super) struct PostgresQueries<'a> {
     client: &'a mut Client,
     statements: &'a Statements,
     config: &'a Settings,
-    wanted: &'a Wanted,
+    request: &'a ClaimRequest,
     /// Set if the transaction is open already.
     pub(super) begun: Option<Hints>,
     /// Until when it is taken for granted that few events are scheduled.
@@ -72,7 +72,7 @@ pub(super) struct Asker<'a> {
     pub(super) met_twins: bool,
 }
 
-impl Ask for Asker<'_> {
+impl ClaimQueries for PostgresQueries<'_> {
     fn begin(&mut self) -> Result<()> {
         self.open(false).map(drop)
     }
@@ -81,7 +81,7 @@ impl Ask for Asker<'_> {
         if !self.open(true)? {
             return Ok(Vec::new());
         }
-        let values = values![keys_max = integer(BARRED_MAX), drain_age = 0.0];
+        let values = values![keys_max = integer(BLOCKED_KEYS_MAX), drain_age = 0.0];
         let keys: Vec<Vec<u8>> = self.query(sql::order::HELD_KEYS, values, |row| row.try_get(0))?;
         Ok(keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect())
     }
@@ -91,15 +91,15 @@ impl Ask for Asker<'_> {
         self.execute("rollback")
     }
 
-    fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
-        if matches!(area, Area::Walk { fresh: true, .. }) {
-            return self.lock_within("{lock}", area, rows_max, locked_reader());
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>> {
+        if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
+            return self.lock_within("{lock}", scope, rows_max, locked_reader());
         }
         let share = self.config.batch_bytes / rows_max.max(1);
         let along = sql::claim::ALONG.replace("{share}", &share.to_string());
         let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());
         let mut fetched = Vec::new();
-        let locked = self.lock_within(&along, area, rows_max, |row| {
+        let locked = self.lock_within(&along, scope, rows_max, |row| {
             let locked = read_locked(row)?;
             fetched.extend((locked.bytes <= bigint(share)).then(|| read_fetched(row)).transpose()?);
             Ok(locked)
@@ -109,7 +109,7 @@ impl Ask for Asker<'_> {
     }
 
     fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let values = values![keys, locked, confirmed = &self.wanted.passed_over.free];
+        let values = values![keys, locked, confirmed = &self.request.excluded.free];
         self.query(sql::order::UNFINISHED, values, |row| {
             let number: i64 = row.try_get("number")?;
             Ok((usize::try_from(number - 1).unwrap_or(usize::MAX), row.try_get("id")?))
@@ -150,13 +150,9 @@ impl Ask for Asker<'_> {
     }
 
     fn skip(&mut self, last: i64) -> Result<Option<i64>> {
-        let passed_over = &self.wanted.passed_over;
-        let values = values![
-            after = last,
-            span = SPAN_ROWS,
-            skipped = &passed_over.rows,
-            confirmed = &passed_over.free
-        ];
+        let excluded = &self.request.excluded;
+        let values =
+            values![after = last, span = SPAN_ROWS, skipped = &excluded.rows, confirmed = &excluded.free];
         let mut rows = self.query(sql::order::SKIP_AHEAD, values, |row| {
             let (head, end): (Option<i64>, Option<i64>) = (row.try_get("head")?, row.try_get("last")?);
             let is_full = row.try_get::<_, i64>("length")? >= SPAN_ROWS;
@@ -166,18 +162,18 @@ impl Ask for Asker<'_> {
     }
 }
 
-impl<'a> Asker<'a> {
+impl<'a> PostgresQueries<'a> {
     pub(super) fn new(
         client: &'a mut Client,
         statements: &'a Statements,
         config: &'a Settings,
-        wanted: &'a Wanted,
+        request: &'a ClaimRequest,
     ) -> Self {
         Self {
             client,
             statements,
             config,
-            wanted,
+            request,
             begun: None,
             few_scheduled_until: Instant::now(),
             due: None,
@@ -191,8 +187,8 @@ impl<'a> Asker<'a> {
     /// that are held back have to be listed.
     fn open(&mut self, is_fresh: bool) -> Result<bool> {
         let walk = self
-            .wanted
-            .area
+            .request
+            .scope
             .first_id()
             .filter(|_| self.due.is_none() && Instant::now() >= self.few_scheduled_until);
         self.due.get_or_insert((i64::MIN, None));
@@ -222,26 +218,26 @@ impl<'a> Asker<'a> {
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
-        area: &Area,
+        scope: &ClaimScope,
         rows_max: usize,
         read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
-        let skipped = &self.wanted.passed_over.rows;
-        let (lock, values) = match area {
-            Area::Walk { barred, fresh, .. } => {
+        let skipped = &self.request.excluded.rows;
+        let (lock, values) = match scope {
+            ClaimScope::Walk { blocked_keys, fresh, .. } => {
                 let (first_due, among) = self.due.clone().unzip();
-                let (first_id, among) = (area.first_id().max(first_due), among.flatten());
+                let (first_id, among) = (scope.first_id().max(first_due), among.flatten());
                 let lock = if *fresh { sql::claim::WALK } else { sql::claim::BACKLOG };
-                (lock, values![rows_max = integer(rows_max), first_id, among, barred, skipped])
+                (lock, values![rows_max = integer(rows_max), first_id, among, blocked_keys, skipped])
             }
-            Area::Newest { barred } => {
-                (sql::claim::NEWEST, values![rows_max = integer(rows_max), barred, skipped])
+            ClaimScope::Newest { blocked_keys } => {
+                (sql::claim::NEWEST, values![rows_max = integer(rows_max), blocked_keys, skipped])
             }
-            Area::Keys(keys) => {
+            ClaimScope::Keys(keys) => {
                 let rows_max = integer((rows_max / keys.len().max(1)).max(1));
                 (sql::claim::KEYS, values![rows_max, keys, skipped])
             }
-            Area::Events(event_ids) => (sql::claim::EVENTS, values![event_ids]),
+            ClaimScope::Events(event_ids) => (sql::claim::EVENTS, values![event_ids]),
         };
         self.query(&outer.replace("{lock}", lock), values, read)
     }
@@ -253,7 +249,7 @@ impl<'a> Asker<'a> {
         own: Values<'_>,
         mut read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
-        let drain_age = seconds(clock::since(self.wanted.drain_began));
+        let drain_age = seconds(clock::since(self.request.drain_began));
         let values = own.or(&values![drain_age, min_age = self.min_age()]).or(&claim_values(self.config));
         // Parsing the rule once more slows a small claim, and few set `max_age`.
         let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
@@ -270,9 +266,9 @@ impl<'a> Asker<'a> {
     }
 
     fn min_age(&self) -> f64 {
-        match self.wanted.area {
+        match self.request.scope {
             // Stage 1 also takes an event that its application's clock has dated ahead.
-            Area::Events(_) if self.config.min_age.is_zero() => -60.0,
+            ClaimScope::Events(_) if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }
     }

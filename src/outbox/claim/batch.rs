@@ -9,18 +9,18 @@ use super::order::Chain;
 
 /// What to claim.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
-    pub(crate) area: Area,
+pub(crate) struct ClaimRequest {
+    pub(crate) scope: ClaimScope,
     pub(crate) rows_max: usize,
     /// Events that were tried since then are left for the next drain.
     pub(crate) drain_began: Instant,
-    pub(crate) passed_over: PassedOver,
-    pub(crate) trial: Trial,
+    pub(crate) excluded: ExcludedRows,
+    pub(crate) write_probe: WriteProbe,
 }
 
 /// How a claim makes sure that its events can be marked, before they are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Trial {
+pub(crate) enum WriteProbe {
     None,
     /// See `settle/probe.rs`.
     Probe,
@@ -28,15 +28,21 @@ pub(crate) enum Trial {
     Strict,
 }
 
-impl Wanted {
-    pub(crate) fn new(area: Area, rows_max: usize, drain_began: Instant) -> Self {
-        Self { area, rows_max, drain_began, passed_over: PassedOver::default(), trial: Trial::None }
+impl ClaimRequest {
+    pub(crate) fn new(scope: ClaimScope, rows_max: usize, drain_began: Instant) -> Self {
+        Self {
+            scope,
+            rows_max,
+            drain_began,
+            excluded: ExcludedRows::default(),
+            write_probe: WriteProbe::None,
+        }
     }
 }
 
 /// Where a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Area {
+pub(crate) enum ClaimScope {
     /// Along the table in id order.
     Walk {
         /// After this row. `i64::MIN` means from the first row on.
@@ -44,17 +50,17 @@ pub(crate) enum Area {
         /// Whether this is a walk's first claim, which also looks for keys that are held back.
         fresh: bool,
         /// Keys to leave out.
-        barred: Vec<String>,
+        blocked_keys: Vec<String>,
     },
     /// From the newest end, without these keys.
-    Newest { barred: Vec<String> },
+    Newest { blocked_keys: Vec<String> },
     /// The next events of these keys.
     Keys(Vec<String>),
     /// These events, by their event ids.
     Events(Vec<String>),
 }
 
-impl Area {
+impl ClaimScope {
     /// The lowest id that a walk looks at.
     pub(super) fn first_id(&self) -> Option<i64> {
         let Self::Walk { after, .. } = self else { return None };
@@ -64,7 +70,7 @@ impl Area {
 
 /// Rows that a claim leaves alone, because the table does not hold their last outcome.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PassedOver {
+pub(crate) struct ExcludedRows {
     pub(crate) rows: Vec<i64>,
     /// The confirmed ones among them. They do not hold their key back.
     pub(crate) free: Vec<i64>,
@@ -72,7 +78,7 @@ pub(crate) struct PassedOver {
     pub(crate) identities: HashMap<i64, Identity>,
 }
 
-impl PassedOver {
+impl ExcludedRows {
     /// Drops the rows that are not `unfinished` with the same identity, and returns them.
     pub(crate) fn drop_stale(&mut self, unfinished: &HashMap<i64, Identity>) -> HashMap<i64, Identity> {
         let mut stale = std::mem::take(&mut self.identities);
@@ -88,16 +94,16 @@ impl PassedOver {
 pub(crate) struct Batch {
     /// In id order.
     pub(crate) events: Vec<Row>,
-    /// See [`PassedOver::drop_stale`].
+    /// See [`ExcludedRows::drop_stale`].
     pub(crate) stale: HashMap<i64, Identity>,
     /// The events that have a key.
     pub(crate) chains: Vec<Chain>,
     /// The first row that is locked but may not be sent. Its key cannot go on until this claim ends.
     pub(crate) withheld: Option<i64>,
     /// Keys whose first event is locked elsewhere, not due, or DEAD.
-    pub(crate) barred: Vec<String>,
+    pub(crate) blocked_keys: Vec<String>,
     /// Keys or event ids of the area for which the bounds left no room.
-    pub(crate) unasked: Vec<String>,
+    pub(crate) overflow: Vec<String>,
     /// Event ids of the area that were not taken, and why.
     pub(crate) left: Vec<(String, Left)>,
     /// The last row that was looked at, if a bound stopped the claim before the table's end.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::Result;
 use crate::event::{Identity, Row};
-use crate::outbox::Ready;
+use crate::outbox::PooledSession;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::Pending;
 use crate::outbox::sql::{self, Run, values};
@@ -20,8 +20,8 @@ const GIVES_WAY: Duration = Duration::from_secs(2);
 
 /// What is known of an open claim.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Hold {
-    Firm,
+pub(crate) enum Lease {
+    Held,
     /// The server has not answered yet. The claim may be lost, so none of its events may be sent.
     InDoubt,
     BlocksMigration,
@@ -31,13 +31,13 @@ pub(crate) enum Hold {
 ///
 /// Settling consumes it. If it is dropped instead, its session closes and the server frees the rows.
 pub struct Claim {
-    pub(in crate::outbox) ready: Ready,
+    pub(in crate::outbox) pooled: PooledSession,
     /// Just after its rows were locked.
     pub(in crate::outbox) claimed: Instant,
     pub(in crate::outbox) rows: Vec<(i64, Identity)>,
     touched: Instant,
     /// The answer to a sign of life, and when it came.
-    touching: Option<Pending<(Hold, Instant)>>,
+    touching: Option<Pending<(Lease, Instant)>>,
 }
 
 impl std::fmt::Debug for Claim {
@@ -47,9 +47,9 @@ impl std::fmt::Debug for Claim {
 }
 
 impl Claim {
-    pub(super) fn new(ready: Ready, rows: &[Row]) -> Self {
+    pub(super) fn new(pooled: PooledSession, rows: &[Row]) -> Self {
         let (now, rows) = (Instant::now(), rows.iter().map(|it| (it.id, it.identity)).collect());
-        Self { ready, claimed: now, rows, touched: now, touching: None }
+        Self { pooled, claimed: now, rows, touched: now, touching: None }
     }
 
     /// Frees the rows at once, unchanged.
@@ -73,26 +73,26 @@ impl Claim {
     }
 
     /// Like [`Claim::touch`], but does not wait for a slow answer.
-    pub(crate) fn keep_alive(&mut self) -> Result<Hold> {
+    pub(crate) fn keep_alive(&mut self) -> Result<Lease> {
         let mut until = Instant::now();
         if self.touching.is_none() && until >= self.touched + TOUCH {
             let (what, is_old) = ("keeping a claim alive", self.claimed.elapsed() >= GIVES_WAY);
-            self.touching = Some(self.ready.session.start(what, move |client| {
+            self.touching = Some(self.pooled.session.start(what, move |client| {
                 let mut ask = |sql| client.value(sql, values![]).map_err(|it| failure(what, &it));
                 let blocks = ask(sql::claim::TOUCH)? && is_old && ask(sql::claim::BLOCKS_MIGRATION)?;
-                Ok((if blocks { Hold::BlocksMigration } else { Hold::Firm }, Instant::now()))
+                Ok((if blocks { Lease::BlocksMigration } else { Lease::Held }, Instant::now()))
             }));
             until += ANSWER_MAX;
         }
-        let Some(touching) = &self.touching else { return Ok(Hold::Firm) };
-        let Some((hold, at)) = touching.wait(until).transpose()? else { return Ok(Hold::InDoubt) };
+        let Some(touching) = &self.touching else { return Ok(Lease::Held) };
+        let Some((hold, at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
         (self.touching, self.touched) = (None, at);
         // The process may have been frozen since.
-        Ok(if at.elapsed() < TOUCH { hold } else { Hold::InDoubt })
+        Ok(if at.elapsed() < TOUCH { hold } else { Lease::InDoubt })
     }
 
     fn execute(&mut self, what: &'static str, sql: &'static str) -> Result<()> {
-        self.ready
+        self.pooled
             .session
             .call(what, move |client| client.batch_execute(sql).map_err(|it| failure(what, &it)))
     }

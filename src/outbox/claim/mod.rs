@@ -17,26 +17,26 @@ use crate::event::Identity;
 
 use super::Outbox;
 use super::sql::{self, Run, values};
-use ask::Asker;
-use batch::{Batch, Trial, Wanted};
+use ask::PostgresQueries;
+use batch::{Batch, ClaimRequest, WriteProbe};
 use lease::Claim;
-use search::{Ask, Search};
+use search::{ClaimQueries, Search};
 
 impl Outbox {
     /// Claims due events, in a transaction on a session of their own. Without any events there is no [`Claim`].
     ///
     /// If the process dies before the claim is settled, the server rolls back and the rows are due as before.
-    pub(crate) fn claim_batch(&mut self, mut wanted: Wanted) -> Result<(Option<Claim>, Batch)> {
-        let unfinished = identities(self, wanted.passed_over.identities.keys().copied().collect())?;
-        let stale = wanted.passed_over.drop_stale(&unfinished);
-        let (config, search) = (self.config.clone(), Search::new(&wanted, &self.config, self.rows_fitting));
-        ahead::prepare(&mut self.pool, &wanted.area);
+    pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim>, Batch)> {
+        let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
+        let stale = request.excluded.drop_stale(&unfinished);
+        let (config, search) = (self.config.clone(), Search::new(&request, &self.config, self.rows_fitting));
+        ahead::prepare(&mut self.pool, &request.scope);
         let few_scheduled_until = self.few_scheduled_until;
-        let (ready, (mut batch, few_scheduled_until)) = self.take_session(|ready| {
-            let (statements, begun) = (Arc::clone(&ready.statements), ready.begun.take());
-            let (config, wanted, search) = (config.clone(), wanted.clone(), search.clone());
-            ready.session.call("claiming events", move |client| {
-                let mut asker = Asker::new(client, &statements, &config, &wanted);
+        let (pooled, (mut batch, few_scheduled_until)) = self.take_session(|pooled| {
+            let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
+            let (config, request, search) = (config.clone(), request.clone(), search.clone());
+            pooled.session.call("claiming events", move |client| {
+                let mut asker = PostgresQueries::new(client, &statements, &config, &request);
                 (asker.begun, asker.few_scheduled_until) = (begun, few_scheduled_until);
                 let (taken, until) = (take(&mut asker, search.clone()), asker.few_scheduled_until);
                 Ok((taken.or_else(|error| unreadable::take_again(asker, search, error))?, until))
@@ -45,22 +45,22 @@ impl Outbox {
         self.few_scheduled_until = few_scheduled_until;
         (self.rows_fitting, batch.stale) = (batch.rows_fitting, stale);
         if batch.events.is_empty() {
-            self.pool.resting.push(ready);
+            self.pool.idle.push(pooled);
             return Ok((None, batch));
         }
         if batch.more_after.is_some() {
             self.open_spares();
         }
-        let mut claim = Claim::new(ready, &batch.events);
-        if wanted.trial != Trial::None {
-            claim.probe(wanted.trial)?;
+        let mut claim = Claim::new(pooled, &batch.events);
+        if request.write_probe != WriteProbe::None {
+            claim.probe(request.write_probe)?;
         }
         Ok((Some(claim), batch))
     }
 }
 
 /// The steps of a claim. The transaction stays open if the batch has events, and is rolled back if not.
-pub(super) fn take(ask: &mut impl Ask, mut search: Search) -> Result<Batch> {
+pub(super) fn take(ask: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
     search.begin(ask)?;
     loop {
         // `sql::claim::WALK`: for no key update skip locked, within the bounds on rows and bytes.
@@ -71,7 +71,7 @@ pub(super) fn take(ask: &mut impl Ask, mut search: Search) -> Result<Batch> {
             let fetched = ask.fetch(&ours.ids)?;
             return search.found(ask, ours, fetched);
         }
-        if !search.goes_on(ask, ours.barred)? {
+        if !search.goes_on(ask, ours.blocked_keys)? {
             return Ok(search.batch);
         }
     }
@@ -82,9 +82,9 @@ fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identi
     if rows.is_empty() {
         return Ok(HashMap::new());
     }
-    outbox.with_session(|ready| {
-        let (rows, sql) = (rows.clone(), ready.statements.of(sql::settle::LATE_IDENTITIES));
-        ready.session.within_limits("looking at unmarked events", move |client| {
+    outbox.with_session(|pooled| {
+        let (rows, sql) = (rows.clone(), pooled.statements.of(sql::settle::LATE_IDENTITIES));
+        pooled.session.within_limits("looking at unmarked events", move |client| {
             let rows = client.rows(&sql, values![ids = rows])?;
             rows.iter().map(|row| Ok((row.try_get("id")?, row.try_get("identity")?))).collect()
         })

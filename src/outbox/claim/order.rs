@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::error::Result;
 
-use super::search::Ask;
+use super::search::ClaimQueries;
 
 /// A row that the claim has locked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,13 +36,13 @@ pub(crate) struct Ours {
     pub(crate) ids: Vec<i64>,
     pub(crate) chains: Vec<Chain>,
     /// Keys whose first event is not ours.
-    pub(crate) barred: Vec<String>,
+    pub(crate) blocked_keys: Vec<String>,
     /// The first locked row that is not ours.
     pub(crate) withheld: Option<i64>,
 }
 
 /// Asks in a statement of its own, which sees what other relays committed while the rows were being locked.
-pub(super) fn ours(ask: &mut impl Ask, rows: &[Locked]) -> Result<Ours> {
+pub(super) fn ours(ask: &mut impl ClaimQueries, rows: &[Locked]) -> Result<Ours> {
     let (keys, counts) = keys(rows);
     let unfinished = if keys.is_empty() { Vec::new() } else { ask.order(&keys, &counts)? };
     Ok(pick(rows, keys, &unfinished))
@@ -77,7 +77,7 @@ fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours
             ids.push(id);
         }
         if ids.is_empty() {
-            ours.barred.push(key);
+            ours.blocked_keys.push(key);
         } else {
             ours.ids.extend(&ids);
             ours.chains.push(Chain { key, ids, more: list.next().is_some() });
@@ -107,7 +107,7 @@ mod tests {
         let unfinished = [(0, 1), (0, 3), (0, 4), (0, 5), (1, 0), (1, 6), (2, 7)];
         let ours = pick(&rows, keys, &unfinished);
         assert_eq!(ours.ids, [1, 2, 3, 7]);
-        assert_eq!(ours.barred, ["b"]);
+        assert_eq!(ours.blocked_keys, ["b"]);
         let chain = |key: &str, ids: &[i64], more| Chain { key: key.into(), ids: ids.into(), more };
         assert_eq!(ours.chains, [chain("a", &[1, 3], true), chain("c", &[7], false)]);
     }

@@ -6,11 +6,11 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
-use super::batch::{Area, Batch, Left, Wanted};
+use super::batch::{Batch, ClaimRequest, ClaimScope, Left};
 use super::order::{Locked, Ours};
 
 /// Most keys that a walk leaves out. Rows of further keys are locked, found not to be ours, and given back.
-pub(crate) const BARRED_MAX: usize = 5000;
+pub(crate) const BLOCKED_KEYS_MAX: usize = 5000;
 
 /// Beyond this many rows, a claim aims at a third of `batch_bytes`.
 const MANY_ROWS: usize = 256;
@@ -22,14 +22,14 @@ const TRIES_MAX: usize = 4;
 pub(crate) const SPAN_ROWS: i64 = 20_000;
 
 /// The statements of a claim. `ask.rs` sends them to PostgreSQL; the simulation has a model of them.
-pub(crate) trait Ask {
+pub(crate) trait ClaimQueries {
     /// Opens the transaction.
     fn begin(&mut self) -> Result<()>;
     /// Opens the transaction, and lists the keys that are held back for a while.
     fn begin_walk(&mut self) -> Result<Vec<String>>;
     fn rollback(&mut self) -> Result<()>;
     /// Locks the next due rows of the area.
-    fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>>;
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>>;
     /// The first unfinished rows of each key, one more than are locked: the key's place, and the row's id.
     fn order(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches locked rows. Both lists are in id order.
@@ -43,7 +43,7 @@ pub(crate) trait Ask {
 /// One claim's search for rows.
 #[derive(Clone)]
 pub(crate) struct Search {
-    area: Area,
+    scope: ClaimScope,
     pub(super) rows_max: usize,
     bytes_max: usize,
     tries: usize,
@@ -51,31 +51,31 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    pub(crate) fn new(wanted: &Wanted, config: &Settings, rows_fitting: usize) -> Self {
+    pub(crate) fn new(request: &ClaimRequest, config: &Settings, rows_fitting: usize) -> Self {
         Self {
-            area: wanted.area.clone(),
-            rows_max: wanted.rows_max,
+            scope: request.scope.clone(),
+            rows_max: request.rows_max,
             bytes_max: config.batch_bytes,
             tries: 0,
             batch: Batch { rows_fitting, ..Batch::default() },
         }
     }
 
-    pub(super) fn begin(&mut self, ask: &mut impl Ask) -> Result<()> {
-        let Area::Walk { fresh: true, barred, .. } = &mut self.area else { return ask.begin() };
-        self.batch.barred = ask.begin_walk()?;
-        barred.extend(self.batch.barred.iter().cloned());
+    pub(super) fn begin(&mut self, ask: &mut impl ClaimQueries) -> Result<()> {
+        let ClaimScope::Walk { fresh: true, blocked_keys, .. } = &mut self.scope else { return ask.begin() };
+        self.batch.blocked_keys = ask.begin_walk()?;
+        blocked_keys.extend(self.batch.blocked_keys.iter().cloned());
         Ok(())
     }
 
     /// Locks as many of the next due rows as fit into the byte bound. Sorted by id.
-    pub(super) fn lock(&mut self, ask: &mut impl Ask) -> Result<Vec<Locked>> {
+    pub(super) fn lock(&mut self, ask: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
         loop {
             let asked = self.rows_max.min(self.batch.rows_fitting);
-            if let Area::Keys(names) | Area::Events(names) = &mut self.area {
-                self.batch.unasked.extend(names.drain(asked.min(names.len())..));
+            if let ClaimScope::Keys(names) | ClaimScope::Events(names) = &mut self.scope {
+                self.batch.overflow.extend(names.drain(asked.min(names.len())..));
             }
-            let mut rows = ask.lock(&self.area, asked)?;
+            let mut rows = ask.lock(&self.scope, asked)?;
             rows.sort_by_key(|row| row.id);
             let (fit, bytes) = within(&rows, self.bytes_max);
             // One event id may name several rows, and less than one cannot be asked for.
@@ -100,23 +100,29 @@ impl Search {
     }
 
     /// The batch of these events.
-    pub(super) fn found(mut self, ask: &mut impl Ask, ours: Ours, fetched: Vec<Row>) -> Result<Batch> {
+    pub(super) fn found(
+        mut self,
+        ask: &mut impl ClaimQueries,
+        ours: Ours,
+        fetched: Vec<Row>,
+    ) -> Result<Batch> {
         if fetched.len() != ours.ids.len() {
             let text = format!("claiming events fetched {} of {} locked rows", fetched.len(), ours.ids.len());
             return Err(Error::new(Kind::Internal, text));
         }
         self.batch.events = fetched;
-        self.batch.barred.extend(ours.barred);
+        self.batch.blocked_keys.extend(ours.blocked_keys);
         self.explain_left(ask)?;
         Ok(Batch { chains: ours.chains, withheld: ours.withheld, ..self.batch })
     }
 
-    /// Gives the locked rows back, since none is ours. Returns whether to try again, without the `barred` keys.
-    pub(super) fn goes_on(&mut self, ask: &mut impl Ask, barred: Vec<String>) -> Result<bool> {
-        self.batch.barred.extend(barred.iter().cloned());
+    /// Gives the locked rows back, since none is ours. Returns whether to try again, without the `blocked_keys` keys.
+    pub(super) fn goes_on(&mut self, ask: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
+        self.batch.blocked_keys.extend(blocked_keys.iter().cloned());
         self.explain_left(ask)?;
         ask.rollback()?;
-        let (Area::Walk { after, barred: known, .. }, Some(last)) = (&mut self.area, self.batch.more_after)
+        let (ClaimScope::Walk { after, blocked_keys: known, .. }, Some(last)) =
+            (&mut self.scope, self.batch.more_after)
         else {
             return Ok(false);
         };
@@ -127,8 +133,8 @@ impl Search {
             ask.rollback()?;
             return Ok(false);
         }
-        if known.len() + barred.len() <= BARRED_MAX {
-            known.extend(barred);
+        if known.len() + blocked_keys.len() <= BLOCKED_KEYS_MAX {
+            known.extend(blocked_keys);
         } else {
             *after = last;
         }
@@ -136,8 +142,8 @@ impl Search {
     }
 
     /// Stage 1 tells its callers why their events were not taken.
-    fn explain_left(&mut self, ask: &mut impl Ask) -> Result<()> {
-        let Area::Events(event_ids) = &self.area else { return Ok(()) };
+    fn explain_left(&mut self, ask: &mut impl ClaimQueries) -> Result<()> {
+        let ClaimScope::Events(event_ids) = &self.scope else { return Ok(()) };
         let taken: HashSet<&String> = self.batch.events.iter().map(|event| &event.event_id).collect();
         let others: Vec<String> = event_ids.iter().filter(|id| !taken.contains(id)).cloned().collect();
         if !others.is_empty() {

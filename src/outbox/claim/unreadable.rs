@@ -14,17 +14,17 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
-use super::ask::{Asker, locked_reader};
-use super::batch::{Area, Batch, Left};
+use super::ask::{PostgresQueries, locked_reader};
+use super::batch::{Batch, ClaimScope, Left};
 use super::fetch::{self, lossy};
 use super::order::Locked;
-use super::search::{Ask, Search};
+use super::search::{ClaimQueries, Search};
 
 /// Most rows of such a claim. Each bad row costs a few round trips, and all must fit into the time of one call.
 const ROWS_MAX: usize = 32;
 
 /// Takes the claim again if `error` is about a value or a shared id. Any other error is returned.
-pub(super) fn take_again(mut asker: Asker<'_>, mut search: Search, error: Error) -> Result<Batch> {
+pub(super) fn take_again(mut asker: PostgresQueries<'_>, mut search: Search, error: Error) -> Result<Batch> {
     if !asker.met_twins {
         why_unreadable(&mut asker).ok_or(error)?;
     }
@@ -34,7 +34,7 @@ pub(super) fn take_again(mut asker: Asker<'_>, mut search: Search, error: Error)
 }
 
 /// The reason for `last_error`, if the last query failed over a value.
-fn why_unreadable(asker: &mut Asker<'_>) -> Option<String> {
+fn why_unreadable(asker: &mut PostgresQueries<'_>) -> Option<String> {
     let failed = asker.failed.take()?;
     // The server checks a text only if it has to convert it. Otherwise the client is the first to notice.
     let is_garbled = failed.source().is_some_and(|it| it.is::<Utf8Error>());
@@ -52,7 +52,7 @@ fn why_unreadable(asker: &mut Asker<'_>) -> Option<String> {
 }
 
 struct Careful<'a> {
-    asker: Asker<'a>,
+    asker: PostgresQueries<'a>,
     /// By row, with the reason.
     unreadable: HashMap<i64, String>,
     /// Event ids of the area that the database's encoding cannot hold.
@@ -66,7 +66,7 @@ impl Careful<'_> {
     fn in_halves<I: Clone, T>(
         &mut self,
         items: &[I],
-        read: impl Fn(&mut Asker<'_>, &[I]) -> Result<Vec<T>>,
+        read: impl Fn(&mut PostgresQueries<'_>, &[I]) -> Result<Vec<T>>,
     ) -> Result<Parted<T, I>> {
         let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), vec![items]);
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
@@ -88,7 +88,7 @@ impl Careful<'_> {
     }
 }
 
-impl Ask for Careful<'_> {
+impl ClaimQueries for Careful<'_> {
     fn begin(&mut self) -> Result<()> {
         self.asker.begin()
     }
@@ -103,18 +103,18 @@ impl Ask for Careful<'_> {
         self.asker.rollback()
     }
 
-    fn lock(&mut self, area: &Area, rows_max: usize) -> Result<Vec<Locked>> {
-        let blind = |asker: &mut Asker<'_>, area: &Area| -> Result<Vec<i64>> {
-            asker.lock_within(sql::claim::BLIND, area, rows_max, |row| row.try_get("id"))
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>> {
+        let blind = |asker: &mut PostgresQueries<'_>, scope: &ClaimScope| -> Result<Vec<i64>> {
+            asker.lock_within(sql::claim::BLIND, scope, rows_max, |row| row.try_get("id"))
         };
-        let ids = match area {
-            Area::Events(all) => {
+        let ids = match scope {
+            ClaimScope::Events(all) => {
                 let (ids, bad) =
-                    self.in_halves(all, |asker, part| blind(asker, &Area::Events(part.into())))?;
+                    self.in_halves(all, |asker, part| blind(asker, &ClaimScope::Events(part.into())))?;
                 self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
                 ids
             }
-            _ => blind(&mut self.asker, area)?,
+            _ => blind(&mut self.asker, scope)?,
         };
         let shared = self.asker.twins(&ids)?;
         let (twins, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
@@ -168,13 +168,13 @@ impl Ask for Careful<'_> {
 }
 
 /// The lost text may have told of an earlier copy, so these go as possible duplicates. The part `confirmed` knows the note.
-fn without_last_error(asker: &mut Asker<'_>, ids: &[i64]) -> Result<Vec<Row>> {
+fn without_last_error(asker: &mut PostgresQueries<'_>, ids: &[i64]) -> Result<Vec<Row>> {
     let note = format!("{RESENT}, perhaps: last_error cannot be read");
     asker.query(sql::claim::IN_DOUBT, values![ids, note], fetch::reader())
 }
 
 /// What is needed to end and to name events whose rows cannot be fetched.
-fn remains(asker: &mut Asker<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
+fn remains(asker: &mut PostgresQueries<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
     asker.query(sql::claim::REMAINS, values![ids, values], |row| {
         let text = |column| lossy(row, column).map(Option::unwrap_or_default);
         let mut event = Event::new(row.try_get("id")?, text("event_id")?, text("event_type")?);

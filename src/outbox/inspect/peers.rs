@@ -4,14 +4,14 @@ use postgres::Client;
 
 use crate::config::Database;
 use crate::error::Result;
-use crate::outbox::Ready;
+use crate::outbox::PooledSession;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::outbox::table::Queried;
 
 /// Another session in words, and for each of our facts whether it shows the same.
 pub(crate) type Peer = (String, Vec<bool>);
 
-impl Ready {
+impl PooledSession {
     pub(in crate::outbox) fn meet_peers(&mut self, database: &Database, facts: &[String]) -> Result<()> {
         if facts.is_empty() || std::mem::replace(&mut self.has_met_peers, true) {
             return Ok(());

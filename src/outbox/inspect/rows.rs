@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, Statements, values};
 use crate::outbox::table::Queried;
-use crate::outbox::table::trial::attempt;
+use crate::outbox::table::check::attempt;
 
 const UNFINISHED: &str = "'WAITING', 'FAILED'";
 const DEAD: &str = "'DEAD'";
@@ -123,9 +123,9 @@ impl UnreadableRows {
 impl Outbox {
     /// Asked of the outbox, because only its sessions have the configured time zone.
     pub(crate) fn strays(&mut self) -> Result<Strays> {
-        self.with_session(|ready| {
-            let statement = ready.statements.of(sql::inspect::STRAYS);
-            ready.session.within_limits("looking at the newest events", move |client| {
+        self.with_session(|pooled| {
+            let statement = pooled.statements.of(sql::inspect::STRAYS);
+            pooled.session.within_limits("looking at the newest events", move |client| {
                 client.batch_execute(sql::session::BY_INDEX)?;
                 let row = client.row(&statement, values![])?;
                 Ok(Strays {

@@ -15,8 +15,8 @@ use crate::outbox::sql::{
 use crate::outbox::table::Queried;
 use crate::outbox::table::advice::{self, Depth};
 use crate::outbox::table::sequence::{self, Sequence};
-use crate::outbox::table::{shape, trial};
-use crate::outbox::{Trial, row_security};
+use crate::outbox::table::{check, shape};
+use crate::outbox::{WriteProbe, row_security};
 
 /// The columns that a relay writes.
 const WRITTEN: &[&str] =
@@ -115,7 +115,7 @@ impl Inspector {
     pub fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
         let shape = self.on_session("looking at the table", move |client, begin| {
-            trial::complete(client, begin, &table)
+            check::complete(client, begin, &table)
         })?;
         self.fit = shape.fit();
         Ok(shape.payload().name)
@@ -159,7 +159,7 @@ impl Inspector {
         let statements = self.statements();
         self.on_session(PROBING, move |client, _| {
             client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(|it| failure(PROBING, &it))?;
-            probe(client, &statements, &[], Trial::Probe)?;
+            probe(client, &statements, &[], WriteProbe::Probe)?;
             client.batch_execute("rollback").map_err(|it| failure(PROBING, &it))
         })
     }
@@ -178,12 +178,13 @@ impl Inspector {
             let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
                 let parts: Vec<String> = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
-                let (among, barred, skipped) = (None::<Vec<i64>>, Vec::<String>::new(), Vec::<i64>::new());
+                let (among, blocked_keys, skipped) =
+                    (None::<Vec<i64>>, Vec::<String>::new(), Vec::<i64>::new());
                 let values = values![
                     rows_max = integer(claim.batch_rows),
                     first_id = i64::MIN,
                     among,
-                    barred,
+                    blocked_keys,
                     skipped
                 ];
                 let explain =

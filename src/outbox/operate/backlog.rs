@@ -128,6 +128,6 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
 /// Whether so many events are scheduled or back off that claims skip them. [`backlog`] would read them all.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]).by_index();
-    let is_indexed = outbox.with_session(|ready| Ok(ready.statements.fit.has_due_indexes))?;
+    let is_indexed = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_due_indexes))?;
     Ok(is_indexed && query.row(outbox)?.get("are_many")?)
 }

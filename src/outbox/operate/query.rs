@@ -71,12 +71,12 @@ impl Query {
     /// The inner error leaves the session usable, so the caller can look for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
         let parameters = self.parameters.or(&claim_values(&outbox.config));
-        outbox.with_session(|ready| {
+        outbox.with_session(|pooled| {
             // Only a replay fetches events here, and `max_age` does not apply to it.
-            let (what, text) = (self.what, ready.statements.with(&self.text, &[("over_max_age", "false")]));
+            let (what, text) = (self.what, pooled.statements.with(&self.text, &[("over_max_age", "false")]));
             let deletes = self.setup.contains(&sql::operate::CHECK_AT_ONCE);
             let (setup, parameters) = (self.setup.clone(), parameters.clone());
-            ready.session.within_limits(what, move |client| {
+            pooled.session.within_limits(what, move |client| {
                 setup.iter().try_for_each(|it| client.batch_execute(it))?;
                 match client.rows(&text, parameters) {
                     Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),

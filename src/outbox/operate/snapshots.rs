@@ -66,8 +66,8 @@ impl Outbox {
         age: Duration,
         transactions: u64,
     ) -> Result<Vec<SnapshotHolder>> {
-        self.with_session(|ready| {
-            ready.session.within_limits("looking for old snapshots", move |client| {
+        self.with_session(|pooled| {
+            pooled.session.within_limits("looking for old snapshots", move |client| {
                 read_holders(client, age, transactions)
             })
         })

@@ -39,9 +39,9 @@ pub struct Late {
 
 /// Marks the rows as PUBLISHED that these confirms are still good for. Does not wait for rows that others have locked.
 pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<Late> {
-    outbox.with_session(|ready| {
-        let (confirms, statements) = (confirms.to_vec(), Arc::clone(&ready.statements));
-        ready.session.call("writing late confirms", move |client| {
+    outbox.with_session(|pooled| {
+        let (confirms, statements) = (confirms.to_vec(), Arc::clone(&pooled.statements));
+        pooled.session.call("writing late confirms", move |client| {
             Settle { client, statements: &statements, began: Instant::now() }.late(&confirms)
         })
     })

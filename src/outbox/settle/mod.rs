@@ -18,22 +18,22 @@ use crate::policy::Settlement;
 use super::connect::failure::failure;
 use super::connect::session::Pending;
 use super::sql::{self, Run, Statements, Values, values};
-use super::{Claim, Ready};
+use super::{Claim, PooledSession};
 use apart::Settled;
 
 const WHAT: &str = "settling events";
 
 /// A settle that runs on its session's own thread. Its result comes with the time that it took.
 pub(crate) struct Settling {
-    pub(super) ready: Option<Ready>,
+    pub(super) pooled: Option<PooledSession>,
     pub(super) result: Pending<(Settled, Duration)>,
 }
 
 /// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
 pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settling {
-    let Claim { mut ready, claimed, rows, .. } = claim;
-    let statements = Arc::clone(&ready.statements);
-    let result = ready.session.start(WHAT, move |client| {
+    let Claim { mut pooled, claimed, rows, .. } = claim;
+    let statements = Arc::clone(&pooled.statements);
+    let result = pooled.session.start(WHAT, move |client| {
         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
         // A trigger or a constraint may refuse one row. The others are then written without it.
         let settled = settle
@@ -43,7 +43,7 @@ pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settli
             .inspect_err(|_| drop(settle.execute("rollback")))?;
         Ok((settled, settle.began.elapsed()))
     });
-    Settling { ready: Some(ready), result }
+    Settling { pooled: Some(pooled), result }
 }
 
 /// A transaction that holds the locks of the rows that it is to write.

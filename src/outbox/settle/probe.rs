@@ -9,7 +9,7 @@ use postgres::{Client, SimpleQueryMessage};
 use crate::error::{Error, Result};
 use crate::outbox::connect::failure::{lacks_partition, met_moved_row};
 use crate::outbox::sql::{self, Statements, filled, numbered, values};
-use crate::outbox::{Claim, Trial};
+use crate::outbox::{Claim, WriteProbe};
 
 use super::halves::{is_of_the_database, is_unsupported, refusal};
 use super::{Settle, apart::failed};
@@ -20,16 +20,22 @@ pub(in crate::outbox) const PROBING: &str = "making sure that events can be mark
 const REFUSED_MIN: usize = 3;
 
 impl Claim {
-    pub(in crate::outbox) fn probe(&mut self, how: Trial) -> Result<()> {
-        let (sql, ids) = (self.ready.statements.clone(), Vec::from_iter(self.rows.iter().map(|it| it.0)));
-        self.ready.session.call(PROBING, move |client| probe(client, &sql, &ids, how))
+    pub(in crate::outbox) fn probe(&mut self, how: WriteProbe) -> Result<()> {
+        let (sql, ids) = (self.pooled.statements.clone(), Vec::from_iter(self.rows.iter().map(|it| it.0)));
+        self.pooled.session.call(PROBING, move |client| probe(client, &sql, &ids, how))
     }
 }
 
 /// Fails if the table refuses every row of a sample. Runs in a claim's transaction, which holds the rows `ids`.
-pub(in crate::outbox) fn probe(client: &mut Client, sql: &Statements, ids: &[i64], how: Trial) -> Result<()> {
+pub(in crate::outbox) fn probe(
+    client: &mut Client,
+    sql: &Statements,
+    ids: &[i64],
+    how: WriteProbe,
+) -> Result<()> {
     let verb = if sql.deletes { "deleted (retention is 0s)" } else { "marked as published" };
-    let probed = Settle { client, statements: sql, began: Instant::now() }.probe(ids, how == Trial::Strict);
+    let probed =
+        Settle { client, statements: sql, began: Instant::now() }.probe(ids, how == WriteProbe::Strict);
     probed.map_err(|error| error.after(&format!("nothing is sent until events can be {verb}")))
 }
 

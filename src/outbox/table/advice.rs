@@ -3,7 +3,7 @@
 use postgres::Client;
 
 use super::shape::{Home, Shape, column_names};
-use super::{Queried, function, ids, index, partition, row_security, trial};
+use super::{Queried, check, function, ids, index, partition, row_security};
 use crate::config::Settings;
 use crate::config::{Database, TableName};
 use crate::error::Result;
@@ -31,9 +31,9 @@ impl Outbox {
 
     fn flaws(&mut self, depth: Depth) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
-        self.with_session(|ready| {
-            let (begin, settings) = (ready.session.begin(), settings.clone());
-            ready.session.call(WHAT, move |client| flaws(client, &begin, &settings, depth))
+        self.with_session(|pooled| {
+            let (begin, settings) = (pooled.session.begin(), settings.clone());
+            pooled.session.call(WHAT, move |client| flaws(client, &begin, &settings, depth))
         })
     }
 }
@@ -74,7 +74,7 @@ pub(crate) fn flaws(
             flaws.extend(zoneless(client, &shape)?);
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
-            for flaw in trial::flaws(client, &shape, config.max_failures)? {
+            for flaw in check::flaws(client, &shape, config.max_failures)? {
                 // A relay that has come this far still sends some events.
                 let state = if depth == Depth::Quick { State::Warning } else { flaw.state };
                 flaws.push(Finding { text: format!("table {table}: {}", flaw.text), state, ..flaw });
@@ -84,7 +84,7 @@ pub(crate) fn flaws(
             let home = Home::read(client, table)?;
             flaws.extend(function::flaw(client, &shape, &home)?);
             flaws.extend(function::overload(client, &home)?);
-            flaws.extend(trial::status_default(client, &shape)?);
+            flaws.extend(check::status_default(client, &shape)?);
             flaws.extend(exposed(client, table)?);
             if home.is_partitioned {
                 flaws.extend(partition::flaws(client, table)?);

@@ -3,8 +3,8 @@
 use postgres::Client;
 
 use super::Queried;
+use super::check::attempt;
 use super::shape::Shape;
-use super::trial::attempt;
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};

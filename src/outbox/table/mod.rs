@@ -1,6 +1,7 @@
 //! Compares the table with what the relay needs, and creates or completes it (`init`).
 
 pub(super) mod advice;
+pub(super) mod check;
 mod ddl;
 pub(super) mod function;
 pub(super) mod ids;
@@ -10,7 +11,6 @@ pub(crate) mod row_security;
 pub(super) mod schema;
 pub(super) mod sequence;
 pub(crate) mod shape;
-pub(super) mod trial;
 mod wait;
 
 use crate::config::TableName;

@@ -2,7 +2,7 @@
 
 use postgres::Client;
 
-use super::trial::attempt;
+use super::check::attempt;
 use super::{Queried, ddl};
 use crate::config::TableName;
 use crate::error::finding::Finding;

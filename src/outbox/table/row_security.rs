@@ -3,7 +3,7 @@
 use postgres::{Client, Row};
 
 use super::Queried;
-use super::trial::attempt;
+use super::check::attempt;
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::{Kind, Server};

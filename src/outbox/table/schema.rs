@@ -13,7 +13,7 @@ use super::function::{Function, FunctionState};
 use super::index::{self, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
-use super::{Queried, ddl, partition, sequence, trial};
+use super::{Queried, check, ddl, partition, sequence};
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
@@ -130,9 +130,9 @@ impl Init<'_> {
         self.prepare_session()?;
         let shape = Shape::read(self.client, begin, table)?;
         let home = self.patiently(|client| Home::read(client, table))?;
-        trial::refuse(table, home.flaw())?;
+        check::refuse(table, home.flaw())?;
         if shape.exists() {
-            trial::try_writes(self.client, begin, &shape)?;
+            check::try_writes(self.client, begin, &shape)?;
         }
         let indexes = self.indexes_to_build(&shape, &home)?;
         if indexes.contains(&"keys") && shape.column("ordering_key").is_some() {

@@ -12,10 +12,10 @@ use crate::policy::Settlement;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};
-use super::statements::Asker;
+use super::statements::PostgresQueries;
 use crate::outbox::claim::search::Search;
 use crate::outbox::claim::take;
-use crate::outbox::{Batch, Late, LateConfirm, Settled, Wanted};
+use crate::outbox::{Batch, ClaimRequest, Late, LateConfirm, Settled};
 
 /// The way to the database.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub(crate) struct Wire<'y> {
 /// The outbox with its sessions at rest.
 pub(crate) struct Table<'y> {
     wire: Wire<'y>,
-    resting: Vec<Session<'y>>,
+    idle: Vec<Session<'y>>,
     rows_fitting: usize,
 }
 
@@ -93,7 +93,7 @@ impl Wire<'_> {
 
 impl<'y> Table<'y> {
     pub(crate) fn new(wire: Wire<'y>) -> Self {
-        Self { wire, resting: Vec::new(), rows_fitting: usize::MAX }
+        Self { wire, idle: Vec::new(), rows_fitting: usize::MAX }
     }
 
     fn open(&self) -> Result<Session<'y>> {
@@ -110,10 +110,10 @@ impl<'y> Table<'y> {
 
     /// On a session at rest, which may be gone; then on a new one. As `Outbox` does it.
     fn with_session<T>(&mut self, work: impl Fn(&Session<'y>) -> Result<T>) -> Result<(Session<'y>, T)> {
-        if let Some(session) = self.resting.pop() {
+        if let Some(session) = self.idle.pop() {
             match work(&session) {
                 Ok(done) => return Ok((session, done)),
-                Err(_) => self.resting.clear(),
+                Err(_) => self.idle.clear(),
             }
         }
         let session = self.open()?;
@@ -125,27 +125,30 @@ impl<'y> Table<'y> {
         if let Some(it) = self.wire.rows.borrow_mut().backends.get_mut(&session.number) {
             it.idle_since = None;
         }
-        self.resting.push(session);
+        self.idle.push(session);
     }
 
     /// A claim may take its time both to happen and to be known.
     pub(crate) fn claimed(&mut self, task: &mut Claiming<'y>) -> Option<Result<(Option<Claim<'y>>, Batch)>> {
         let rows = Rc::clone(&self.wire.rows);
         let goes_on = || !rows.borrow_mut().chance.one_in(3);
-        if let Some(wanted) = task.todo.take_if(|_| goes_on()) {
-            task.result = Some(self.claim(wanted));
+        if let Some(request) = task.todo.take_if(|_| goes_on()) {
+            task.result = Some(self.claim(request));
         }
         task.result.take_if(|_| goes_on())
     }
 
-    fn claim(&mut self, mut wanted: Wanted) -> Result<(Option<Claim<'y>>, Batch)> {
-        let owed: Vec<i64> = wanted.passed_over.identities.keys().copied().collect();
+    fn claim(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim<'y>>, Batch)> {
+        let owed: Vec<i64> = request.excluded.identities.keys().copied().collect();
         let unfinished = if owed.is_empty() { owed } else { self.unfinished(&owed)? };
-        let stale = wanted.passed_over.drop_stale(&unfinished.into_iter().map(|row| (row, row)).collect());
-        let wanted = &wanted;
-        let search = Search::new(wanted, &self.wire.config, self.rows_fitting);
+        let stale = request.excluded.drop_stale(&unfinished.into_iter().map(|row| (row, row)).collect());
+        let request = &request;
+        let search = Search::new(request, &self.wire.config, self.rows_fitting);
         let (session, batch) = self.with_session(|session| {
-            take(&mut Asker { wire: &session.wire, session: session.number, wanted }, search.clone())
+            take(
+                &mut PostgresQueries { wire: &session.wire, session: session.number, request },
+                search.clone(),
+            )
         })?;
         let batch = Batch { stale, ..batch };
         self.rows_fitting = batch.rows_fitting;
@@ -231,7 +234,7 @@ impl<'y> Table<'y> {
 }
 
 pub(crate) struct Claiming<'y> {
-    pub(crate) todo: Option<Wanted>,
+    pub(crate) todo: Option<ClaimRequest>,
     pub(crate) result: Option<Result<(Option<Claim<'y>>, Batch)>>,
 }
 

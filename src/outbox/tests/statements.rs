@@ -9,22 +9,22 @@ use super::rows::{Row, Rows, event_id, micros};
 use super::sessions::Wire;
 use crate::event::Row as Fetched;
 use crate::outbox::claim::order::Locked;
-use crate::outbox::claim::search::{Ask, SPAN_ROWS};
-use crate::outbox::{Area, Left, PassedOver, Wanted};
+use crate::outbox::claim::search::{ClaimQueries, SPAN_ROWS};
+use crate::outbox::{ClaimRequest, ClaimScope, ExcludedRows, Left};
 
-pub(super) struct Asker<'a, 'y> {
+pub(super) struct PostgresQueries<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
     pub(super) session: u64,
-    pub(super) wanted: &'a Wanted,
+    pub(super) request: &'a ClaimRequest,
 }
 
-impl Asker<'_, '_> {
+impl PostgresQueries<'_, '_> {
     fn ask<T>(&self, what: impl FnOnce(&mut Rows) -> T) -> Result<T> {
         self.wire.ask(self.session, what)
     }
 }
 
-impl Ask for Asker<'_, '_> {
+impl ClaimQueries for PostgresQueries<'_, '_> {
     fn begin(&mut self) -> Result<()> {
         self.ask(|_| ())
     }
@@ -48,49 +48,55 @@ impl Ask for Asker<'_, '_> {
         })
     }
 
-    fn lock(&mut self, area: &Area, asked: usize) -> Result<Vec<Locked>> {
+    fn lock(&mut self, scope: &ClaimScope, asked: usize) -> Result<Vec<Locked>> {
         let (config, session, drain_age) =
-            (&self.wire.config, self.session, micros(clock::since(self.wanted.drain_began)));
-        let (relay, passed_over) = (self.wire.relay, &self.wanted.passed_over.rows);
+            (&self.wire.config, self.session, micros(clock::since(self.request.drain_began)));
+        let (relay, excluded) = (self.wire.relay, &self.request.excluded.rows);
         // The statement's own time is the snapshot's, whatever happens while it runs.
         let seen = |rows: &mut Rows| {
             let is_due = |it: &&Row| it.is_due(config, rows.now, drain_age);
             let due = rows.rows.iter().filter(is_due);
-            let seen: Vec<(i64, Option<&'static str>)> = match area {
-                Area::Walk { after, barred, .. } => {
-                    let is_barred = |it: &&Row| it.key.is_some_and(|key| barred.iter().any(|it| it == key));
-                    due.filter(|it| it.id > *after && !is_barred(it) && !passed_over.contains(&it.id))
+            let seen: Vec<(i64, Option<&'static str>)> = match scope {
+                ClaimScope::Walk { after, blocked_keys, .. } => {
+                    let is_barred =
+                        |it: &&Row| it.key.is_some_and(|key| blocked_keys.iter().any(|it| it == key));
+                    due.filter(|it| it.id > *after && !is_barred(it) && !excluded.contains(&it.id))
                         .map(|it| (it.id, it.key))
                         .collect()
                 }
-                Area::Newest { barred } => {
+                ClaimScope::Newest { blocked_keys } => {
                     let is_head =
                         |key, id| rows.holding(key, config.on_dead).next().is_some_and(|it| it.id == id);
                     due.rev()
-                        .filter(|it| !passed_over.contains(&it.id))
+                        .filter(|it| !excluded.contains(&it.id))
                         .filter(|it| {
-                            it.key.is_none_or(|key| !barred.contains(&key.into()) && is_head(key, it.id))
+                            it.key
+                                .is_none_or(|key| !blocked_keys.contains(&key.into()) && is_head(key, it.id))
                         })
                         .map(|it| (it.id, it.key))
                         .collect()
                 }
-                Area::Keys(keys) => due
+                ClaimScope::Keys(keys) => due
                     .filter(|it| keys.iter().any(|key| it.key == Some(key)))
-                    .filter(|it| !passed_over.contains(&it.id))
+                    .filter(|it| !excluded.contains(&it.id))
                     .map(|it| (it.id, it.key))
                     .collect(),
-                Area::Events(ids) => {
+                ClaimScope::Events(ids) => {
                     due.filter(|it| ids.contains(&it.event_id())).map(|it| (it.id, it.key)).collect()
                 }
             };
             (rows.now, seen)
         };
         let (began, seen) = self.wire.begin_to_ask(session, seen)?;
-        let each = match area {
-            Area::Keys(keys) => (asked / keys.len().max(1)).max(1),
+        let each = match scope {
+            ClaimScope::Keys(keys) => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,
         };
-        let most = if matches!(area, Area::Walk { .. } | Area::Newest { .. }) { asked } else { usize::MAX };
+        let most = if matches!(scope, ClaimScope::Walk { .. } | ClaimScope::Newest { .. }) {
+            asked
+        } else {
+            usize::MAX
+        };
         let lock = |rows: &mut Rows| {
             let mut locked: Vec<Locked> = Vec::new();
             for (id, key) in seen {
@@ -112,7 +118,7 @@ impl Ask for Asker<'_, '_> {
     }
 
     fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let (on_dead, free) = (self.wire.config.on_dead, &self.wanted.passed_over.free);
+        let (on_dead, free) = (self.wire.config.on_dead, &self.request.excluded.free);
         self.ask(|rows| {
             let lists = keys.iter().zip(locked).enumerate().flat_map(|(place, (key, locked))| {
                 let firsts = rows
@@ -141,8 +147,8 @@ impl Ask for Asker<'_, '_> {
     fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
         let on_dead = self.wire.config.on_dead;
         self.ask(|rows| {
-            let left = |wanted: &String| {
-                let Some(row) = rows.rows.iter().find(|it| event_id(it.id) == *wanted) else {
+            let left = |request: &String| {
+                let Some(row) = rows.rows.iter().find(|it| event_id(it.id) == *request) else {
                     return Left::NotFound;
                 };
                 let is_held =
@@ -159,8 +165,8 @@ impl Ask for Asker<'_, '_> {
     }
 
     fn skip(&mut self, last: i64) -> Result<Option<i64>> {
-        let (config, drain_age) = (&self.wire.config, micros(clock::since(self.wanted.drain_began)));
-        let PassedOver { rows: passed_over, free, .. } = &self.wanted.passed_over;
+        let (config, drain_age) = (&self.wire.config, micros(clock::since(self.request.drain_began)));
+        let ExcludedRows { rows: excluded, free, .. } = &self.request.excluded;
         self.ask(|rows| {
             assert!(rows.rows.len() < usize::try_from(SPAN_ROWS).unwrap());
             let is_head = |it: &&Row| {
@@ -170,7 +176,7 @@ impl Ask for Asker<'_, '_> {
                 })
             };
             let behind = rows.rows.iter().filter(|it| it.id > last && it.is_due(config, rows.now, drain_age));
-            behind.filter(|it| !passed_over.contains(&it.id)).filter(is_head).map(|it| it.id - 1).next()
+            behind.filter(|it| !excluded.contains(&it.id)).filter(is_head).map(|it| it.id - 1).next()
         })
     }
 }

@@ -13,7 +13,7 @@ use crate::publisher::lane::attempt;
 use crate::publisher::screen::{Exchanges, Presence};
 use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::wire::ChannelError;
-use crate::publisher::{Heard, Job, State};
+use crate::publisher::{Job, JobResult, State};
 
 /// How many times its timeout a lane waits while others have confirms; as in `lane/life.rs`.
 const PATIENCE: u64 = 8;
@@ -56,7 +56,7 @@ impl Lane {
 pub(crate) struct Connection {
     pub(crate) relay: usize,
     pub(in crate::publisher) desk: Desk,
-    news: VecDeque<Heard>,
+    news: VecDeque<JobResult>,
     /// The state has changed since somebody waited last.
     pub(crate) has_changed: bool,
     pub(crate) state: State,
@@ -405,7 +405,7 @@ impl Connection {
         self.desk.lose(Reason::Connection, reason);
     }
 
-    pub(crate) fn news(&mut self) -> Option<Heard> {
+    pub(crate) fn news(&mut self) -> Option<JobResult> {
         self.has_news();
         self.news.pop_front()
     }

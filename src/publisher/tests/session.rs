@@ -15,7 +15,7 @@ use crate::testing::simulated::{Pause, Wish};
 use super::broker::Broker;
 use super::connection::Connection;
 use crate::publisher::screen::{Presence, objection};
-use crate::publisher::{Heard, Job, State, lost};
+use crate::publisher::{Job, JobResult, State, lost};
 
 /// The broker with the connections that are open on it.
 pub(crate) struct Hub {
@@ -108,7 +108,7 @@ impl Session<'_> {
         self.with(|it, broker, now| it.send(broker, jobs, now));
     }
 
-    pub(crate) fn hear(&mut self, deadline: Instant) -> Option<Heard> {
+    pub(crate) fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
         let before = discriminant(&self.state);
         loop {
             if let Some(news) = self.with(|it, _, _| it.news()) {

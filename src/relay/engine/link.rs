@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::publisher::{CLOSE_MAX, Order, State, Term, blocked};
+use crate::publisher::{CLOSE_MAX, NodeOrder, State, TokenExpiry, blocked};
 use crate::relay::broker::{Broker, Connection};
 
 pub(super) struct Link<B: Broker> {
@@ -13,12 +13,12 @@ pub(super) struct Link<B: Broker> {
     pub(super) connection: Option<B::Connection>,
     /// Opened on a thread of its own, so that a slow password command delays neither events nor a stop.
     successor: Option<JoinHandle<Result<B::Connection>>>,
-    order: Order,
+    order: NodeOrder,
 }
 
 impl<B: Broker> Link<B> {
     pub(super) fn to(broker: B) -> Self {
-        Self { broker, connection: None, successor: None, order: Order::Random }
+        Self { broker, connection: None, successor: None, order: NodeOrder::Random }
     }
 
     /// Replaces a connection whose token ends soon. It serves until its successor is open, or until that end.
@@ -28,17 +28,18 @@ impl<B: Broker> Link<B> {
             |it: &mut B::Connection| it.needs_renewal() && !matches!(it.state(), State::Blocked { .. });
         // A loop, because a successor can grow old while a host does not tick.
         while let Some(mut old) = self.connection.take_if(is_due) {
-            let is_valid = old.term().is_some_and(|term| clock::now() < term.ends);
+            let is_valid = old.token_expiry().is_some_and(|token_expiry| clock::now() < token_expiry.ends);
             if !old.awaits_late() {
                 if is_valid && self.successor.is_none() {
-                    let order = old.site().map_or(Order::Random, |it| Order::First(it.node.clone()));
+                    let order = old.site().map_or(NodeOrder::Random, |it| NodeOrder::First(it.node.clone()));
                     self.successor = self.broker.open_aside(config, order);
                 }
                 self.connection = self.take_successor();
             }
             if self.connection.is_none() && is_valid {
-                let wait = if self.successor.is_some() { Term::look_again } else { Term::postpone };
-                old.term().into_iter().for_each(|term| wait(term, clock::now()));
+                let wait =
+                    if self.successor.is_some() { TokenExpiry::look_again } else { TokenExpiry::postpone };
+                old.token_expiry().into_iter().for_each(|token_expiry| wait(token_expiry, clock::now()));
                 self.connection = Some(old);
                 return;
             }
@@ -64,7 +65,7 @@ impl<B: Broker> Link<B> {
             Some(State::Lost(reason)) => {
                 log::debug!("the broker's connection was lost: {reason}");
                 let node = self.connection.take().and_then(|it| Some(it.site()?.node.clone()));
-                self.order = node.map_or(Order::Random, Order::Last);
+                self.order = node.map_or(NodeOrder::Random, NodeOrder::Last);
                 self.successor = None;
             }
             Some(State::Open) | None => {}

@@ -91,7 +91,7 @@ fn work(mut relay: Relay, stop: &Stop, status: &Mutex<Status>) {
         status.last_tick = Some(SystemTime::now());
         status.trouble.clone_from(&tick.trouble);
     };
-    relay.run_telling(stop, told);
+    relay.run_reporting(stop, told);
     relay.close();
 }
 

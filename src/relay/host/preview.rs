@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::Message;
-use crate::outbox::{Area, Claim, Outbox, Wanted};
+use crate::outbox::{Claim, ClaimRequest, ClaimScope, Outbox};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source;
 
@@ -85,17 +85,18 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
 pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
-    let (mut after, mut barred) = (START, Vec::new());
+    let (mut after, mut blocked_keys) = (START, Vec::new());
     let previewed = |mut row: Row| {
         let plan = plan(&mut row, config);
         let Event { id, event_id, event_type, ordering_key, .. } = row.event;
         Previewed { id, event_id, event_type, ordering_key, plan }
     };
     for look in 0..LOOKS_MAX {
-        let area = Area::Walk { after, fresh: look == 0, barred: barred.clone() };
-        let (claim, batch) = outbox.claim_batch(Wanted::new(area, limit, std::time::Instant::now()))?;
+        let scope = ClaimScope::Walk { after, fresh: look == 0, blocked_keys: blocked_keys.clone() };
+        let (claim, batch) =
+            outbox.claim_batch(ClaimRequest::new(scope, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;
-        barred.extend(batch.barred);
+        blocked_keys.extend(batch.blocked_keys);
         seen.events.extend(batch.events.into_iter().map(previewed));
         match batch.more_after {
             Some(last) if seen.events.len() < limit => after = last,

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::event::{Event, Tally};
-use crate::outbox::{Area, Batch, Left};
+use crate::outbox::{Batch, ClaimScope, Left};
 use crate::policy::Settlement;
 
 use super::stage1::Answer;
 use crate::relay::cursor::Cursor;
-use crate::relay::followers::{Leftover, Remaining};
+use crate::relay::key_queues::{KeyState, KeysLeft};
 
 /// How long a drain takes in further requests. An event is tried once per drain, so none may go on for ever.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
@@ -133,7 +133,7 @@ impl Cursor for Requests {
         self.began = Instant::now();
     }
 
-    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy: Vec<String>) -> Option<Area> {
+    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy: Vec<String>) -> Option<ClaimScope> {
         while self.waiting.len() < rows_max && self.began.elapsed() < DRAIN_MAX {
             match self.inbox.try_recv() {
                 Ok(request) => self.take_in(request),
@@ -143,11 +143,11 @@ impl Cursor for Requests {
         self.busy = busy.into_iter().collect();
         let firsts = std::iter::from_fn(|| self.waiting.pop_first());
         let event_ids: Vec<String> = firsts.map(|(_, event_id)| event_id).take(rows_max).collect();
-        (!event_ids.is_empty()).then_some(Area::Events(event_ids))
+        (!event_ids.is_empty()).then_some(ClaimScope::Events(event_ids))
     }
 
-    fn saw(&mut self, _: &Area, batch: &Batch, _: Duration) {
-        self.look_again(batch.unasked.iter().cloned());
+    fn claimed(&mut self, _: &ClaimScope, batch: &Batch, _: Duration) {
+        self.look_again(batch.overflow.iter().cloned());
         for event in &batch.events {
             if let Some(open) = self.open.get_mut(&event.event_id) {
                 open.claimed.clone_from(&event.ordering_key);
@@ -171,8 +171,8 @@ impl Cursor for Requests {
         }
     }
 
-    fn missed(&mut self, area: Area) {
-        if let Area::Events(event_ids) = area {
+    fn claim_failed(&mut self, scope: ClaimScope) {
+        if let ClaimScope::Events(event_ids) = scope {
             self.look_again(event_ids);
         }
     }
@@ -191,20 +191,20 @@ impl Cursor for Requests {
         self.answer(&event.event_id, &answer);
     }
 
-    fn settled(&mut self, left: Leftover, _: &Tally) {
+    fn settled(&mut self, left: KeysLeft, _: &Tally) {
         let behind = std::mem::take(&mut self.behind);
         self.look_again(behind);
-        let rests: HashMap<String, Remaining> = left.keys.into_iter().collect();
+        let rests: HashMap<String, KeyState> = left.keys.into_iter().collect();
         let mut held_back = Vec::new();
         for (event_id, open) in &mut self.open {
             match open.claimed.as_ref().and_then(|key| rests.get(key)) {
-                Some(Remaining::Held) => held_back.push(event_id.clone()),
+                Some(KeyState::Held) => held_back.push(event_id.clone()),
                 // The rest of a long chain goes on with another claim.
-                Some(Remaining::Next) => {
+                Some(KeyState::Next) => {
                     open.claimed = None;
                     self.waiting.insert(open.number, event_id.clone());
                 }
-                Some(Remaining::Nothing) | None => {}
+                Some(KeyState::Nothing) | None => {}
             }
         }
         held_back.iter().for_each(|event_id| self.answer(event_id, &Answer::HeldBack));

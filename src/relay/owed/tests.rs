@@ -114,7 +114,7 @@ fn each_event_is_counted_once() {
     // Its settle has counted this one. Another relay has finished 4, and holds 3.
     refuse(&mut owed, confirm(0)).unwrap();
     assert_eq!((try_all(&mut owed, &[2], &[0, 1], &[0, 1, 3]), owed.confirms.recovered), ((2, 1, 1), 0));
-    assert_eq!(owed.passed_over().free, [0, 1, 3]);
+    assert_eq!(owed.excluded().free, [0, 1, 3]);
     assert_eq!((try_all(&mut owed, &[0, 1, 3], &[], &[]), owed.confirms.recovered), ((1, 3, 0), 2));
     assert_eq!(owed.confirms.len(), 0);
 }
@@ -160,8 +160,8 @@ fn a_late_confirm_is_of_the_event_that_its_own_claim_had() {
 fn nothing_is_held_against_another_event_in_the_same_row() {
     let mut owed = owing(3);
     (3..6).for_each(|row| refuse(&mut owed, dead(row)).unwrap());
-    owed.forget(&owed.passed_over().drop_stale(&[(0, 0), (1, 99), (3, 3), (4, 99)].into()));
-    assert_eq!((owed.passed_over().rows, owed.passed_over().free), (vec![0, 3], vec![0]));
+    owed.forget(&owed.excluded().drop_stale(&[(0, 0), (1, 99), (3, 3), (4, 99)].into()));
+    assert_eq!((owed.excluded().rows, owed.excluded().free), (vec![0, 3], vec![0]));
 }
 
 #[test]
@@ -171,9 +171,9 @@ fn a_row_is_put_off_for_longer_each_time_that_it_is_refused_alone_until_it_is_se
         for (alone, seconds) in [(false, 2), (false, 2), (true, 2), (true, 4), (true, 5), (true, 5)] {
             refuse(&mut owed, Unsettled { alone, ..dead(9) }).unwrap();
             wait((seconds - 1) * SECOND);
-            assert_eq!((owed.passed_over().rows, owed.passed_over().free), (vec![9], vec![]));
+            assert_eq!((owed.excluded().rows, owed.excluded().free), (vec![9], vec![]));
             wait(SECOND);
-            assert_eq!(owed.passed_over(), PassedOver::default());
+            assert_eq!(owed.excluded(), ExcludedRows::default());
         }
         owed.settled(&claim(9), Settled::default()).unwrap();
     }

@@ -24,7 +24,7 @@ use crate::event::Reason;
 use crate::event::{Event, Tally};
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
-use crate::publisher::{Site, State};
+use crate::publisher::{ConnectedNode, State};
 
 use digest::Digest;
 use fold::Sort;
@@ -42,7 +42,7 @@ pub(super) struct Report {
     digest: Digest,
     broker: Condition,
     database: Condition,
-    site: Option<Site>,
+    site: Option<ConnectedNode>,
     split: Option<peers::Sighting>,
     /// The latest, by their subject.
     findings: BTreeMap<&'static str, Vec<Finding>>,
@@ -70,7 +70,7 @@ impl Report {
 
     /// Takes in all that is wrong with a subject now, and logs what is new.
     pub(super) fn found(&mut self, about: &'static str, findings: Vec<Finding>) {
-        self.tell(Happening::Findings { about, findings: &findings });
+        self.emit(Happening::Findings { about, findings: &findings });
         let known = self.findings.entry(about).or_default();
         findings.iter().filter(|it| !known.contains(it)).for_each(Finding::log);
         if findings.is_empty() && !known.is_empty() {
@@ -79,49 +79,49 @@ impl Report {
         *known = findings;
     }
 
-    pub(super) fn tell(&mut self, happening: Happening<'_>) {
+    pub(super) fn emit(&mut self, happening: Happening<'_>) {
         self.observers.iter_mut().for_each(|observer| observer(happening));
     }
 
     pub(super) fn claimed(&mut self, events: usize, began: Instant) {
         if events > 0 {
-            self.tell(Happening::Claimed { events: events as u64, took: clock::since(began) });
+            self.emit(Happening::Claimed { events: events as u64, took: clock::since(began) });
         }
     }
 
     pub(super) fn decided(&mut self, event: &Event, settlement: &Settlement, reason: Option<Reason>) {
         self.backing_off += u64::from(matches!(settlement, Settlement::Unconfirmed { backoff: Some(_), .. }));
-        self.tell(Happening::Decided { event, settlement });
+        self.emit(Happening::Decided { event, settlement });
         if let Some(reason) = reason {
-            self.tell(Happening::Unpublished { event, reason });
+            self.emit(Happening::Unpublished { event, reason });
         }
         self.digest.decided(event, settlement);
     }
 
     pub(super) fn completed(&mut self, events: usize, departed: Instant) {
-        self.tell(Happening::Completed { events: events as u64, took: clock::since(departed) });
+        self.emit(Happening::Completed { events: events as u64, took: clock::since(departed) });
     }
 
     pub(super) fn settled(&mut self, tally: &Tally, refused: &[Unsettled], took: Duration) {
         self.tally += *tally;
         self.digest.unwritable(refused);
-        self.tell(Happening::Settled { tally, took });
+        self.emit(Happening::Settled { tally, took });
     }
 
     /// The relay is not stuck. `answers` are the times that the broker took for each message since the last call.
     pub(super) fn alive(&mut self, answers: Vec<Duration>) {
-        self.tell(Happening::Alive);
-        answers.into_iter().for_each(|took| self.tell(Happening::Answered { took }));
+        self.emit(Happening::Alive);
+        answers.into_iter().for_each(|took| self.emit(Happening::Answered { took }));
     }
 
     /// The relay waits for work.
     pub(super) fn idle(&mut self) {
-        self.tell(Happening::Alive);
+        self.emit(Happening::Alive);
         self.digest.tell_due();
     }
 
     /// Tells which of several nodes the broker's session is on, when that changes.
-    pub(super) fn session_is_at(&mut self, site: Option<&Site>) {
+    pub(super) fn session_is_at(&mut self, site: Option<&ConnectedNode>) {
         if self.site.as_ref() == site {
             return;
         }
@@ -129,7 +129,7 @@ impl Report {
         // A URL that is read anew may have only one host now.
         let Some(site) = site.filter(|it| it.choice() != before) else { return };
         let node = site.node.to_string();
-        self.tell(Happening::BrokerNode(&node));
+        self.emit(Happening::BrokerNode(&node));
         // A cron job that succeeds stays quiet.
         let level = if self.logs >= Logs::Trouble { Level::Info } else { Level::Debug };
         Line::new(level, "connected to the broker")
@@ -151,7 +151,7 @@ impl Report {
         if let Contact::Blocked(reason) = contact {
             log::debug!("{}; waiting for what is in flight", crate::publisher::blocked(reason));
         }
-        self.tell(Happening::Contact { server, contact });
+        self.emit(Happening::Contact { server, contact });
         true
     }
 
@@ -208,10 +208,10 @@ impl Report {
             );
         }
         if self.health.trouble().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
-            self.tell(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
+            self.emit(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
         }
-        self.tell(Happening::Unmarked { events: unmarked.0, reason: unmarked.1 });
-        self.tell(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
+        self.emit(Happening::Unmarked { events: unmarked.0, reason: unmarked.1 });
+        self.emit(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
         if self.logs >= Logs::Summaries {
             self.digest.ticked(&tally, began);
         }

@@ -29,7 +29,7 @@ impl Report {
         let Some(split) = self.site.as_ref().and_then(|site| split::find(site, peers)) else {
             if self.split.take_if(|it| clock::since(it.seen) > GONE_AFTER).is_some() {
                 Line::new(Level::Info, "no relay with another broker is seen any more").log();
-                self.tell(Happening::OtherBrokerGone);
+                self.emit(Happening::OtherBrokerGone);
             }
             return;
         };
@@ -43,18 +43,18 @@ impl Report {
             line.with("reason", reason.as_str()).log();
         }
         self.split = Some(Sighting { is_certain, seen, logged: known.map_or(seen, |it| it.logged) });
-        self.tell(Happening::OtherBroker { is_certain, reason: &reason });
+        self.emit(Happening::OtherBroker { is_certain, reason: &reason });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::publisher::Site;
+    use crate::publisher::ConnectedNode;
 
     #[test]
     fn one_look_that_misses_the_other_relay_does_not_end_the_alarm() {
-        let mut report = Report { site: Some(Site::of("amqp://a", "shop")), ..Report::default() };
+        let mut report = Report { site: Some(ConnectedNode::of("amqp://a", "shop")), ..Report::default() };
         report.saw_peers(&[("other".into(), vec![false; 5])]);
         report.saw_peers(&[]);
         report.split.as_mut().unwrap().seen -= 2 * GONE_AFTER;

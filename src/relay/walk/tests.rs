@@ -10,29 +10,29 @@ use crate::outbox::Chain;
 const BEAT: Duration = Duration::from_secs(3600);
 
 /// A look that goes on behind a row.
-fn walked(after: i64, barred: &[&str]) -> Option<Area> {
-    Some(Area::Walk { after, fresh: false, barred: strings(barred) })
+fn walked(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
+    Some(ClaimScope::Walk { after, fresh: false, blocked_keys: strings(blocked_keys) })
 }
 
 /// The first look of a walk, behind a row.
-fn began(after: i64, barred: &[&str]) -> Option<Area> {
-    Some(Area::Walk { after, fresh: true, barred: strings(barred) })
+fn began(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
+    Some(ClaimScope::Walk { after, fresh: true, blocked_keys: strings(blocked_keys) })
 }
 
-fn keys(keys: &[&str]) -> Option<Area> {
-    Some(Area::Keys(strings(keys)))
+fn keys(keys: &[&str]) -> Option<ClaimScope> {
+    Some(ClaimScope::Keys(strings(keys)))
 }
 
 fn strings(keys: &[&str]) -> Vec<String> {
     keys.iter().map(|it| (*it).into()).collect()
 }
 
-fn next(key: &str) -> Vec<(String, Remaining)> {
-    vec![(key.into(), Remaining::Next)]
+fn next(key: &str) -> Vec<(String, KeyState)> {
+    vec![(key.into(), KeyState::Next)]
 }
 
-fn held(key: &str) -> Vec<(String, Remaining)> {
-    vec![(key.into(), Remaining::Held)]
+fn held(key: &str) -> Vec<(String, KeyState)> {
+    vec![(key.into(), KeyState::Held)]
 }
 
 /// What a look brought; `claimed` are the first row and the keys.
@@ -49,38 +49,44 @@ fn sight(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
 struct Tested {
     walk: Walk,
     /// Where it looked last.
-    area: Option<Area>,
+    scope: Option<ClaimScope>,
 }
 
 impl Tested {
     fn new() -> Self {
-        Self { walk: Walk::new(), area: None }
+        Self { walk: Walk::new(), scope: None }
     }
 
     /// The next look while nothing is in flight.
-    fn look(&mut self) -> Option<Area> {
+    fn look(&mut self) -> Option<ClaimScope> {
         self.look_at(BEAT, 100, false, &[])
     }
 
     /// The next look while claims are in flight, with these keys.
-    fn look_beside(&mut self, busy: &[&str]) -> Option<Area> {
+    fn look_beside(&mut self, busy: &[&str]) -> Option<ClaimScope> {
         self.look_at(BEAT, 100, true, busy)
     }
 
-    fn look_at(&mut self, beat: Duration, rows_max: usize, in_flight: bool, busy: &[&str]) -> Option<Area> {
-        self.area = sorted(self.walk.next(beat, rows_max, in_flight, strings(busy)));
-        self.area.clone()
+    fn look_at(
+        &mut self,
+        beat: Duration,
+        rows_max: usize,
+        in_flight: bool,
+        busy: &[&str],
+    ) -> Option<ClaimScope> {
+        self.scope = sorted(self.walk.next(beat, rows_max, in_flight, strings(busy)));
+        self.scope.clone()
     }
 
     /// The last look brought this, and took as long.
-    fn saw(&mut self, sight: Batch, took: Duration) {
-        let area = self.area.take().expect("there was a look");
-        self.walk.saw(&area, &sight, took);
+    fn claimed(&mut self, sight: Batch, took: Duration) {
+        let scope = self.scope.take().expect("there was a look");
+        self.walk.claimed(&scope, &sight, took);
     }
 
     /// The last look brought events of these keys, the first of them in this row.
     fn took(&mut self, first: i64, keys: &[&str], more_after: Option<i64>) {
-        self.saw(sight(Some((first, keys)), more_after), Duration::ZERO);
+        self.claimed(sight(Some((first, keys)), more_after), Duration::ZERO);
     }
 
     /// The same, with keys that were found to be barred or came not to be asked for.
@@ -88,22 +94,22 @@ impl Tested {
         &mut self,
         first: i64,
         keys: &[&str],
-        barred: &[&str],
-        unasked: &[&str],
+        blocked_keys: &[&str],
+        overflow: &[&str],
         more_after: Option<i64>,
     ) {
-        let (barred, unasked) = (strings(barred), strings(unasked));
-        let sight = Batch { barred, unasked, ..sight(Some((first, keys)), more_after) };
-        self.saw(sight, Duration::ZERO);
+        let (blocked_keys, overflow) = (strings(blocked_keys), strings(overflow));
+        let sight = Batch { blocked_keys, overflow, ..sight(Some((first, keys)), more_after) };
+        self.claimed(sight, Duration::ZERO);
     }
 
     /// The last look brought nothing.
     fn found_nothing(&mut self) {
-        self.saw(sight(None, None), Duration::ZERO);
+        self.claimed(sight(None, None), Duration::ZERO);
     }
 
-    fn landed(&mut self, rests: Vec<(String, Remaining)>, withheld: bool) {
-        self.walk.settled(Leftover { keys: rests, withheld }, &Tally::default());
+    fn landed(&mut self, rests: Vec<(String, KeyState)>, withheld: bool) {
+        self.walk.settled(KeysLeft { keys: rests, withheld }, &Tally::default());
     }
 
     fn is_over(&self) -> bool {
@@ -115,11 +121,11 @@ impl Tested {
     }
 }
 
-fn sorted(area: Option<Area>) -> Option<Area> {
-    area.map(|it| match it {
-        Area::Walk { after, fresh, mut barred } => {
-            barred.sort();
-            Area::Walk { after, fresh, barred }
+fn sorted(scope: Option<ClaimScope>) -> Option<ClaimScope> {
+    scope.map(|it| match it {
+        ClaimScope::Walk { after, fresh, mut blocked_keys } => {
+            blocked_keys.sort();
+            ClaimScope::Walk { after, fresh, blocked_keys }
         }
         keys => keys,
     })
@@ -197,7 +203,7 @@ fn keys_are_continued_when_the_walk_is_at_its_end() {
         assert!(!walk.is_over());
         assert_eq!(walk.look_beside(&[]), keys(&["a"]));
     }
-    walk.landed(vec![("a".into(), Remaining::Nothing)], false);
+    walk.landed(vec![("a".into(), KeyState::Nothing)], false);
     // New events of the key may have come in while it was skipped.
     assert!(!walk.is_over());
     assert_eq!(walk.look(), began(START, &[]));
@@ -240,10 +246,10 @@ fn a_key_that_went_through_is_no_longer_barred() {
 fn no_more_keys_are_barred_than_a_statement_takes() {
     let mut walk = Tested::new();
     walk.look();
-    for n in 0..BARRED_MAX + 5 {
+    for n in 0..BLOCKED_KEYS_MAX + 5 {
         walk.landed(held(&n.to_string()), false);
     }
-    assert_eq!(walk.walk.pass.barred.len(), BARRED_MAX);
+    assert_eq!(walk.walk.pass.blocked_keys.len(), BLOCKED_KEYS_MAX);
 }
 
 #[test]
@@ -261,7 +267,7 @@ fn it_starts_over_at_every_beat_however_long_it_is() {
 #[test]
 fn what_was_passed_over_is_looked_for_once_all_has_landed() {
     for (rests, withheld) in
-        [(vec![("a".into(), Remaining::Nothing)], false), (held("a"), false), (vec![], true)]
+        [(vec![("a".into(), KeyState::Nothing)], false), (held("a"), false), (vec![], true)]
     {
         let mut walk = Tested::new();
         walk.look();
@@ -291,7 +297,7 @@ fn the_last_walk_sees_the_rest_of_the_table_and_nothing_twice() {
     walk.look();
     walk.took(1, &["a"], Some(7));
     walk.landed(next("a"), false);
-    walk.walk.settled(Leftover { keys: vec![], withheld: false }, &Tally { gone: 1, ..Tally::default() });
+    walk.walk.settled(KeysLeft { keys: vec![], withheld: false }, &Tally { gone: 1, ..Tally::default() });
     walk.landed(next("b"), true);
     std::thread::sleep(Duration::from_millis(2));
     assert_eq!(walk.look_at(Duration::ZERO, 100, false, &[]), walked(7, &[]));
@@ -308,7 +314,7 @@ fn the_last_walk_sees_the_rest_of_the_table_and_nothing_twice() {
 fn a_walk_from_the_start_that_took_long_is_rare() {
     let mut walk = Tested::new();
     walk.look();
-    walk.saw(sight(Some((700, &[])), Some(800)), Duration::from_secs(60));
+    walk.claimed(sight(Some((700, &[])), Some(800)), Duration::from_secs(60));
     for _ in 0..3 {
         // The next ticks begin where this one found its first event.
         walk.walk.begin();
@@ -324,7 +330,7 @@ fn a_walk_from_the_start_that_took_long_is_rare() {
 
     let mut walk = Tested::new();
     walk.look();
-    walk.saw(sight(Some((700, &[])), Some(800)), Duration::from_millis(19));
+    walk.claimed(sight(Some((700, &[])), Some(800)), Duration::from_millis(19));
     walk.walk.begin();
     assert_eq!(walk.look(), began(START, &[]), "it was cheap");
 }
@@ -334,15 +340,15 @@ fn a_walk_from_the_start_that_took_long_is_rare() {
 fn a_walk_that_has_found_nothing_yet_goes_on_in_the_next_tick() {
     let mut walk = Walk::new();
     walk.begin();
-    let area = walk.next(BEAT, 100, false, Vec::new());
-    assert_eq!(area, began(START, &[]));
+    let scope = walk.next(BEAT, 100, false, Vec::new());
+    assert_eq!(scope, began(START, &[]));
     let nothing = &sight(None, Some(70));
-    walk.saw(&area.unwrap(), nothing, Duration::ZERO);
+    walk.claimed(&scope.unwrap(), nothing, Duration::ZERO);
     walk.begin();
     assert_eq!(walk.next(Duration::ZERO, 100, false, Vec::new()), walked(70, &[]));
     // Once it has come to the end, the next one starts over.
     let end = &sight(None, None);
-    walk.saw(&walked(70, &[]).unwrap(), end, Duration::ZERO);
+    walk.claimed(&walked(70, &[]).unwrap(), end, Duration::ZERO);
     walk.begin();
     assert_eq!(walk.next(BEAT, 100, false, Vec::new()), began(START, &[]));
 }

@@ -7,7 +7,7 @@ use crate::event::Outcome;
 use crate::message::Message;
 use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
 use crate::publisher::tests::connection::Connection;
-use crate::publisher::{Heard, Job, JobId};
+use crate::publisher::{Job, JobId, JobResult};
 use crate::testing::simulated::Chance;
 
 const WORKERS: usize = 2;
@@ -71,7 +71,7 @@ impl World {
 
     pub(super) fn step(&mut self) {
         self.connection.step(&mut self.broker, NOW, false);
-        self.hear();
+        self.receive();
     }
 
     /// Goes on until nothing is on its way; what is stuck then is stuck for ever.
@@ -82,7 +82,7 @@ impl World {
             }
             self.step();
         }
-        self.hear();
+        self.receive();
     }
 
     pub(super) fn set_blocked(&mut self, blocked: bool) {
@@ -104,16 +104,16 @@ impl World {
         self.connection.lose(&mut self.broker, "reset");
     }
 
-    fn hear(&mut self) {
+    fn receive(&mut self) {
         let taken: HashSet<&str> = self.broker.received.iter().map(String::as_str).collect();
         while let Some(news) = self.connection.news() {
             match news {
-                Heard::Attempt(key, Attempt { outcome, .. }) => {
+                JobResult::Attempt(key, Attempt { outcome, .. }) => {
                     check(key, self.natures[&key], &outcome, taken.contains(id(key).as_str()));
                     let before = self.outcomes.insert(key, outcome);
                     assert!(before.is_none(), "{key:?} has two outcomes, the first {before:?}");
                 }
-                Heard::Late(key, _) => {
+                JobResult::Late(key, _) => {
                     self.late += 1;
                     assert!(taken.contains(id(key).as_str()), "{key:?} is confirmed late and was not taken");
                     let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown(_));

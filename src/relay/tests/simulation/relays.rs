@@ -11,10 +11,10 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::tests::rows::Rows;
 use crate::outbox::tests::sessions::{Claim, Claiming, Settling, Table as ModelledTable, Wire};
-use crate::outbox::{Hold, Late, LateConfirm, Settled, Store, Taken, Wanted};
+use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Settled, Store};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};
-use crate::publisher::{Heard, Job, Order, State};
+use crate::publisher::{Job, JobResult, NodeOrder, State};
 use crate::relay::Stop;
 use crate::relay::broker::{Broker, Connection};
 use crate::relay::engine::Engine;
@@ -71,16 +71,16 @@ impl<'y> Store for ModelledTable<'y> {
         true
     }
 
-    fn begin_claim(&mut self, wanted: Wanted) -> Self::Claiming {
-        Claiming { todo: Some(wanted), result: None }
+    fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming {
+        Claiming { todo: Some(request), result: None }
     }
 
-    fn claimed(&mut self, task: &mut Self::Claiming, _: Instant) -> Option<Result<Taken<Self::Claim>>> {
+    fn claimed(&mut self, task: &mut Self::Claiming, _: Instant) -> Option<Result<ClaimResult<Self::Claim>>> {
         Self::claimed(self, task)
     }
 
-    fn keep_alive(claim: &mut Self::Claim) -> Result<Hold> {
-        claim.touch(Duration::from_secs(1)).map(|()| Hold::Firm)
+    fn keep_alive(claim: &mut Self::Claim) -> Result<Lease> {
+        claim.touch(Duration::from_secs(1)).map(|()| Lease::Held)
     }
 
     fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling {
@@ -109,7 +109,7 @@ impl<'y> Store for ModelledTable<'y> {
 impl<'y> Broker for Door<'y> {
     type Connection = Session<'y>;
 
-    fn open_in(&self, config: &Settings, _: Order) -> Result<Session<'y>> {
+    fn open_in(&self, config: &Settings, _: NodeOrder) -> Result<Session<'y>> {
         Self::open(self, config)
     }
 }
@@ -123,19 +123,19 @@ impl Connection for Session<'_> {
         Self::publish(self, jobs);
     }
 
-    fn hear(&mut self, deadline: Instant) -> Option<Heard> {
-        Self::hear(self, deadline)
+    fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
+        Self::receive(self, deadline)
     }
 
     fn answers(&mut self) -> Vec<Duration> {
         Vec::new()
     }
 
-    fn recall(&mut self) {
+    fn cancel_unsent(&mut self) {
         Self::recall(self);
     }
 
-    fn forsake(&mut self, reason: &str) {
+    fn abandon(&mut self, reason: &str) {
         Self::forsake(self, reason);
     }
 

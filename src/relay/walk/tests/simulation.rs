@@ -119,24 +119,27 @@ impl Simulation {
         }
         let busy = relay.flights.iter().flat_map(|it| &it.chains).map(|it| it.key.to_owned()).collect();
         let (batch, in_flight) = (relay.batch, !relay.flights.is_empty());
-        let Some(area) = relay.walk.next(self.beat, batch, in_flight, busy) else {
+        let Some(scope) = relay.walk.next(self.beat, batch, in_flight, busy) else {
             relay.over = !in_flight && relay.walk.is_over();
             return;
         };
-        let (walked, mut after, mut barred, asked) = match area.clone() {
-            Area::Walk { after, barred, .. } => (true, after, barred, vec![]),
-            Area::Keys(keys) => (false, 0, vec![], keys),
+        let (walked, mut after, mut blocked_keys, asked) = match scope.clone() {
+            ClaimScope::Walk { after, blocked_keys, .. } => (true, after, blocked_keys, vec![]),
+            ClaimScope::Keys(keys) => (false, 0, vec![], keys),
             // Only after a second of real time. The relay's own simulation models it.
-            Area::Newest { .. } => (false, 0, vec![], vec![]),
-            Area::Events(_) => panic!("a walk names no events"),
+            ClaimScope::Newest { .. } => (false, 0, vec![], vec![]),
+            ClaimScope::Events(_) => panic!("a walk names no events"),
         };
-        if matches!(area, Area::Walk { fresh: true, .. }) {
+        if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
             relay.seen = self.rows.len();
         }
         let mut found = Vec::new();
         let (flight, first, more_after) = loop {
-            let locked =
-                if walked { self.lock_walk(batch, after, &barred) } else { self.lock_keys(batch, &asked) };
+            let locked = if walked {
+                self.lock_walk(batch, after, &blocked_keys)
+            } else {
+                self.lock_keys(batch, &asked)
+            };
             let more_after = locked.last().copied().filter(|_| walked && locked.len() >= batch);
             let flight = self.sort_out(&locked, &mut found);
             if let Some(flight) = &flight {
@@ -145,16 +148,16 @@ impl Simulation {
             if flight.is_some() || more_after.is_none() {
                 break (flight, locked.iter().min().copied(), more_after);
             }
-            barred.extend(found.iter().cloned());
+            blocked_keys.extend(found.iter().cloned());
             if self.below(2) == 0 {
                 after = more_after.unwrap_or(after);
             }
         };
         let relay = &mut self.relays[number];
         let keys: Option<Vec<&str>> = flight.as_ref().map(|it| it.chains.iter().map(|it| it.key).collect());
-        let batch = Batch { barred: found, ..sight(first.zip(keys.as_deref()), more_after) };
+        let batch = Batch { blocked_keys: found, ..sight(first.zip(keys.as_deref()), more_after) };
         let took = if self.flights % 4 == 0 { BEAT } else { Duration::ZERO };
-        relay.walk.saw(&area, &batch, took);
+        relay.walk.claimed(&scope, &batch, took);
         relay.flights.extend(flight);
     }
 
@@ -162,8 +165,8 @@ impl Simulation {
         self.rows.iter().filter(|it| it.status == Status::Waiting && it.lock.is_none())
     }
 
-    fn lock_walk(&self, batch: usize, after: i64, barred: &[String]) -> Vec<i64> {
-        let is_barred = |row: &Row| row.key.is_some_and(|key| barred.iter().any(|it| it == key));
+    fn lock_walk(&self, batch: usize, after: i64, blocked_keys: &[String]) -> Vec<i64> {
+        let is_barred = |row: &Row| row.key.is_some_and(|key| blocked_keys.iter().any(|it| it == key));
         let rows = self.free().filter(|it| it.id > after && !is_barred(it));
         rows.take(batch).map(|it| it.id).collect()
     }
@@ -179,7 +182,7 @@ impl Simulation {
     }
 
     /// The rule: of each key the beginning of what is unfinished.
-    fn sort_out(&mut self, locked: &[i64], barred: &mut Vec<String>) -> Option<Flight> {
+    fn sort_out(&mut self, locked: &[i64], blocked_keys: &mut Vec<String>) -> Option<Flight> {
         let is_mine = |row: &&Row| locked.contains(&row.id);
         let mut chains = Vec::new();
         for key in KEYS.into_iter().flatten() {
@@ -190,7 +193,7 @@ impl Simulation {
                 || self.rows.iter().filter(|it| it.key == Some(key) && it.status != Status::Done);
             let ids: VecDeque<i64> = unfinished().take_while(is_mine).map(|it| it.id).collect();
             if ids.is_empty() {
-                barred.push(key.into());
+                blocked_keys.push(key.into());
             } else {
                 let more = unfinished().count() > ids.len();
                 chains.push(Line { key, ids, more, stopped: false });
@@ -245,14 +248,14 @@ impl Simulation {
         }
         self.rows.iter_mut().filter(|it| it.lock == Some(flight.number)).for_each(|it| it.lock = None);
         let rest = |line: Line| match (line.stopped, line.more) {
-            (true, _) => (line.key.into(), Remaining::Held),
-            (false, true) => (line.key.into(), Remaining::Next),
-            (false, false) => (line.key.into(), Remaining::Nothing),
+            (true, _) => (line.key.into(), KeyState::Held),
+            (false, true) => (line.key.into(), KeyState::Next),
+            (false, false) => (line.key.into(), KeyState::Nothing),
         };
         let rests = flight.chains.into_iter().map(rest).collect();
         self.relays[number]
             .walk
-            .settled(Leftover { keys: rests, withheld: flight.withheld }, &Tally::default());
+            .settled(KeysLeft { keys: rests, withheld: flight.withheld }, &Tally::default());
     }
 
     /// What every relay has seen, and could be sent.

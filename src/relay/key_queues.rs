@@ -10,7 +10,7 @@ use crate::policy::{self, Settlement};
 /// Boxed, so that each is freed at its outcome.
 pub(super) type Events = VecDeque<Box<Row>>;
 
-pub(super) struct Followers {
+pub(super) struct KeyQueues {
     keys: Vec<Key>,
     /// Each keyed row's place in `keys`.
     places: HashMap<i64, usize>,
@@ -21,12 +21,12 @@ pub(super) struct Followers {
 struct Key {
     name: String,
     waiting: Events,
-    rest: Remaining,
+    rest: KeyState,
 }
 
 /// What is left of a key when its claim is settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Remaining {
+pub(super) enum KeyState {
     /// Nothing that was known at the claim.
     Nothing,
     /// Its next event may be claimed.
@@ -36,18 +36,18 @@ pub(super) enum Remaining {
 }
 
 /// What a claim leaves for later claims.
-pub(super) struct Leftover {
-    pub(super) keys: Vec<(String, Remaining)>,
+pub(super) struct KeysLeft {
+    pub(super) keys: Vec<(String, KeyState)>,
     pub(super) withheld: bool,
 }
 
-impl Followers {
+impl KeyQueues {
     /// Parts the events that may be sent at once from their followers.
     pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: bool) -> (Events, Self) {
         let (mut keys, mut places) = (Vec::new(), HashMap::new());
         for Chain { key, ids, more } in chains {
             places.extend(ids.into_iter().map(|id| (id, keys.len())));
-            let rest = if more { Remaining::Next } else { Remaining::Nothing };
+            let rest = if more { KeyState::Next } else { KeyState::Nothing };
             keys.push(Key { name: key, waiting: Events::new(), rest });
         }
         let mut ready = Events::with_capacity(events.len());
@@ -66,7 +66,7 @@ impl Followers {
             key.hand_back();
         }
         if !policy::frees_key_when_written(settlement, on_dead) {
-            key.rest = Remaining::Held;
+            key.rest = KeyState::Held;
         }
         key.waiting.pop_front()
     }
@@ -84,8 +84,8 @@ impl Followers {
         self.keys.iter().map(|key| key.name.clone())
     }
 
-    pub(super) fn left(self) -> Leftover {
-        Leftover {
+    pub(super) fn left(self) -> KeysLeft {
+        KeysLeft {
             keys: self.keys.into_iter().map(|key| (key.name, key.rest)).collect(),
             withheld: self.withheld,
         }
@@ -96,7 +96,7 @@ impl Key {
     fn hand_back(&mut self) {
         if !self.waiting.is_empty() {
             self.waiting.clear();
-            self.rest = Remaining::Next;
+            self.rest = KeyState::Next;
         }
     }
 }
@@ -108,27 +108,27 @@ mod tests {
     const THROUGH: Settlement = Settlement::Expired { reason: String::new() };
 
     /// Rows 1 to 3 of one key, and row 4 without one.
-    fn followers() -> Followers {
+    fn key_queues() -> KeyQueues {
         let events = (1..=4).map(|id| crate::event::Event::new(id, "01", "t").into()).collect();
         let chain = Chain { key: "k".into(), ids: vec![1, 2, 3], more: false };
-        let (ready, followers) = Followers::split(events, vec![chain], false);
+        let (ready, key_queues) = KeyQueues::split(events, vec![chain], false);
         assert_eq!(ready.iter().map(|event| event.id).collect::<Vec<_>>(), [4, 1]);
-        followers
+        key_queues
     }
 
     #[test]
     fn events_come_one_by_one() {
-        let mut all = followers();
+        let mut all = key_queues();
         let next = [4, 1, 2, 3].map(|row| all.after(row, &THROUGH, OnDead::Block).map(|event| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);
-        assert_eq!(all.left().keys, [("k".into(), Remaining::Nothing)]);
+        assert_eq!(all.left().keys, [("k".into(), KeyState::Nothing)]);
     }
 
     #[test]
     fn nothing_follows_a_dead_event_in_its_claim() {
         let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
-        for (on_dead, rest) in [(OnDead::Block, Remaining::Held), (OnDead::Skip, Remaining::Next)] {
-            let mut stopped = followers();
+        for (on_dead, rest) in [(OnDead::Block, KeyState::Held), (OnDead::Skip, KeyState::Next)] {
+            let mut stopped = key_queues();
             assert!(stopped.after(1, &dead, on_dead).is_none() && !stopped.any_waits());
             assert_eq!(stopped.left().keys, [("k".into(), rest)]);
         }
@@ -136,9 +136,9 @@ mod tests {
 
     #[test]
     fn what_is_handed_back_is_claimed_again() {
-        let mut all = followers();
+        let mut all = key_queues();
         all.hand_back();
         assert!(all.after(1, &THROUGH, OnDead::Block).is_none());
-        assert_eq!(all.left().keys, [("k".into(), Remaining::Next)]);
+        assert_eq!(all.left().keys, [("k".into(), KeyState::Next)]);
     }
 }

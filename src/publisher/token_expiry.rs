@@ -9,12 +9,12 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Term {
+pub(crate) struct TokenExpiry {
     pub(crate) renew_at: Instant,
     pub(crate) ends: Instant,
 }
 
-impl Term {
+impl TokenExpiry {
     /// The last third is left for the drain to end, and for tries that fail.
     pub(super) fn new(now: Instant, expires: Instant) -> Self {
         let left = expires.saturating_duration_since(now).max(PAUSE_MIN);
@@ -40,12 +40,13 @@ mod tests {
     #[test]
     fn tries_come_closer_towards_the_end_and_never_at_once() {
         let now = Instant::now();
-        let (mut term, mut tries) = (Term::new(now, now + Duration::from_secs(27)), Vec::new());
-        while term.renew_at < term.ends {
-            tries.push((term.renew_at - now).as_secs());
-            term.postpone(term.renew_at);
+        let (mut token_expiry, mut tries) =
+            (TokenExpiry::new(now, now + Duration::from_secs(27)), Vec::new());
+        while token_expiry.renew_at < token_expiry.ends {
+            tries.push((token_expiry.renew_at - now).as_secs());
+            token_expiry.postpone(token_expiry.renew_at);
         }
         assert_eq!(tries, [18, 21, 23, 24, 25, 26]);
-        assert_eq!(Term::new(now, now).renew_at, now + PAUSE_MIN);
+        assert_eq!(TokenExpiry::new(now, now).renew_at, now + PAUSE_MIN);
     }
 }

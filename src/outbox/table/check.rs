@@ -32,7 +32,7 @@ const VARYING: &str = "id event_id event_type payload created_at expired_at fail
 pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<Shape> {
     let shape =
         Some(Shape::read(client, begin, table)?).filter(Shape::exists).ok_or_else(|| missing(table))?;
-    // The trial takes many round trips, so a session runs it only on suspicion.
+    // The schema check takes many round trips, so a session runs it only on suspicion.
     if !shape.is_complete() || shape.unlisted().iter().any(|it| it != "SKIPPED") {
         try_writes(client, begin, &shape)?;
     }
@@ -148,12 +148,12 @@ pub(crate) fn attempt(
     statement: &str,
     parameters: Values<'_>,
 ) -> Queried<Queried<Vec<Row>>> {
-    client.batch_execute(sql::trial::BEGIN)?;
+    client.batch_execute(sql::check::BEGIN)?;
     let is_trouble =
         |code: &SqlState| ["08", "40", "53", "55P03", "57"].iter().any(|it| code.code().starts_with(it));
     match client.rows(statement, parameters) {
         Err(error) if error.code().is_none_or(is_trouble) => Err(error),
-        answer => client.batch_execute(sql::trial::END).map(|()| answer),
+        answer => client.batch_execute(sql::check::END).map(|()| answer),
     }
 }
 
@@ -174,7 +174,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
             format!("fix it with: alter table {table} alter last_error type text"),
         ));
     }
-    let update = attempt(client, &filled(sql::trial::UPDATE, &[("table", &table)]), values![])?;
+    let update = attempt(client, &filled(sql::check::UPDATE, &[("table", &table)]), values![])?;
     if let Some(error) = update.err().filter(|it| it.as_db_error().is_some_and(lacks_replica_identity)) {
         let what = "the table is published without a usable replica identity, so it refuses every update";
         let error = failure(what, &error);
@@ -188,7 +188,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
 /// A default that the relay never picks up.
 pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
-    let question = filled(sql::trial::STATUS, &[("default", default), ("type", base)]);
+    let question = filled(sql::check::STATUS, &[("default", default), ("type", base)]);
     let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
     let (table, status): (_, &str) = (&shape.table, row.try_get("status")?);
     Ok(Some(Finding::warning(
@@ -259,7 +259,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
     if !column.is_restricted {
         return Ok(None);
     }
-    let cast = filled(sql::trial::VALUE, &[("value", &literal(value)), ("type", &column.declared)]);
+    let cast = filled(sql::check::VALUE, &[("value", &literal(value)), ("type", &column.declared)]);
     let refused = attempt(client, &cast, values![])?.err();
     Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
         SqlState::INVALID_TEXT_REPRESENTATION => Some(Obstacle::Enum),
@@ -272,7 +272,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
 fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]) -> Queried<Vec<Finding>> {
     let mut flaws = Vec::new();
     let table = quoted_table(&home.table);
-    for row in client.rows(sql::trial::CONSTRAINTS, values![table = &table])? {
+    for row in client.rows(sql::check::CONSTRAINTS, values![table = &table])? {
         let (names, condition): (Vec<&str>, String) = (row.try_get("columns")?, row.try_get("condition")?);
         let columns: Vec<_> = names.iter().filter_map(|name| shape.column(name)).collect();
         let applies =
@@ -283,7 +283,7 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
             let samples = write.row(&columns, |it| if it.is_time() { "'now'" } else { "'1'" });
             let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
             // An error proves nothing: the sample may not fit, or the role may lack a right.
-            let answer = attempt(client, &filled(sql::trial::ROW, &values), values![])?.unwrap_or_default();
+            let answer = attempt(client, &filled(sql::check::ROW, &values), values![])?.unwrap_or_default();
             if answer.first().map_or(Ok(false), |it| it.try_get("refuses"))? {
                 refused.push(write);
             }
