@@ -11,7 +11,7 @@ pub use crate::compat::routing::encode;
 use crate::event::Attempt;
 use crate::event::Row;
 use crate::event::last_error::may_be_duplicate;
-use crate::event::{Event, Outcome, Payload};
+use crate::event::{Event, Payload};
 use crate::route;
 use crate::route::{RouteEntry, RouteTable};
 

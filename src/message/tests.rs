@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::headers::VALUES_MAX;
 use super::*;
 use crate::config::Routing;
-use crate::event::Headers;
+use crate::event::{Headers, Outcome};
 use crate::route::{CONTENT_TYPE, Destination, Pattern, Route, Template, Unroutable};
 
 fn event() -> Event {

@@ -7,9 +7,9 @@
 mod confirms;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use crate::clock;
+use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Identity, Row};
@@ -35,7 +35,7 @@ pub(super) struct Owed {
     pub(super) confirms: Confirms,
     put_off: BTreeMap<i64, PutOff>,
     /// When the refused confirms are tried next.
-    refused_turn: Option<Instant>,
+    retries: Throttle,
     last_refusal: Option<Error>,
     /// Whether a settle of this relay has ever marked a row as PUBLISHED.
     has_published: bool,
@@ -49,8 +49,9 @@ struct PutOff {
 
 impl Owed {
     pub(super) fn new(config: &Settings) -> Self {
-        let (confirms, put_off, refused_turn, last_refusal) = Default::default();
-        Self { config: config.clone(), confirms, put_off, refused_turn, last_refusal, has_published: false }
+        let (confirms, put_off, last_refusal) = Default::default();
+        let retries = Throttle::new(REST, Duration::ZERO);
+        Self { config: config.clone(), confirms, put_off, retries, last_refusal, has_published: false }
     }
 
     /// Until the table has taken a confirm, claims make sure that it can. Or each new process would send the whole backlog.
@@ -152,14 +153,14 @@ impl Owed {
             report.settled(&self.confirms.tried(&due, &late), &late.refused, clock::since(began));
             self.last_refusal = late.refused.last().map(|it| it.error.clone()).or(self.last_refusal.take());
             if were_refused {
-                self.refused_turn = Some(clock::after(clock::since(began) * REST));
+                self.retries.ran(clock::since(began));
             }
         }
         Ok(())
     }
 
     fn due(&self, refused: bool) -> Vec<LateConfirm> {
-        let rests = refused && self.refused_turn.is_some_and(|turn| clock::now() < turn);
+        let rests = refused && !self.retries.is_due();
         self.confirms.those(refused).filter(|_| !rests).cloned().collect()
     }
 

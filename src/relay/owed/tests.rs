@@ -102,7 +102,7 @@ fn what_was_refused_before_is_tried_apart_and_in_its_turn() {
     refuse(&mut owed, confirm(1)).unwrap();
     refuse(&mut owed, Unsettled { alone: false, ..confirm(2) }).unwrap();
     assert_eq!(owed.refused(), (2, Some(&error())));
-    owed.refused_turn = Some(clock::after(SECOND));
+    owed.retries.ran(SECOND / REST);
     assert_eq!((due(&owed, false), due(&owed, true)), (vec![0, 3], vec![]));
     wait(SECOND);
     assert_eq!((due(&owed, false), due(&owed, true)), (vec![0, 3], vec![1, 2]));

@@ -1,6 +1,10 @@
 //! The clock that claims and drains go by: the machine's own, and in tests what a simulation says that it is.
 
+mod throttle;
+
 use std::time::{Duration, Instant};
+
+pub(crate) use throttle::Throttle;
 
 /// Now.
 pub(crate) fn now() -> Instant {
