@@ -90,7 +90,6 @@ pub mod cli;
 mod clock;
 mod compat;
 pub mod config;
-mod configure;
 #[doc(hidden)]
 pub mod confirm;
 mod diagnosis;

@@ -68,6 +68,11 @@ pub fn shell_word(text: &str) -> String {
     }
 }
 
+/// Returns an identifier in double quotes, as SQL text. The identifier must hold no NUL.
+pub(crate) fn quoted(identifier: &str) -> String {
+    format!("\"{}\"", identifier.replace('"', "\"\""))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

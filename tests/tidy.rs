@@ -21,7 +21,8 @@ struct Source {
 #[test]
 fn each_side_is_spoken_to_in_one_place() {
     let borders = [
-        ("postgres::", &["outbox/", "source/", "audit/"][..]),
+        // The client checks the parameters of a database URL that we only pass on, so the parsed URL keeps its `Config`.
+        ("postgres::", &["config/url/database/", "outbox/", "source/", "audit/"][..]),
         ("amiquip::", &["publisher/"]),
         ("mio::", &["publisher/"]),
         ("clap::", &["cli/"]),
@@ -50,7 +51,6 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         "outbox/append/new_event.rs",
         "route/",
         "config/",
-        "configure/",
         "message/",
         "policy/",
         "relay/report/fold.rs",
@@ -123,8 +123,8 @@ fn nothing_is_decided_by_words_in_a_text() {
         "event/last_error.rs",
         // What people type.
         "config/settings/",
-        "configure/",
-        "config/connection_string.rs",
+        "config/read/",
+        "config/url/mod.rs",
         "cli/installed.rs",
         "cli/settings.rs",
         // What the clients and servers report only as text.

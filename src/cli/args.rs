@@ -10,7 +10,7 @@ use super::flags::{all, examples, flag, settings, switch};
 use super::settings::CONFIG;
 use super::{check, config, enqueue, once, operate};
 use crate::config::TableName;
-use crate::config::connection_string::may_be_secret;
+use crate::config::url::may_be_secret;
 use crate::config::{Group, SETTINGS};
 
 /// The command's name and its arguments, from a line that begins with the program's name.

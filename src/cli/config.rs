@@ -7,8 +7,8 @@ use super::environment::Environment;
 use super::exit::Exit;
 use super::flags::{self, all, examples, switch};
 use super::{print, settings};
+use crate::config::read::Input;
 use crate::config::{InEffect, Problems};
-use crate::configure::Input;
 
 /// Its command line.
 pub(super) fn command() -> Command {

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use crate::config::connection_string::may_be_secret;
+use crate::config::url::may_be_secret;
 use crate::config::{Problem, read_text};
 use crate::shell;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
-use crate::config::connection_string::may_be_secret;
+use crate::config::url::may_be_secret;
 use crate::config::{SETTINGS, Setting};
 use crate::shell::{Invocation, word};
 

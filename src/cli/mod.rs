@@ -30,8 +30,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use clap::ArgMatches;
 
+use crate::config::read::Input;
 use crate::config::{Database, LogFormat, Problems, TableName};
-use crate::configure::Input;
 use environment::Environment;
 use exit::Exit;
 use systemd::Manager;

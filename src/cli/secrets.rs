@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::ArgMatches;
 
 use super::environment::{Environment, variable};
-use crate::config::connection_string::may_be_secret;
+use crate::config::url::may_be_secret;
 use crate::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
 /// Where systemd puts a service's credentials.

@@ -10,12 +10,12 @@ use super::environment::{Environment, variable};
 use super::installed;
 use super::logging;
 use super::secrets::{self, why};
-use crate::config::connection_string::may_be_secret;
+use crate::config::read::Input;
+use crate::config::url::may_be_secret;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
     is_libpq_variable, read_text,
 };
-use crate::configure::Input;
 use crate::error::finding::Finding;
 
 /// Collects the given values, and has `build` read them.

@@ -1,8 +1,8 @@
 //! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
 
+use crate::config::read::{Builder, Input, Reading};
 use crate::config::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
-use crate::configure::{Builder, Input, Reading};
 use crate::route::{RouteEntry, RouteTable};
 
 /// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.

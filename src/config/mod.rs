@@ -1,15 +1,16 @@
 //! The configuration, as plain values. Start with [`Config::new`], then set fields. These structs never gain
 //! a field: newer options are set through [`Config::builder`].
 //!
-//! [`SETTINGS`] lists each field's default and limits. Nothing is read or checked here: that is `src/configure`.
+//! [`SETTINGS`] lists each field's default and limits.
 
-pub(crate) mod connection_string;
 mod libpq;
+pub(crate) mod read;
 pub(crate) mod secret;
 pub(crate) mod settings;
 mod table_name;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+pub(crate) mod url;
 
 use core::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,12 +18,12 @@ use std::time::Duration;
 
 use crate::route::{Destination, Route};
 
-#[doc(hidden)]
-pub use crate::configure::InEffect;
-pub use crate::configure::{Builder, parse_toml};
 pub use libpq::Fallback;
 #[doc(hidden)]
 pub use libpq::{is_ignored_variable, is_libpq_variable};
+#[doc(hidden)]
+pub use read::InEffect;
+pub use read::{Builder, parse_toml};
 pub(crate) use secret::Login;
 pub use secret::Secret;
 #[doc(hidden)]

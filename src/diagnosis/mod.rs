@@ -13,8 +13,8 @@ pub(crate) mod sources;
 pub(crate) mod split;
 mod table;
 
+use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
-use crate::configure::Input;
 use crate::error::finding::{Finding, State};
 use crate::outbox::Inspector;
 

@@ -8,12 +8,12 @@ use postgres::fallible_iterator::FallibleIterator;
 use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
 
-use super::connect::address::Address;
 use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, Opening};
 use super::sql::{self, Run, filled, quoted, quoted_table, values};
 use super::table::function::Function;
 use super::table::{Queried, missing};
+use crate::config::url::database::DatabaseAddress;
 
 /// How much longer than its own limit a wait may take.
 const SLACK: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ impl Listener {
     /// A `listen_url` without a password uses the database's password command.
     pub fn new(database: &Database, listen_url: Option<&Secret>) -> Self {
         let url = match listen_url.map(|url| url.clone().or_named("listen_url")) {
-            Some(url) if Address::has_password(url.expose()) => url,
+            Some(url) if DatabaseAddress::has_password(url.expose()) => url,
             Some(url) => url.or_command_of(&database.url),
             None => database.url.clone(),
         };

@@ -75,7 +75,7 @@ pub(crate) use store::{ClaimResult, Store};
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
 pub use postgres;
 
-use connect::address::Address;
+use crate::config::url::database::DatabaseAddress;
 use pool::{Pool, PooledSession};
 pub(crate) use table::row_security;
 
@@ -125,13 +125,13 @@ impl Outbox {
 /// What is wrong with it, without repeating any of it.
 #[doc(hidden)]
 pub fn check_url(url: &str, fallbacks: &[Fallback]) -> std::result::Result<(), String> {
-    Address::parse(url, fallbacks).map(|_| ())
+    DatabaseAddress::parse(url, fallbacks).map(|_| ())
 }
 
 /// The servers that the configuration names, as `host:port/database`.
 #[doc(hidden)]
 pub fn describe(database: &Database) -> String {
-    Address::of(database).map(|address| address.to_string()).unwrap_or_default()
+    config::url::database::describe(database)
 }
 
 #[cfg(test)]

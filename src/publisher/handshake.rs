@@ -17,8 +17,8 @@ use super::nodes::{Share, no_thread, unavailable};
 use super::socket::KillSwitch;
 #[cfg(feature = "tls")]
 use super::tls;
-use super::url::{BrokerAddress, Host};
 use super::wire::opening_failed;
+use crate::config::url::broker::{BrokerAddress, Host};
 
 /// Frames that a lane may queue for the client's I/O thread: three for each message of a window. With the client's default
 /// of 16 the two threads wake each other every five messages, which is a quarter of the relay's CPU.

@@ -39,7 +39,6 @@ mod suspects;
 #[cfg(feature = "tls")]
 mod tls;
 mod token_expiry;
-mod url;
 mod window;
 mod wire;
 
@@ -52,10 +51,11 @@ pub use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;
 
 #[cfg(any(test, fuzzing))]
-pub(crate) use {amiquip::FieldTable, url::BrokerAddress as Address, wire::table};
+pub(crate) use {amiquip::FieldTable, wire::table};
 
 use std::time::{Duration, Instant};
 
+use crate::config::url::broker::{self, BrokerAddress};
 use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::event::last_error;
 use crate::event::{Attempt, Reason};
@@ -181,20 +181,20 @@ pub enum News {
 /// # Errors
 /// What is wrong with it, without repeating any of it.
 pub fn check_url(text: &str) -> Result<(), String> {
-    url::BrokerAddress::parse(text).map(|_| ())
+    BrokerAddress::parse(text).map(|_| ())
 }
 
 /// How long the broker keeps a connection whose client has gone silent: it closes it after two missed heartbeats,
 /// which it notices within a third ("Detecting Dead TCP Connections with Heartbeats" in its manual). None when the
 /// URL switches heartbeats off.
 pub fn cut_off(text: &str) -> Option<Duration> {
-    let heartbeat_s = url::BrokerAddress::parse(text).ok()?.heartbeat_s;
+    let heartbeat_s = BrokerAddress::parse(text).ok()?.heartbeat_s;
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))
 }
 
 /// The user that a URL names, and whether it asks for TLS. No user when the client certificate names one.
 pub fn login(text: &str) -> (Option<String>, bool) {
-    url::BrokerAddress::parse(text).map_or((None, false), |address| {
+    BrokerAddress::parse(text).map_or((None, false), |address| {
         let is_encrypted = address.tls.is_some();
         ((!address.external).then_some(address.user), is_encrypted)
     })
@@ -202,12 +202,12 @@ pub fn login(text: &str) -> (Option<String>, bool) {
 
 /// The virtual host that a URL names.
 pub fn vhost(text: &str) -> String {
-    url::BrokerAddress::parse(text).map(|address| address.vhost).unwrap_or_default()
+    BrokerAddress::parse(text).map(|address| address.vhost).unwrap_or_default()
 }
 
 /// The broker that a URL names, as `host:port/vhost` or `host:port,host:port/vhost`.
 pub fn describe_url(text: &str) -> String {
-    url::BrokerAddress::parse(text).map(|address| address.to_string()).unwrap_or_default()
+    broker::describe(text)
 }
 
 #[cfg(test)]

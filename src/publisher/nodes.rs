@@ -13,7 +13,7 @@ use crate::error::{Error, Kind, Result, Server};
 
 use super::client::aside;
 use super::socket;
-use super::url::{BrokerAddress, Host};
+use crate::config::url::broker::{BrokerAddress, Host};
 
 const IS_IT_RUNNING: &str = "is it running? check host and port in AMQP_URL";
 

@@ -17,10 +17,10 @@ use super::lane::{Duty, LaneShared, Update};
 use super::nacks::Nacks;
 use super::nodes::{Node, NodeOrder, Nodes, Share, no_thread};
 use super::screen::Exchanges;
-use super::url::{BrokerAddress, Host};
 use super::window::Window;
 use super::wire::opening_failed;
 use super::{BrokerInfo, Session, State, TokenExpiry};
+use crate::config::url::broker::{BrokerAddress, Host};
 
 /// Where a session is.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ pub(crate) mod session;
 impl super::ConnectedNode {
     /// On the first host of this URL.
     pub(crate) fn of(url: &str, cluster: &str) -> Self {
-        let super::Address { hosts, vhost, .. } = super::Address::parse(url).unwrap();
+        let super::BrokerAddress { hosts, vhost, .. } = super::BrokerAddress::parse(url).unwrap();
         Self { node: hosts[0].clone().into(), hosts, cluster: cluster.into(), vhost }
     }
 }

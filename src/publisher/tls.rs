@@ -6,7 +6,7 @@ use crate::config::tls::TlsFile;
 use crate::error::{Error, Kind, Result};
 
 use super::guard::Plain;
-use super::url::TlsFiles;
+use crate::config::url::broker::TlsFiles;
 
 /// A connector that trusts every CA in `cacertfile`, or the system's CAs without that file. It always verifies.
 ///

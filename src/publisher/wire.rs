@@ -9,7 +9,7 @@ use crate::event::Reason;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::message::{APP_ID, Message, SHORT_STRING_MAX};
 
-use super::url::BrokerAddress;
+use crate::config::url::broker::BrokerAddress;
 
 /// AMQP's code for a message that the broker writes to disk before it confirms it.
 const PERSISTENT: u8 = 2;

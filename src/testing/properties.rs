@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use crate::config::url::broker::BrokerAddress;
 use crate::config::{Config, Given, Origin, Problems, parse_toml};
 use crate::confirm::{Ledger, Verdict};
 use crate::event::{Event, Headers, Outcome, Payload};
 use crate::message;
-use crate::publisher::{self, Address, FieldTable};
+use crate::publisher::{self, FieldTable};
 use crate::route::{Pattern, Template};
 
 /// No output may hold it.
@@ -72,7 +73,7 @@ pub fn amqp_url(text: &str) {
     match publisher::check_url(text) {
         Err(problem) => shows_no_secret(&problem),
         Ok(()) => {
-            let address = Address::parse(text).unwrap();
+            let address = BrokerAddress::parse(text).unwrap();
             let (described, login) = (publisher::describe_url(text), publisher::login(text));
             if address.password.contains(SECRET) && text.matches(SECRET).count() == 1 {
                 shows_no_secret(&described);
@@ -90,7 +91,7 @@ pub fn amqp_url_of_parts(user: &str, password: &str, port: u16, vhost: &str, hea
     };
     let (users, passwords, vhosts) = (encoded(user), encoded(password), encoded(vhost));
     let url = format!("amqp://{users}:{passwords}@broker:{port}/{vhosts}?heartbeat={heartbeat_s}");
-    let address = Address::parse(&url).unwrap();
+    let address = BrokerAddress::parse(&url).unwrap();
     // What is left out has a default.
     let or = |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
     assert_eq!(address.user, or(user, "guest"), "{url}");

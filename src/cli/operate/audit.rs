@@ -18,7 +18,7 @@ use crate::cli::flags::{examples, valued};
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
 use crate::config::Problems;
-use crate::configure::Input;
+use crate::config::read::Input;
 use crate::error::Result;
 use crate::outbox::{Audit, Audited, Missing, Outbox};
 

@@ -17,7 +17,7 @@ use super::exit::Exit;
 use super::{document, print, settings};
 use crate::cli::environment::Environment;
 use crate::config::Problems;
-use crate::configure::Input;
+use crate::config::read::Input;
 use crate::error::{Error, Kind};
 use crate::outbox::Outbox;
 

@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::setting::Setting;
 use super::table::SETTINGS;
-use crate::config::connection_string::names_password;
 use crate::config::is_libpq_variable;
+use crate::config::url::names_password;
 use crate::error::Kind;
 use crate::error::finding::Finding;
 use crate::text::cut;

@@ -1,14 +1,10 @@
-//! Database sessions: where the server is, how a session is opened, and what its errors mean.
+//! Database sessions: how a session is opened, and what its errors mean.
 
-pub(super) mod address;
 pub(crate) mod failure;
-mod keywords;
-#[cfg(feature = "tls")]
-mod late_tls;
-mod parameters;
+mod login;
 mod passfile;
 pub(crate) mod session;
-mod socket;
 mod target;
+#[cfg(feature = "tls")]
 mod tls;
 pub(crate) mod words;

@@ -12,11 +12,12 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use postgres::{Client, IsolationLevel, Transaction};
 
 use crate::config::Database;
+use crate::config::url::database::{DatabaseAddress, Place};
 use crate::error::{Error, Kind, Result, Server};
 
-use super::address::{Address, Place};
 use super::failure::failure;
-use super::target::Probe;
+use super::login;
+use super::target::{Probe, falls_back_to, objection};
 use crate::outbox::sql::{self, limits_begin};
 
 /// The longest wait for one call. Statements end after 15 s at most by the server's own limit; what takes longer is a
@@ -51,19 +52,23 @@ impl Opening {
 
     /// Like [`Opening::open`], with a mark that shows whether a pooler is in between.
     pub(crate) fn open_marked(&mut self, database: &Database) -> Result<DatabaseSession> {
-        self.log_in(database, Address::marked)
+        self.log_in(database, DatabaseAddress::marked)
     }
 
-    fn log_in(&mut self, database: &Database, adjust: fn(Address) -> Address) -> Result<DatabaseSession> {
+    fn log_in(
+        &mut self,
+        database: &Database,
+        adjust: fn(DatabaseAddress) -> DatabaseAddress,
+    ) -> Result<DatabaseSession> {
         let started = Instant::now();
         let login = database.url.login(Server::Database, database.open_timeout)?;
-        let address = adjust(Address::for_login(&login, &database.fallbacks)?);
+        let address = adjust(DatabaseAddress::for_login(&login, &database.fallbacks)?);
         self.open_at(&address, database, started).map_err(|error| login.explain(error))
     }
 
     fn open_at(
         &mut self,
-        address: &Address,
+        address: &DatabaseAddress,
         database: &Database,
         started: Instant,
     ) -> Result<DatabaseSession> {
@@ -79,7 +84,7 @@ impl Opening {
             match self.attempt(address, place, limit, &named) {
                 Ok(Some((calls, probe))) => {
                     let session = DatabaseSession::new(calls, address, database, probe);
-                    let Some(why) = address.target.objection(probe.access) else { return Ok(session) };
+                    let Some(why) = objection(address.target, probe.access) else { return Ok(session) };
                     failures.push(unavailable(format!("{named} failed: {why}")));
                     passed_over.push((session, probe.access));
                 }
@@ -91,7 +96,7 @@ impl Opening {
         passed_over
             .into_iter()
             .find_map(|(session, access)| {
-                address.target.falls_back_to(access, all_answered).then_some(session)
+                falls_back_to(address.target, access, all_answered).then_some(session)
             })
             .ok_or_else(|| combined(&failures, &what))
     }
@@ -99,7 +104,7 @@ impl Opening {
     /// Tries one server; `None` if it takes longer than `limit`.
     fn attempt(
         &mut self,
-        address: &Address,
+        address: &DatabaseAddress,
         place: &Place,
         limit: Duration,
         what: &str,
@@ -146,13 +151,13 @@ fn combined(failures: &[Error], what: &str) -> Error {
 }
 
 /// Starts a session's thread. The thread closes the client and ends when the sender of its calls is dropped.
-fn spawn(address: &Address, place: &Place, limit: Duration, what: &str) -> Result<Connecting> {
+fn spawn(address: &DatabaseAddress, place: &Place, limit: Duration, what: &str) -> Result<Connecting> {
     let (tell, opened) = bounded(1);
     let (calls, todo) = bounded::<Call>(2);
     let (address, theirs, what) = (address.clone(), place.clone(), what.to_owned());
     thread::Builder::new()
         .name("outboxd-db".into())
-        .spawn(move || match address.connect(&theirs, limit, &what) {
+        .spawn(move || match login::connect(&address, &theirs, limit, &what) {
             Ok(mut client) => {
                 let _ = tell.send(Probe::run(&mut client).map_err(|error| failure(&what, &error)));
                 todo.into_iter().for_each(|call| call(&mut client));
@@ -176,7 +181,7 @@ pub(crate) struct DatabaseSession {
 }
 
 impl DatabaseSession {
-    fn new(calls: Sender<Call>, address: &Address, database: &Database, probe: Probe) -> Self {
+    fn new(calls: Sender<Call>, address: &DatabaseAddress, database: &Database, probe: Probe) -> Self {
         let mut begin = limits_begin(database);
         if probe.has_transaction_timeout {
             begin = format!("{begin};\n{}", sql::session::NO_TRANSACTION_TIMEOUT);

@@ -7,16 +7,8 @@ use std::time::{Duration, Instant};
 
 use postgres::Client;
 
+use crate::config::url::database::SessionAttrs;
 use crate::outbox::sql::{self, Run, values};
-
-/// The kind of server that the address asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Target {
-    Any,
-    ReadWrite,
-    Primary,
-    ReadOnly,
-}
 
 /// Whether a server takes writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,40 +46,26 @@ impl Probe {
     }
 }
 
-impl Target {
-    /// Several servers mean `read-write` by default, because events cannot be settled on a standby.
-    pub(super) fn parse(text: Option<&str>, servers: usize) -> Result<Self, String> {
-        match text {
-            None if servers > 1 => Ok(Self::ReadWrite),
-            None | Some("any") => Ok(Self::Any),
-            Some("read-write") => Ok(Self::ReadWrite),
-            Some("primary") => Ok(Self::Primary),
-            Some("read-only") => Ok(Self::ReadOnly),
-            Some(_) => Err("target_session_attrs: expected any, read-write, primary or read-only".into()),
+/// Why such a server is skipped; `None` if it is taken at once.
+pub(super) fn objection(wanted: SessionAttrs, access: Access) -> Option<&'static str> {
+    match (wanted, access) {
+        (SessionAttrs::ReadOnly, Access::Writable) => {
+            Some("database is not read only, as target_session_attrs demands")
         }
-    }
-
-    /// Why such a server is skipped; `None` if it is taken at once.
-    pub(super) fn objection(self, access: Access) -> Option<&'static str> {
-        match (self, access) {
-            (Self::ReadOnly, Access::Writable) => {
-                Some("database is not read only, as target_session_attrs demands")
-            }
-            (Self::Any | Self::ReadOnly, _) | (_, Access::Writable) => None,
-            (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
-            (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
-                "default_transaction_read_only is on for the whole server, and another host may have taken over: \
+        (SessionAttrs::Any | SessionAttrs::ReadOnly, _) | (_, Access::Writable) => None,
+        (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
+        (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
+            "default_transaction_read_only is on for the whole server, and another host may have taken over: \
                  to use it anyway, set target_session_attrs=primary",
-            ),
-        }
+        ),
     }
+}
 
-    /// Whether a server that was skipped will do, now that no better one was found.
-    pub(super) fn falls_back_to(self, access: Access, all_answered: bool) -> bool {
-        match access {
-            Access::ReadOnlyByDefault => true,
-            Access::Fenced => all_answered || self == Self::Primary,
-            Access::Writable | Access::Standby => false,
-        }
+/// Whether a server that was skipped will do, now that no better one was found.
+pub(super) fn falls_back_to(wanted: SessionAttrs, access: Access, all_answered: bool) -> bool {
+    match access {
+        Access::ReadOnlyByDefault => true,
+        Access::Fenced => all_answered || wanted == SessionAttrs::Primary,
+        Access::Writable | Access::Standby => false,
     }
 }

@@ -18,6 +18,7 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
+pub(super) use crate::text::quoted;
 
 pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
 
@@ -196,11 +197,6 @@ pub(crate) fn quoted_table(table: &TableName) -> String {
 /// The table with the checkpoints of this outbox's replays, as SQL text.
 pub(super) fn quoted_replays(table: &TableName) -> String {
     quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, "replays") })
-}
-
-/// An identifier as SQL text. `TableName` has refused what cannot be one.
-pub(super) fn quoted(identifier: &str) -> String {
-    format!("\"{}\"", identifier.replace('"', "\"\""))
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ proptest! {
             )
         );
         prop_assert!(!shown.contains("sesame"), "{}", shown);
-        prop_assert!(crate::config::connection_string::may_be_secret(&text));
+        prop_assert!(crate::config::url::may_be_secret(&text));
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::file;
 use super::logins;
 use crate::config::Source;
-use crate::config::connection_string::may_be_secret;
 use crate::config::settings::form::{
     BODY, EXCHANGE, HEADERS, MEDIA_TYPE, NO_URL, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
 };
@@ -18,11 +17,13 @@ use crate::config::settings::given::{
 use crate::config::settings::pasted::lookalike;
 use crate::config::settings::{Lookup, RouteKey, Setting};
 use crate::config::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
+use crate::config::url::broker::BrokerAddress;
+use crate::config::url::database::DatabaseAddress;
+use crate::config::url::may_be_secret;
 use crate::config::{Fallback, Secret};
 use crate::error::Server;
 use crate::route::RouteEntry;
 use crate::text::cut;
-use crate::{outbox, publisher};
 
 /// What was given by flags, environment, file or code, as text.
 #[derive(Default)]
@@ -127,8 +128,8 @@ impl Lookup for Reader<'_> {
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
         let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
         let check = |server, url: &str| match server {
-            Server::Database => outbox::check_url(url, &self.fallbacks),
-            Server::Broker => publisher::check_url(url),
+            Server::Database => DatabaseAddress::parse(url, &self.fallbacks).map(drop),
+            Server::Broker => BrokerAddress::parse(url).map(drop),
         };
         parse(text, &check)
             .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
@@ -156,7 +157,7 @@ impl<'a> Reader<'a> {
             // As with psql, PGHOST makes the URL optional.
             if !database.fallbacks.iter().any(|it| it.keyword() == "host") {
                 self.missing("database_url", ", or name the server with PGHOST");
-            } else if let Err(why) = outbox::check_url("", &database.fallbacks) {
+            } else if let Err(why) = DatabaseAddress::parse("", &database.fallbacks) {
                 self.problems.push(("database_url", Problem::new("PGHOST, in place of database_url", why)));
             }
         }

@@ -7,7 +7,7 @@ use std::borrow::Borrow;
 use percent_encoding::percent_decode_str;
 
 use super::keywords::{self, Parameters, keyword};
-use crate::config::connection_string::{has_login, has_stray_password, is_among, names_password};
+use crate::config::url::{has_login, has_stray_password, is_among, names_password};
 use crate::text::{unescaped, unquoted};
 
 /// The form that errors show.

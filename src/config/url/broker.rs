@@ -3,7 +3,7 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::config::connection_string::{has_login, has_stray_password, is_among, names_password, parameter};
+use crate::config::url::{has_login, has_stray_password, is_among, names_password, parameter};
 
 const FORM: &str = "expected amqp://user:password@host:port/vhost";
 const LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";
@@ -191,6 +191,11 @@ impl BrokerAddress {
         let password = url.password().map_or(Ok("guest".into()), |it| decoded("password", it))?;
         Ok(Self { tls, external, hosts, user, password, vhost, heartbeat_s })
     }
+}
+
+/// Returns the hosts and the virtual host of a URL as `host:port/vhost`, or an empty text if the URL is invalid.
+pub(crate) fn describe(text: &str) -> String {
+    BrokerAddress::parse(text).map(|address| address.to_string()).unwrap_or_default()
 }
 
 /// The URL once for each of its hosts, because the URL parser knows no lists.

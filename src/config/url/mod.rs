@@ -1,5 +1,8 @@
 //! What both servers' connection strings share: how names are compared, and which parts may be a password. Pure.
 
+pub(crate) mod broker;
+pub(crate) mod database;
+
 /// Whether a text may be a connection string, in any driver's form. One that was given in the wrong place is not shown.
 pub(crate) fn may_be_secret(text: &str) -> bool {
     text.contains("://")

@@ -2,11 +2,10 @@
 
 use super::Input;
 use crate::config::Database;
-use crate::config::connection_string::may_be_secret;
 use crate::config::settings::given::{Given, GivenRoute, effective, is_fallback};
 use crate::config::settings::{ROUTE_KEYS, SETTINGS};
 use crate::config::settings::{Source, part};
-use crate::{outbox, publisher};
+use crate::config::url::{broker, database, may_be_secret};
 
 const HIDDEN: &str = "(hidden)";
 
@@ -33,13 +32,13 @@ impl InEffect {
         let (read, listens) = (&reading.settings, reading.settings.listen);
         let database = reading.is_valid(part::DATABASE).then(|| read.database.clone());
         let listener = database.clone().zip(read.listen_url.clone()).map(|(it, url)| Database { url, ..it });
-        let broker = reading.is_valid(part::BROKER).then(|| publisher::describe_url(read.amqp_url.expose()));
+        let broker = reading.is_valid(part::BROKER).then(|| broker::describe(read.amqp_url.expose()));
         let settings = SETTINGS.iter().map(|setting| {
             let winner = effective(given, setting.name);
             let mut row = Self::new(setting.name, winner, setting.default, setting.secret, given);
             match setting.name {
-                "database_url" => row.value = database.as_ref().map(outbox::describe).or(row.value),
-                "listen_url" => row.value = listener.as_ref().map(outbox::describe).or(row.value),
+                "database_url" => row.value = database.as_ref().map(database::describe).or(row.value),
+                "listen_url" => row.value = listener.as_ref().map(database::describe).or(row.value),
                 "amqp_url" => row.value = broker.clone().or(row.value),
                 _ => {}
             }

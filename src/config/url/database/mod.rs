@@ -1,62 +1,81 @@
-//! The database's address: built from the URL and the `PG*` variables, and used to connect.
+//! The database's address: built from the URL and the `PG*` variables.
 
+mod keywords;
+mod parameters;
+mod socket;
+pub(crate) mod tls;
+
+use core::net::IpAddr;
 use std::error::Error as _;
-use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use postgres::config::SslMode;
-use postgres::{Client, NoTls};
 
 use crate::config::{Database, Fallback, Login};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::sql::{self, Run, values};
 
-use super::failure::{SCHEMA_AT_POOLER, failure, opening_failure};
-use super::keywords::Parameters;
-#[cfg(feature = "tls")]
-use super::late_tls::LateTls;
-use super::parameters::{self, FORM};
-use super::passfile::{self, PasswordKey};
-use super::socket::SocketOptions;
-use super::target::Target;
-use super::tls::{Mode, Tls};
+use keywords::Parameters;
+use parameters::FORM;
+use socket::SocketOptions;
+use tls::{Mode, Tls};
 
 /// This applies unless the URL says otherwise.
 const DEFAULTS: &str = "application_name=outboxd";
 
 const PORT: u16 = 5432;
 
-type Connected = std::result::Result<Client, postgres::Error>;
-
 /// Everything that sessions are opened with.
 #[derive(Clone)]
-pub(crate) struct Address {
+pub(crate) struct DatabaseAddress {
     /// The places to try, in this order.
     pub(crate) places: Vec<Place>,
     /// The time limit for one place, if the URL sets one.
     pub(crate) connect_timeout: Option<Duration>,
-    pub(super) target: Target,
+    pub(crate) target: SessionAttrs,
     /// The client's options, without place and password.
-    options: postgres::Config,
-    tls: Tls,
+    pub(crate) options: postgres::Config,
+    pub(crate) tls: Tls,
     /// From a parameter such as `schema`.
-    search_path: Option<String>,
-    password: Option<String>,
+    pub(crate) search_path: Option<String>,
+    pub(crate) password: Option<String>,
     /// The variable that the password is from, when the address has none.
-    password_variable: Option<&'static str>,
-    password_file: Option<PathBuf>,
+    pub(crate) password_variable: Option<&'static str>,
+    pub(crate) password_file: Option<PathBuf>,
 }
 
 /// One server of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Place {
     /// A name, an address, or the folder of a socket.
-    host: String,
+    pub(crate) host: String,
     /// `hostaddr`: where to connect. The host is then only the name that TLS verifies.
-    address: Option<IpAddr>,
-    port: u16,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) port: u16,
+}
+
+/// The kind of server that the address asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionAttrs {
+    Any,
+    ReadWrite,
+    Primary,
+    ReadOnly,
+}
+
+impl SessionAttrs {
+    /// Several servers mean `read-write` by default, because events cannot be settled on a standby.
+    pub(crate) fn parse(text: Option<&str>, servers: usize) -> std::result::Result<Self, String> {
+        match text {
+            None if servers > 1 => Ok(Self::ReadWrite),
+            None | Some("any") => Ok(Self::Any),
+            Some("read-write") => Ok(Self::ReadWrite),
+            Some("primary") => Ok(Self::Primary),
+            Some("read-only") => Ok(Self::ReadOnly),
+            Some(_) => Err("target_session_attrs: expected any, read-write, primary or read-only".into()),
+        }
+    }
 }
 
 impl std::fmt::Display for Place {
@@ -66,7 +85,7 @@ impl std::fmt::Display for Place {
     }
 }
 
-impl std::fmt::Display for Address {
+impl std::fmt::Display for DatabaseAddress {
     /// The servers as an operator knows them: hosts, ports and database, and no credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let places: Vec<_> = self.places.iter().map(Place::to_string).collect();
@@ -74,7 +93,7 @@ impl std::fmt::Display for Address {
     }
 }
 
-impl Address {
+impl DatabaseAddress {
     /// The address in a configuration.
     ///
     /// # Errors
@@ -85,7 +104,7 @@ impl Address {
     }
 
     /// The address for one session.
-    pub(super) fn for_login(login: &Login, fallbacks: &[Fallback]) -> Result<Self> {
+    pub(crate) fn for_login(login: &Login, fallbacks: &[Fallback]) -> Result<Self> {
         let address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
         Ok(match login.password.clone() {
             Some(password) => Self { password: Some(password), password_variable: None, ..address },
@@ -138,7 +157,7 @@ impl Address {
         if parameters.remove("load_balance_hosts").is_some_and(|it| it != "disable") {
             return Err("load_balance_hosts: hosts are tried in their order; expected disable".into());
         }
-        let target = Target::parse(parameters.remove("target_session_attrs").as_deref(), places.len())?;
+        let target = SessionAttrs::parse(parameters.remove("target_session_attrs").as_deref(), places.len())?;
         let socket = SocketOptions::take(&mut parameters)?;
         let mut options = postgres::Config::from_str(&text(&parameters)).map_err(|error| {
             // The source names the parameter, and never its value.
@@ -173,117 +192,24 @@ impl Address {
         self
     }
 
-    /// Connects to one of the places, on the calling thread. `limit` bounds only the TCP connect, not the login.
-    ///
-    /// # Errors
-    /// Why `what` failed: the server's reason, or a certificate file that cannot be used.
-    pub(crate) fn connect(&self, place: &Place, limit: Duration, what: &str) -> Result<Client> {
-        let mut options = self.options.clone();
-        let Some(path) = &self.search_path else { return self.log_in(options, place, limit, what) };
-        let with_path = |options| {
-            let mut client = self.log_in(options, place, limit, what)?;
-            let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
-            Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
-        };
-        // A pooler refuses or drops the option, and the usual schema seldom needs it.
-        if let Some(client) = if path == "public" { with_path(options.clone())? } else { None } {
-            return Ok(client);
-        }
-        let (others, path) = (self.options.get_options().unwrap_or_default(), path.replace('\\', r"\\"));
-        options.options(&format!("{others} -c search_path={}", path.replace(' ', r"\ ")));
-        with_path(options)?.ok_or_else(|| {
-            Error::new(Kind::Configuration, format!("{what} failed: the URL's schema was dropped"))
-                .with_remedy(SCHEMA_AT_POOLER)
-        })
-    }
-
-    fn log_in(
-        &self,
-        mut options: postgres::Config,
-        place: &Place,
-        limit: Duration,
-        what: &str,
-    ) -> Result<Client> {
-        options.host(&place.host).port(place.port).connect_timeout(limit);
-        if let Some(address) = place.address {
-            options.hostaddr(address);
-        } else if !place.is_socket() {
-            // The limit is for each of a name's addresses, and a dead one must leave time for the next.
-            let addresses = (place.host.as_str(), place.port).to_socket_addrs().map_or(1, Iterator::count);
-            options.connect_timeout(limit / u32::try_from(addresses.max(1)).unwrap_or(1));
-        }
-        let mut hint = None;
-        if let Some(password) = &self.password {
-            options.password(password);
-            hint = self.password_variable.map(|variable| format!("the password is that of {variable}"));
-        } else if let Some(path) = &self.password_file {
-            let login = PasswordKey {
-                host: &place.host,
-                port: place.port,
-                database: self.database(),
-                user: self.options.get_user().unwrap_or_default(),
-            };
-            match passfile::password(path, &login) {
-                Ok(Some(password)) => {
-                    options.password(password);
-                    hint = Some(format!("the password is that of the password file {}", path.display()));
-                }
-                Ok(None) => {}
-                Err(why) => hint = Some(why),
-            }
-        }
-        // The server repeats the user's name, which holds the password if the colon between them was percent-encoded.
-        let user = self.options.get_user().and_then(|it| it.get(..=it.find(':')?));
-        self.connect_with(&mut options, place, what).map_err(|error| match (hint, error.kind()) {
-            (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => Error::new(
-                kind,
-                format!("{what} failed: the server refuses the user, whose name holds a colon"),
-            )
-            .with_remedy("write the colon between user and password as it is, not as %3A"),
-            (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
-            _ => error,
-        })
-    }
-
-    fn connect_with(&self, options: &mut postgres::Config, place: &Place, what: &str) -> Result<Client> {
-        let connected = if place.is_socket() || self.tls.mode == Mode::Disable {
-            options.ssl_mode(SslMode::Disable).connect(NoTls)
-        } else {
-            self.connect_with_tls(options)?
-        };
-        let role = options.get_user().unwrap_or_default();
-        connected.map_err(|error| {
-            opening_failure(what, &error, self.database(), role, self.tls.shows_certificate())
-        })
-    }
-
-    #[cfg(feature = "tls")]
-    fn connect_with_tls(&self, options: &postgres::Config) -> Result<Connected> {
-        if self.tls.is_optional() {
-            return Ok(options.connect(LateTls(self.tls.clone())));
-        }
-        Ok(options.connect(postgres_native_tls::MakeTlsConnector::new(self.tls.connector()?)))
-    }
-
-    /// A build without TLS has refused every mode that insists on it.
-    #[cfg(not(feature = "tls"))]
-    fn connect_with_tls(&self, options: &postgres::Config) -> Result<Connected> {
-        Ok(options.connect(NoTls))
-    }
-
-    pub(super) fn application_name(&self) -> &str {
+    pub(crate) fn application_name(&self) -> &str {
         self.options.get_application_name().unwrap_or_default()
     }
 
-    fn database(&self) -> &str {
+    pub(crate) fn database(&self) -> &str {
         self.options.get_dbname().or(self.options.get_user()).unwrap_or_default()
     }
 }
 
 impl Place {
-    fn is_socket(&self) -> bool {
+    pub(crate) fn is_socket(&self) -> bool {
         self.host.starts_with('/')
     }
+}
+
+/// Returns the servers of a configuration as `host:port/database`, or an empty text if the URL is invalid.
+pub(crate) fn describe(database: &Database) -> String {
+    DatabaseAddress::of(database).map(|address| address.to_string()).unwrap_or_default()
 }
 
 /// Takes the places out of the parameters.
@@ -342,8 +268,8 @@ mod tests {
     use super::*;
     use crate::config::Secret;
 
-    fn parse(url: &str) -> std::result::Result<Address, String> {
-        Address::parse(url, &[])
+    fn parse(url: &str) -> std::result::Result<DatabaseAddress, String> {
+        DatabaseAddress::parse(url, &[])
     }
 
     fn fallback(variable: &str, value: &str) -> Fallback {
@@ -402,7 +328,8 @@ mod tests {
                 (None, 7_200_000, None, None, Some(10_000)),
             ),
         ] {
-            let Address { connect_timeout, options, .. } = parse(&format!("postgres://h/d?{query}")).unwrap();
+            let DatabaseAddress { connect_timeout, options, .. } =
+                parse(&format!("postgres://h/d?{query}")).unwrap();
             let found = (
                 connect_timeout.map(ms),
                 ms(options.get_keepalives_idle()),
@@ -443,29 +370,29 @@ mod tests {
             ("postgres://u:own@h/d", "h:7/d", "own"),
             ("postgres://h:1", "h:1/other", "word"),
         ] {
-            let address = Address::parse(url, &fallbacks).unwrap();
+            let address = DatabaseAddress::parse(url, &fallbacks).unwrap();
             assert_eq!(
                 (address.to_string().as_str(), address.password.as_deref()),
                 (expected, Some(password))
             );
         }
         let wrong = [fallback("PGSSLMODE", "secret")];
-        let reason = Address::parse("postgres://h/d", &wrong).map(|_| ()).unwrap_err();
+        let reason = DatabaseAddress::parse("postgres://h/d", &wrong).map(|_| ()).unwrap_err();
         assert!(reason.contains("PGSSLMODE") && !reason.contains("secret"), "{reason}");
-        assert!(Address::parse("postgres://h/d?sslmode=disable", &wrong).is_ok());
+        assert!(DatabaseAddress::parse("postgres://h/d?sslmode=disable", &wrong).is_ok());
         // What has nothing to do with it is not blamed.
         let file = [fallback("PGPASSFILE", "/x")];
-        let reason = Address::parse("postgres://h/d?sslmode=no", &file).map(|_| ()).unwrap_err();
+        let reason = DatabaseAddress::parse("postgres://h/d?sslmode=no", &file).map(|_| ()).unwrap_err();
         assert!(reason.contains("sslmode") && !reason.contains("PGPASSFILE"), "{reason}");
     }
 
     #[test]
     fn of_several_servers_one_that_can_be_written_is_taken() {
         for (url, expected) in [
-            ("postgres://h/d", Target::Any),
-            ("postgres://h1,h2/d", Target::ReadWrite),
-            ("postgres://h1,h2/d?target_session_attrs=any", Target::Any),
-            ("postgres://h/d?target_session_attrs=primary", Target::Primary),
+            ("postgres://h/d", SessionAttrs::Any),
+            ("postgres://h1,h2/d", SessionAttrs::ReadWrite),
+            ("postgres://h1,h2/d?target_session_attrs=any", SessionAttrs::Any),
+            ("postgres://h/d?target_session_attrs=primary", SessionAttrs::Primary),
         ] {
             assert_eq!(parse(url).unwrap().target, expected, "{url}");
         }

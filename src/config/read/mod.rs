@@ -6,12 +6,12 @@ mod builder;
 mod file;
 mod listing;
 mod logins;
-mod read;
+mod reader;
 
 pub use builder::Builder;
 pub use file::parse_toml;
 pub use listing::InEffect;
-pub(crate) use read::{Input, Reading};
+pub(crate) use reader::{Input, Reading};
 
 #[cfg(test)]
 mod tests;

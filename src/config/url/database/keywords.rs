@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::connection_string::{is_among, names_password, parameter};
-use crate::outbox::sql::quoted;
+use crate::config::url::{is_among, names_password, parameter};
+use crate::text::quoted;
 
 /// Each keyword's value. The last one given counts, except for the servers that a URL's query lists.
 pub(crate) type Parameters = BTreeMap<&'static str, String>;

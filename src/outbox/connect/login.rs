@@ -1,0 +1,123 @@
+//! Connects to one database server and logs in. The calls here block without a deadline, so they run only on a session's
+//! own thread (`session.rs`).
+
+use std::net::ToSocketAddrs;
+use std::time::Duration;
+
+use postgres::config::SslMode;
+use postgres::{Client, NoTls};
+
+use crate::config::url::database::tls::Mode;
+use crate::config::url::database::{DatabaseAddress, Place};
+use crate::error::{Error, Kind, Result};
+use crate::outbox::sql::{self, Run, values};
+
+use super::failure::{SCHEMA_AT_POOLER, failure, opening_failure};
+use super::passfile::{self, PasswordKey};
+
+/// The client's own result of connecting and logging in.
+pub(super) type Connected = std::result::Result<Client, postgres::Error>;
+
+/// Connects to one of the places, on the calling thread. `limit` bounds only the TCP connect, not the login.
+///
+/// # Errors
+/// Why `what` failed: the server's reason, or a certificate file that cannot be used.
+pub(super) fn connect(
+    address: &DatabaseAddress,
+    place: &Place,
+    limit: Duration,
+    what: &str,
+) -> Result<Client> {
+    let mut options = address.options.clone();
+    let Some(path) = &address.search_path else { return log_in(address, options, place, limit, what) };
+    let with_path = |options| {
+        let mut client = log_in(address, options, place, limit, what)?;
+        let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
+        Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
+    };
+    // A pooler refuses or drops the option, and the usual schema seldom needs it.
+    if let Some(client) = if path == "public" { with_path(options.clone())? } else { None } {
+        return Ok(client);
+    }
+    let (others, path) = (address.options.get_options().unwrap_or_default(), path.replace('\\', r"\\"));
+    options.options(&format!("{others} -c search_path={}", path.replace(' ', r"\ ")));
+    with_path(options)?.ok_or_else(|| {
+        Error::new(Kind::Configuration, format!("{what} failed: the URL's schema was dropped"))
+            .with_remedy(SCHEMA_AT_POOLER)
+    })
+}
+
+fn log_in(
+    address: &DatabaseAddress,
+    mut options: postgres::Config,
+    place: &Place,
+    limit: Duration,
+    what: &str,
+) -> Result<Client> {
+    options.host(&place.host).port(place.port).connect_timeout(limit);
+    if let Some(ip) = place.address {
+        options.hostaddr(ip);
+    } else if !place.is_socket() {
+        // The limit is for each of a name's addresses, and a dead one must leave time for the next.
+        let addresses = (place.host.as_str(), place.port).to_socket_addrs().map_or(1, Iterator::count);
+        options.connect_timeout(limit / u32::try_from(addresses.max(1)).unwrap_or(1));
+    }
+    let mut hint = None;
+    if let Some(password) = &address.password {
+        options.password(password);
+        hint = address.password_variable.map(|variable| format!("the password is that of {variable}"));
+    } else if let Some(path) = &address.password_file {
+        let login = PasswordKey {
+            host: &place.host,
+            port: place.port,
+            database: address.database(),
+            user: address.options.get_user().unwrap_or_default(),
+        };
+        match passfile::password(path, &login) {
+            Ok(Some(password)) => {
+                options.password(password);
+                hint = Some(format!("the password is that of the password file {}", path.display()));
+            }
+            Ok(None) => {}
+            Err(why) => hint = Some(why),
+        }
+    }
+    // The server repeats the user's name, which holds the password if the colon between them was percent-encoded.
+    let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
+    connect_with(address, &mut options, place, what).map_err(|error| match (hint, error.kind()) {
+        (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => {
+            Error::new(kind, format!("{what} failed: the server refuses the user, whose name holds a colon"))
+                .with_remedy("write the colon between user and password as it is, not as %3A")
+        }
+        (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
+        _ => error,
+    })
+}
+
+fn connect_with(
+    address: &DatabaseAddress,
+    options: &mut postgres::Config,
+    place: &Place,
+    what: &str,
+) -> Result<Client> {
+    let connected = if place.is_socket() || address.tls.mode == Mode::Disable {
+        options.ssl_mode(SslMode::Disable).connect(NoTls)
+    } else {
+        connect_with_tls(options, address)?
+    };
+    let role = options.get_user().unwrap_or_default();
+    connected.map_err(|error| {
+        opening_failure(what, &error, address.database(), role, address.tls.shows_certificate())
+    })
+}
+
+#[cfg(feature = "tls")]
+fn connect_with_tls(options: &postgres::Config, address: &DatabaseAddress) -> Result<Connected> {
+    super::tls::connect(options, &address.tls)
+}
+
+/// Connects without TLS. In a build without TLS, the URL parser has already rejected every `sslmode` that requires it.
+#[cfg(not(feature = "tls"))]
+fn connect_with_tls(options: &postgres::Config, _: &DatabaseAddress) -> Result<Connected> {
+    Ok(options.connect(NoTls))
+}
