@@ -39,6 +39,14 @@ pub struct Row {
     pub backs_off: bool,
 }
 
+/// A PostgreSQL role that `World::create_role` has created.
+pub struct Role {
+    /// The role's name, which needs no quotes in SQL.
+    pub name: String,
+    /// The URL with which the role logs in to the world's database.
+    pub url: String,
+}
+
 /// Makes an empty outbox.
 pub fn init(database_url: &str) {
     let made = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", database_url)], DEADLINE);
@@ -79,6 +87,22 @@ impl World {
         let name = unique("type");
         self.broker.declare_queue(&name, &[]);
         name
+    }
+
+    /// Creates a role that can log in and has `privileges` on the outbox, such as `select, update`.
+    ///
+    /// Roles belong to the whole server, which tests share, so the name is `relay_` and a unique suffix. The role has
+    /// a password because a server that somebody else runs may ask for one.
+    pub fn create_role(&mut self, privileges: &str) -> Role {
+        let name = unique("relay").replace('-', "_");
+        let password = "role-password";
+        let sql = format!(
+            "create role {name} login password '{password}'; grant {privileges} on event_outbox to {name}"
+        );
+        self.client.batch_execute(&sql).unwrap();
+        let mut url = url::Url::parse(&self.database.url_as(&name)).unwrap();
+        url.set_password(Some(password)).unwrap();
+        Role { name, url: url.into() }
     }
 
     /// Writes an event that is old enough to be due at once, and returns its row's id.

@@ -93,7 +93,7 @@ mod slow {
         let sql =
             "create role app login; grant select, update on event_outbox to app; create table t (n integer)";
         world.client.batch_execute(sql).unwrap();
-        let url = world.database.url.replace("postgres@", "app@");
+        let url = world.database.url_as("app");
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
         let mut holder = world.database.connect();
         // Only the age of a transaction that has written is certain for such a role.
@@ -149,7 +149,7 @@ mod slow {
              revoke connect on database {name} from public"
         );
         world.client.batch_execute(&sql).unwrap();
-        let url = world.database.url.replace("postgres@", "app@");
+        let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
         let fix = format!("grant connect on database \"{name}\" to \"app\"");

@@ -1,23 +1,18 @@
 //! Changes to the table that raise no error: row security, dropped indexes, open grants, a cached sequence.
 
 use super::{Told, run};
-use crate::harness::{Proc, unique, wait_until};
+use crate::harness::{Proc, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// An outbox with one event and a tenant policy. Returns the URL of a role without a tenant.
 fn secured(world: &mut World) -> String {
-    let role = unique("relay").replace('-', "_");
+    let role = world.create_role("select, update");
     world.insert(&world.queue(), "{}");
-    let sql = format!(
-        "create role {role} login password 'r'; grant select, update on event_outbox to {role};
-         alter table event_outbox add tenant text default 'north', enable row level security;
-         create policy own on event_outbox using (tenant = current_setting('app.tenant', true))"
-    );
-    world.client.batch_execute(&sql).unwrap();
-    let mut url = url::Url::parse(&world.database.url).unwrap();
-    url.set_username(&role).and_then(|()| url.set_password(Some("r"))).unwrap();
-    url.into()
+    let sql = "alter table event_outbox add tenant text default 'north', enable row level security;
+        create policy own on event_outbox using (tenant = current_setting('app.tenant', true))";
+    world.client.batch_execute(sql).unwrap();
+    role.url
 }
 
 #[test]

@@ -1,18 +1,16 @@
 //! The table: rights, columns, indexes, and the claim's plan.
 
 use super::Told;
-use crate::harness::{Database, Postgres, PostgresOptions, Servers};
+use crate::harness::{Postgres, PostgresOptions, Servers};
 use crate::world::{World, init};
 
-/// A server of its own, since roles are the whole server's.
+/// Returns a world with the role `app`, which has no privileges. Roles belong to the whole server, so the world has
+/// a server of its own.
 fn world_of_app() -> (Postgres, World) {
     let server = Postgres::start(&PostgresOptions::default());
-    let world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+    world.client.batch_execute("create role app login").unwrap();
     (server, world)
-}
-
-fn as_app(database: &Database) -> String {
-    database.url.replace("postgres@", "app@")
 }
 
 #[test]
@@ -157,9 +155,9 @@ mod slow {
     #[test]
     fn a_schema_that_the_role_may_not_use_is_named() {
         let (_server, mut world) = world_of_app();
-        let sql = "create role app login; create schema shop; alter table event_outbox set schema shop";
+        let sql = "create schema shop; alter table event_outbox set schema shop";
         world.client.batch_execute(sql).unwrap();
-        let url = as_app(&world.database);
+        let url = world.database.url_as("app");
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
         let told = Told::by(&["--table", "shop.event_outbox"], &environment);
         told.ends(77).lacks("table");
@@ -177,10 +175,10 @@ mod slow {
     #[test]
     fn row_security_that_hides_all_events_is_an_error_and_else_a_warning() {
         let (_server, mut world) = world_of_app();
-        let sql = "create role app login; grant select, update on event_outbox to app;
+        let sql = "grant select, update on event_outbox to app;
             alter table event_outbox enable row level security";
         world.client.batch_execute(sql).unwrap();
-        let url = as_app(&world.database);
+        let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
         let secured = |state: &str, code: i32| {
@@ -205,11 +203,11 @@ mod slow {
     #[test]
     fn policies_that_are_in_force_for_the_role_and_may_refuse_are_warnings() {
         let (_server, mut world) = world_of_app();
-        let sql = "create role app login; create role other; grant select, update on event_outbox to app;
+        let sql = "create role other; grant select, update on event_outbox to app;
             create policy see on event_outbox for select using (true);
             create policy own on event_outbox for update using (id > 0)";
         world.client.batch_execute(sql).unwrap();
-        let url = as_app(&world.database);
+        let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
         told().ends(0).is("settle", "ok", &[UNSEEN]);
@@ -277,8 +275,7 @@ mod slow {
     #[test]
     fn each_right_that_is_missing_is_named_with_the_grant_that_gives_it() {
         let (_server, mut world) = world_of_app();
-        world.client.batch_execute("create role app login").unwrap();
-        let url = as_app(&world.database);
+        let url = world.database.url_as("app");
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
         let purging = ["--retention", "1d"];
         let mut grants = Vec::new();

@@ -24,7 +24,7 @@ impl Guarded {
         let server = Postgres::start(&PostgresOptions { hba, ..PostgresOptions::default() });
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         world.client.batch_execute("create role app login; grant all on event_outbox to app").unwrap();
-        let url = changed(&world.database.url, |url| url.set_username("app").unwrap());
+        let url = world.database.url_as("app");
         Guarded { queue: world.queue(), world, url, _server: server }
     }
 

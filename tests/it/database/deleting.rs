@@ -47,13 +47,7 @@ fn nothing_is_sent_by_a_role_that_may_not_delete() {
         create policy reads on event_outbox for select using (true);
         create policy writes on event_outbox for update using (true)";
     let (mut world, queue) = deleting(1);
-    let role = unique("relay").replace('-', "_");
-    let sql =
-        format!("create role {role} login password 'w'; grant select, update on event_outbox to {role}");
-    world.client.batch_execute(&sql).unwrap();
-    let mut url = url::Url::parse(&world.database.url).unwrap();
-    url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
-    world.database.url = url.into();
+    world.database.url = world.create_role("select, update").url;
     assert_refused(&mut world, &queue, 77, &["delete", "grant"]);
 
     world.insert_many(&queue, 5);

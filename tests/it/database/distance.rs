@@ -7,7 +7,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Happening, Relay, Stop};
 
 use super::{TERMINATE_CLAIMS, behind_a_proxy, port, with_port};
-use crate::harness::{Direction, Proxy, unique, wait_until};
+use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -97,16 +97,15 @@ fn far_from_the_database_a_transaction_is_opened_ahead_and_ends_if_no_claim_take
 #[test]
 fn rows_over_their_share_of_a_claim_arrive_whole_and_one_session_is_enough() {
     let mut world = World::new();
-    let (queue, role) = (world.queue(), unique("relay").replace('-', "_"));
+    let (queue, role) = (world.queue(), world.create_role("all"));
     world.insert_many(&queue, 400);
     let sql = format!(
         "update event_outbox set payload = repeat('x', 20000), headers = '{{\"large\": true}}' where id % 40 = 0;
-         create role {role} login password 'w' connection limit 1; grant all on event_outbox to {role}"
+         alter role {} connection limit 1",
+        role.name
     );
     world.client.batch_execute(&sql).unwrap();
-    let mut url = url::Url::parse(&world.database.url).unwrap();
-    url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
-    world.database.url = url.into();
+    world.database.url = role.url;
     let output = world.once(&["--batch-rows", "50", "--batch-bytes", "64KiB"], 0);
     assert!(output.stderr.contains("going on with one claim at a time"), "{output:?}");
     let messages = world.broker.drain_ready(&queue);

@@ -186,7 +186,7 @@ mod slow {
     fn a_password_file_is_read_where_psql_finds_it() {
         let (server, world) = guarded();
         let port = server.port();
-        let url = world.database.url.replace("postgres@", "app@");
+        let url = world.database.url_as("app");
         let line = format!("127.0.0.1:{port}:{}:app:right\n", world.database.name);
         let home = Home::with(&format!("# ours\n127.0.0.1:1:*:app:wrong\n{line}"));
         enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 0);
@@ -227,7 +227,7 @@ mod slow {
         let mut world = world_on(&server);
         let home = Home::with("*:*:*:app:right");
         let queue = world.queue();
-        let url = world.database.url.replace("postgres@", "app@");
+        let url = world.database.url_as("app");
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url()), ("HOME", home.path())];
         let mut relay = Proc::spawn(OUTBOXD, &[&["run"], &RUN[..]].concat(), &environment);
         goes_on(&mut world, &queue, &relay);

@@ -10,7 +10,7 @@ use outboxd::relay::{Happening, Relay, Stopped};
 use postgres::Client;
 
 use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, behind_a_proxy};
-use crate::harness::{Direction, unique, wait_until};
+use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// Half of the time after which the relay gives up on a database that does not answer.
@@ -34,17 +34,13 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
         "reindex table event_outbox",
     ] {
         let mut world = World::new();
-        let (queue, role) = (world.queue(), unique("relay").replace('-', "_"));
+        let queue = world.queue();
         world.insert_many(&queue, EVENTS);
         // Such a role may not use LOCK TABLE.
-        let least = format!(
-            "create role {role} login password 'w'; grant select, update (status, published_at, last_retried_at, \
-             last_error, fail_count, available_at) on event_outbox to {role}"
+        let role = world.create_role(
+            "select, update (status, published_at, last_retried_at, last_error, fail_count, available_at)",
         );
-        world.client.batch_execute(&least).unwrap();
-        let mut url = url::Url::parse(&world.database.url).unwrap();
-        url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
-        let mut config = Config::new(url.as_str(), &world.amqp_url).unwrap();
+        let mut config = Config::new(&role.url, &world.amqp_url).unwrap();
         config.claim.batch_rows = 10;
         let ((tell, claimed), (go_on, gate)) = (mpsc::channel(), mpsc::channel::<()>());
         let relay = Relay::new(config).observed_by(move |it| {

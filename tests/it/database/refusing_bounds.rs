@@ -85,28 +85,22 @@ fn a_grant_that_is_missing_is_trouble_and_no_rows_fault() {
     for column in ["published_at", "fail_count"] {
         let mut world = World::new();
         let queue = world.queue();
-        let role = unique("relay").replace('-', "_");
         let columns =
             ["status", "fail_count", "available_at", "last_retried_at", "published_at", "last_error"];
         let granted: Vec<&str> = columns.into_iter().filter(|it| *it != column).collect();
-        let granted = format!(
-            "create role {role} login password 'w'; grant select on event_outbox to {role};
-             grant update ({}) on event_outbox to {role}",
-            granted.join(", ")
-        );
-        world.client.batch_execute(&granted).unwrap();
+        let role = world.create_role(&format!("select, update ({})", granted.join(", ")));
         for _ in 0..3 {
             world.insert(&queue, "{}");
         }
         world.insert(&unique("nowhere"), "{}");
-        let mut url = url::Url::parse(&world.database.url).unwrap();
-        url.set_username(&role).unwrap();
-        url.set_password(Some("w")).unwrap();
-        world.database.url = url.into();
+        world.database.url = role.url;
         let mut relay = world.start(&[&RUN[..], &["--batch-rows", "2"]].concat());
         let line = relay.wait_for_line("outage", DEADLINE);
         assert!(line.contains("42501") && line.contains("outboxd check says which grant it needs"), "{line}");
-        world.client.batch_execute(&format!("grant update ({column}) on event_outbox to {role}")).unwrap();
+        world
+            .client
+            .batch_execute(&format!("grant update ({column}) on event_outbox to {}", role.name))
+            .unwrap();
         published(&mut world, &relay, 3);
         wait_until(&format!("it has failed:\n{relay}"), DEADLINE, || {
             (world.count("FAILED") == 1).then_some(())

@@ -86,6 +86,14 @@ impl Database {
             .unwrap_or_else(|error| panic!("cannot connect to {}: {}", self.url, describe(&error)))
     }
 
+    /// Returns the URL with which `role` logs in to this database without a password.
+    pub fn url_as(&self, role: &str) -> String {
+        let mut url = url::Url::parse(&self.url).unwrap();
+        url.set_username(role).unwrap();
+        url.set_password(None).unwrap();
+        url.into()
+    }
+
     /// Leaves the database in place, and returns its name.
     pub fn keep(mut self) -> String {
         self.keep = true;

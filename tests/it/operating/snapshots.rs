@@ -26,7 +26,7 @@ fn a_session_with_only_a_snapshot_is_a_possible_cause_and_a_writer_is_certain() 
         "do $$ begin for n in 0..{SNAPSHOT_TRANSACTIONS} loop perform pg_current_xact_id(); rollback; end loop; end $$"
     ));
     let run = |role: &str, arguments: &[&str]| {
-        let url = database.url.replace("postgres@", &format!("{role}@"));
+        let url = database.url_as(role);
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", Servers::shared().amqp_url())];
         Proc::run(OUTBOXD, arguments, &environment, DEADLINE).stdout
     };

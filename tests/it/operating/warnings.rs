@@ -5,10 +5,8 @@ use std::time::Duration;
 use outboxd::config::Config;
 use outboxd::outbox::Outbox;
 use serde_json::{Value, json};
-use url::Url;
 
 use super::{DEAD, FAILED, PUBLISHED, SCHEDULED, WAITING, json, says, write, write_keyed};
-use crate::harness::unique;
 use crate::world::World;
 
 fn outbox(url: &str) -> Outbox {
@@ -149,31 +147,25 @@ fn a_snapshot_that_holds_vacuum_back_is_named() {
 #[test]
 fn what_a_role_may_not_see_is_not_left_out() {
     let mut world = World::new();
-    let role = unique("watcher").replace('-', "_");
-    let sql = format!("create role {role} login password 'w'; grant select on event_outbox to {role}");
-    world.client.batch_execute(&sql).unwrap();
+    let role = world.create_role("select");
     let mut holder = world.database.connect();
     holder.batch_execute("begin isolation level repeatable read; select count(*) from event_outbox").unwrap();
     let pid: i32 = holder.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
-    let mut url = Url::parse(&world.database.url).unwrap();
-    url.set_username(&role).unwrap();
-    url.set_password(Some("w")).unwrap();
-    let mut watcher = outbox(url.as_str());
+    let mut watcher = outbox(&role.url);
     let old = watcher.old_snapshots(Duration::from_secs(300), 0).unwrap();
     let session = old.iter().find(|it| it.name == pid.to_string()).unwrap_or_else(|| panic!("{old:?}"));
     assert_eq!((session.age, session.state.as_deref()), (None, None), "it shows no time");
     // And it can look at the table.
     let id = write(&mut world, WAITING).to_string();
-    let environment = [("DATABASE_URL", url.as_str())];
     let shown = crate::harness::Proc::run(
         crate::world::OUTBOXD,
         &["show", &id],
-        &environment,
+        &[("DATABASE_URL", &role.url)],
         crate::world::DEADLINE,
     );
     assert!(shown.stdout.ends_with("due now: the next poll takes it, if a relay runs\n"), "{shown:?}");
     drop(watcher);
-    let sql = format!("drop owned by {role}; drop role {role}");
+    let sql = format!("drop owned by {0}; drop role {0}", role.name);
     world.client.batch_execute(&sql).unwrap();
 }
 
@@ -188,7 +180,7 @@ fn an_idle_writer_is_named_and_not_the_query_beside_it() {
     writer.batch_execute("begin; create table stock ()").unwrap();
     (0..20).for_each(|_| reader.batch_execute("select pg_current_xact_id()").unwrap());
     reader.batch_execute("begin isolation level repeatable read; select 1").unwrap();
-    let mut watcher = outbox(&database.url.replace("postgres@", "watcher@"));
+    let mut watcher = outbox(&database.url_as("watcher"));
     let old = watcher.old_snapshots(Duration::from_secs(300), 20).unwrap();
     assert_eq!(old.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), [pid.to_string()]);
 }

@@ -1,7 +1,6 @@
 //! Several tables, and their outages.
 
 use super::{App, DEADLINE, RUN, TABLE, says};
-use crate::harness::unique;
 
 fn tenant(app: &mut App, schema: &str, rows: usize) {
     app.sql(&format!(
@@ -57,12 +56,11 @@ fn once_serves_the_other_sources_and_exits_with_the_outage() {
 
 #[test]
 fn row_security_that_hides_rows_is_an_outage() {
-    let (mut app, role) = (App::new(&[]), unique("relay").replace(['-', '.'], "_"));
-    app.sql(&format!(
-        "create role {role} login; grant all on app, event_outbox to {role};
-         insert into app (body) values ('a'); alter table app enable row level security"
-    ));
-    app.database.url = app.database.url.replace("postgres@", &format!("{role}@"));
+    let mut app = App::new(&[]);
+    let role = app.create_role("all");
+    app.sql(&format!("grant all on app to {}", role.name));
+    app.sql("insert into app (body) values ('a'); alter table app enable row level security");
+    app.database.url = role.url;
     let output = app.outboxd(&["once", "--config", app.config_path()]);
     assert!(output.code != Some(0) && output.stderr.contains("security"), "{output:?}");
     app.sql("create policy everything on app using (true)");

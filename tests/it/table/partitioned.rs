@@ -7,7 +7,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
 use super::shapes::{complaints, init};
-use crate::harness::{Proc, Servers, unique, wait_until};
+use crate::harness::{Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 const COMPLETED: &str = "table event_outbox has what it lacked\n";
@@ -132,23 +132,18 @@ fn stage_1_answers_for_the_newest_event_of_an_id() {
 fn beside_moving_rows(command: impl FnOnce(&str, &str, &[String]) + Send) -> World {
     let mut world = world_of(layout());
     init(&world, 0);
-    let (queue, role) = (world.queue(), unique("relay").replace(['-', '.'], "_").to_lowercase());
+    let (queue, role) = (world.queue(), world.create_role("select, update"));
     world.insert_many(&queue, 5);
-    let sql = format!(
-        "create role {role} login; grant select, update on event_outbox to {role};
-        alter table event_outbox enable row level security;
+    let sql = "alter table event_outbox enable row level security;
         create policy reads on event_outbox for select using (true);
         create policy locks on event_outbox for update
             using (status = 'PUBLISHED' or pg_advisory_xact_lock_shared(coalesce(id, 0))::text = '');
-        select pg_advisory_lock(n) from generate_series(1, 3) as n"
-    );
-    world.client.batch_execute(&sql).unwrap();
-    let mut url = url::Url::parse(&world.database.url).unwrap();
-    url.set_username(&role).unwrap();
+        select pg_advisory_lock(n) from generate_series(1, 3) as n";
+    world.client.batch_execute(sql).unwrap();
     let (amqp_url, event_ids) =
         (world.amqp_url.clone(), Vec::from_iter((1..=5).map(|id| world.row(id).event_id)));
     thread::scope(|scope| {
-        scope.spawn(|| command(url.as_str(), &amqp_url, &event_ids));
+        scope.spawn(|| command(&role.url, &amqp_url, &event_ids));
         for id in 1..=3 {
             let waits = format!(
                 "select count(*) from pg_locks where objid = {id} and pg_backend_pid() = any(pg_blocking_pids(pid))"
@@ -296,18 +291,13 @@ mod slow {
     fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner() {
         let mut world = world_of(layout());
         assert_eq!(init(&world, 0), COMPLETED);
-        let role = unique("app").replace(['-', '.'], "_").to_lowercase();
-        let sql = format!(
-        "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
+        let sql = "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
         alter table later alter published_at set not null;
-        alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue);
-        create role {role} login; grant select, update on event_outbox to {role}"
-    );
-        world.client.batch_execute(&sql).unwrap();
+        alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue)";
+        world.client.batch_execute(sql).unwrap();
+        let role = world.create_role("select, update");
         assert_eq!(complaints(&world), "");
-        let mut url = url::Url::parse(&world.database.url).unwrap();
-        url.set_username(&role).unwrap();
-        let output = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", url.as_str())], DEADLINE);
+        let output = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &role.url)], DEADLINE);
         assert_eq!(output.stdout, UNCHANGED, "{output:?}");
         assert_eq!(init(&world, 0), COMPLETED);
         assert_complete(&mut world);

@@ -63,13 +63,10 @@ fn no_lock_is_left_in_the_sessions_of_a_pooler() {
 
 #[test]
 fn a_role_that_may_not_look_for_others_still_relays() {
-    let (mut world, role) = (World::new(), unique("relay").replace('-', "_"));
-    let sql = format!(
-        "create role {role} login password 'w'; grant all on event_outbox to {role}; revoke all on pg_locks from public"
-    );
-    world.client.batch_execute(&sql).unwrap();
+    let mut world = World::new();
+    let role = world.create_role("all");
+    world.client.batch_execute("revoke all on pg_locks from public").unwrap();
     world.insert(&world.queue(), "{}");
-    let login = |url: &mut url::Url| url.set_username(&role).and(url.set_password(Some("w"))).unwrap();
-    let _relay = resting(&super::changed(&world.database.url, login), &world.amqp_url);
+    let _relay = resting(&role.url, &world.amqp_url);
     assert_eq!(world.count("PUBLISHED"), 1);
 }

@@ -10,7 +10,7 @@ use outboxd::outbox::{Look, Outbox, Scope};
 use postgres::Client;
 
 use super::{insert_chain, insert_keys, set};
-use crate::harness::{unique, wait_until};
+use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 const FROM_THE_START: Scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
@@ -51,7 +51,7 @@ impl Gate {
         let mut other = world.database.connect();
         let [first, second] = insert_chain(&mut world.client, "t", Some("k"), 2)[..] else { unreachable!() };
         let last = world.insert("t", "{}");
-        let role = unique("relay").replace('-', "_");
+        let role = world.create_role("all");
         let sql = format!(
             "create table gate (closed boolean);
             insert into gate values (true);
@@ -62,17 +62,13 @@ impl Gate {
                 end loop;
                 return true;
             end $$;
-            create role {role} login password 'x';
-            grant all on event_outbox to {role};
             alter table event_outbox enable row level security;
-            create policy gate on event_outbox to {role} using (passes(id));"
+            create policy gate on event_outbox to {} using (passes(id));",
+            role.name
         );
         world.client.batch_execute(&sql).unwrap();
-        let mut url = url::Url::parse(&world.database.url).unwrap();
-        url.set_username(&role).unwrap();
-        url.set_password(Some("x")).unwrap();
         lock(&mut other, &[first]);
-        Gate { world, url: url.into(), ids: [first, second], other }
+        Gate { world, url: role.url, ids: [first, second], other }
     }
 
     /// What a claim takes, when this is done while it stands at the gate.
