@@ -6,7 +6,7 @@ use std::time::Duration;
 use postgres::Client;
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, unique, wait_until};
+use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, poll, unique, wait_until};
 
 /// Generous: these machines are shared, and a deadline that passes is a failure.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -154,6 +154,36 @@ impl World {
     pub fn count(&mut self, status: &str) -> i64 {
         let sql = "select count(*) from event_outbox where status::text = $1";
         self.client.query_one(sql, &[&status]).unwrap().get(0)
+    }
+
+    /// Returns the number of PUBLISHED rows.
+    pub fn published(&mut self) -> i64 {
+        self.count("PUBLISHED")
+    }
+
+    /// Waits until exactly `count` rows are PUBLISHED.
+    #[track_caller]
+    pub fn wait_for_published(&mut self, count: i64) {
+        let reached = poll(DEADLINE, || (self.published() == count).then_some(()));
+        assert!(reached.is_some(), "waited in vain for {count} published events; found {}", self.published());
+    }
+
+    /// Waits until exactly `count` rows are PUBLISHED. A failure shows the output of `relay`.
+    #[track_caller]
+    pub fn wait_for_published_by(&mut self, relay: &Proc, count: i64) {
+        let reached = poll(DEADLINE, || (self.published() == count).then_some(()));
+        assert!(
+            reached.is_some(),
+            "waited in vain for {count} published events; found {}:\n{relay}",
+            self.published()
+        );
+    }
+
+    /// Waits until more than `count` rows are PUBLISHED, which shows that a drain is under way.
+    #[track_caller]
+    pub fn wait_for_more_published_than(&mut self, count: i64) {
+        let reached = poll(DEADLINE, || (self.published() > count).then_some(()));
+        assert!(reached.is_some(), "waited in vain for more than {count} published events");
     }
 
     /// The event ids of the messages that are in the queue now, in the order of their arrival; takes them out.

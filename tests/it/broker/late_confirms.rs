@@ -68,7 +68,7 @@ mod slow {
         relay.wait_for_line("error=\"the broker blocks publishers (", DEADLINE);
         thread::sleep(Duration::from_secs(1));
         rabbit.memory_alarm(false);
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+        world.wait_for_published(EVENTS);
         assert_eq!(world.arrivals(&queue).len(), usize::try_from(EVENTS).unwrap(), "{relay}");
         let counted = "select coalesce(sum(fail_count), 0) from event_outbox";
         assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0);

@@ -102,7 +102,7 @@ fn connections_that_are_cut_in_a_row_make_no_event_back_off() {
         wait_until("the relay has connected again", DEADLINE, || (proxy.accepted() > cut).then_some(()));
         proxy.cut_after(Direction::ToServer, 20_000);
     }
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 2 * EVENTS).then_some(()));
+    world.wait_for_published(2 * EVENTS);
     assert_eq!(blamed(&mut world), [0_i64; 0], "{relay}");
     duplicates(&world, &queue, 2 * EVENTS);
 }
@@ -148,7 +148,7 @@ mod slow {
         world.insert_many(&queue, EVENTS - 700);
 
         world.once(&OPTIONS, 75);
-        assert_eq!(world.count("PUBLISHED"), EVENTS);
+        assert_eq!(world.published(), EVENTS);
         assert_eq!(blamed(&mut world), [guilty]);
         assert!(proxy.accepted() <= 15, "{} connections", proxy.accepted());
         duplicates(&world, &queue, EVENTS);

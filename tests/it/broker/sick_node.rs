@@ -141,7 +141,7 @@ mod slow {
             world.insert_many(&queue, 200);
             world.amqp_url = with_a_nacking_channel(&world.amqp_url, || ());
             world.once(&["--workers", workers, "--window", "16"], 0);
-            assert_eq!(world.count("PUBLISHED"), 200);
+            assert_eq!(world.published(), 200);
             let messages = world.broker.drain_ready(&queue);
             let again = messages.iter().filter(|it| it.headers.contains_key(DUPLICATE)).count();
             assert!(again > 0 && messages.len() == 200 + again, "{again} of {} are marked", messages.len());
@@ -156,7 +156,7 @@ mod slow {
         world.client.execute("update event_outbox set last_error = $1", &[&last_error]).unwrap();
         world.amqp_url = with_a_slowly_nacking_channel(&world.amqp_url);
         let _relay = world.start(&["--workers", "1", "--interval", "100ms", "--backoff-base", "100ms"]);
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 100).then_some(()));
+        world.wait_for_published(100);
         assert!(world.client.query("select from event_outbox where fail_count > 0", &[]).unwrap().is_empty());
     }
 

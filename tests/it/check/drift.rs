@@ -73,7 +73,7 @@ mod slow {
         let fix = Told::by(&[], &environment).about("grants").pop().unwrap().2;
         world.client.batch_execute(&fix).unwrap();
         wait_until("ready", DEADLINE, || (get(addr, "/readyz").status == 200).then_some(()));
-        wait_until("published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        world.wait_for_published(1);
         assert_eq!(run(&["once"], &environment).stderr, "");
         assert_eq!(Told::by(&[], &environment).ends(0).document["warnings"], 0);
     }

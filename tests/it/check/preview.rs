@@ -90,5 +90,5 @@ fn its_locks_are_gone_when_it_ends_and_those_of_others_are_respected() {
     held.rollback().unwrap();
     world.client.execute("select from event_outbox for update nowait", &[]).unwrap();
     world.once(&[], 0);
-    assert_eq!(world.count("PUBLISHED"), 2);
+    assert_eq!(world.published(), 2);
 }

@@ -60,7 +60,7 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
     // What it told of what was published is what the table says.
     let told = left.lines().find_map(|it| it.strip_prefix("outboxd_last_run_events{outcome=\"published\"} "));
     let told: i64 = told.unwrap().parse().unwrap();
-    let published = world.count("PUBLISHED");
+    let published = world.published();
     // A commit may have been on its way.
     assert!(told > 0 && told <= published && published <= told + 20, "{told} of {published}");
     ended
@@ -105,7 +105,7 @@ mod slow {
         proxy.delay(Direction::ToClient, Duration::from_millis(30));
         let relay = start(&world, &[&slowly[..], &bounds].concat());
         wait_until(&format!("one is published:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") > 0).then_some(())
+            (world.published() > 0).then_some(())
         });
         proxy.swallow(Direction::ToClient, true);
         let ended = relay.wait(DEADLINE);

@@ -1,7 +1,7 @@
 //! What `once` says and ends with when both servers are there.
 
 use super::ends;
-use crate::harness::{Servers, unique, wait_until};
+use crate::harness::{Servers, unique};
 use crate::world::{DEADLINE, World, as_logged};
 
 #[test]
@@ -17,7 +17,7 @@ fn work_that_is_done_is_a_success() {
     world.insert_many(&queue, 3);
     let output = world.once(&[], 0);
     assert_eq!(output.stdout, "claimed 3: published 3\n", "{output:?}");
-    assert_eq!((world.count("PUBLISHED"), world.broker.queue_len(&queue)), (3, 3));
+    assert_eq!((world.published(), world.broker.queue_len(&queue)), (3, 3));
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn overlapping_runs_send_each_event_once() {
     for _ in 0..5 {
         world.once(&[], 0);
     }
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 3_000).then_some(()));
+    world.wait_for_published(3_000);
     other.signal("TERM");
     assert_eq!(other.wait(DEADLINE).code, Some(0));
     assert_eq!(world.broker.queue_len(&queue), 3_000);

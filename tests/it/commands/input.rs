@@ -140,7 +140,7 @@ fn lost_output_is_an_error_and_the_work_is_still_done() {
         assert_eq!(output.code, Some(74), "{line}: {output:?}");
         assert!(output.stderr.contains("standard output could not be written"), "{line}: {output:?}");
     }
-    assert_eq!((world.count("PUBLISHED"), world.count("WAITING")), (3, 1));
+    assert_eq!((world.published(), world.count("WAITING")), (3, 1));
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn no_more_events_are_claimed_than_were_allowed() {
     // Several claims at once, and the last one smaller.
     let output = world.once(&["--max-events", "17", "--batch-rows", "5"], 75);
     assert_eq!(output.stdout, "claimed 17: published 17; --max-events 17 ended it, more is due\n");
-    assert_eq!((world.count("PUBLISHED"), world.count("WAITING")), (17, 13));
+    assert_eq!((world.published(), world.count("WAITING")), (17, 13));
     assert_eq!(world.broker.queue_len(&queue), 17);
     let touched = "select count(*) from event_outbox where id > 17 and last_retried_at is not null";
     assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);
@@ -67,7 +67,7 @@ fn events_that_are_handed_back_do_not_count() {
     let document = summary(&world, &["--max-events", "15"], 75);
     let found = fields(&document, ["claimed", "published", "failed", "released", "limit"]);
     assert_eq!(found, [json!(15), json!(14), json!(1), json!(0), json!("max_events")], "{document}");
-    assert_eq!((world.count("PUBLISHED"), world.count("FAILED"), world.count("WAITING")), (14, 1, 26));
+    assert_eq!((world.published(), world.count("FAILED"), world.count("WAITING")), (14, 1, 26));
 }
 
 #[test]
@@ -118,7 +118,7 @@ mod slow {
             found,
             [json!("max_duration"), json!(true), json!(false), Value::Null, Value::Null, json!(0)]
         );
-        let published = world.count("PUBLISHED");
+        let published = world.published();
         assert!(published > 0 && published < MANY, "{document}");
         assert_eq!(fields(&document, ["claimed", "published"]), [json!(published), json!(published)]);
         // What was in flight is finished, and none is held any more.

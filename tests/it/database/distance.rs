@@ -30,10 +30,10 @@ fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session(
         }
     });
     let relay = relay.spawn().unwrap();
-    wait_until("the other claims are committed", DEADLINE, || (world.count("PUBLISHED") == 90).then_some(()));
+    wait_until("the other claims are committed", DEADLINE, || (world.published() == 90).then_some(()));
     assert!(told.try_iter().sum::<u64>() <= 90 && relay.status().trouble.is_none());
     world.client.batch_execute(&format!("{TERMINATE_CLAIMS}; select pg_advisory_unlock(1)")).unwrap();
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 100).then_some(()));
+    world.wait_for_published(100);
     assert_eq!(world.arrivals(&queue).len(), 100);
 }
 
@@ -91,7 +91,7 @@ fn far_from_the_database_a_transaction_is_opened_ahead_and_ends_if_no_claim_take
     world.insert_many(&queue, 200);
     let tick = relay.tick(&Stop::new());
     assert!(tick.trouble.is_none() && tick.tally.published == 200, "{tick:?}");
-    assert_eq!(world.arrivals(&queue).len() as i64, world.count("PUBLISHED"));
+    assert_eq!(world.arrivals(&queue).len() as i64, world.published());
 }
 
 #[test]
@@ -126,7 +126,7 @@ mod slow {
             proxy.delay(Direction::ToClient, Duration::from_millis(400));
             world.insert_many(&queue, 12_000);
             let _relay = world.start(&[&["--workers", "1", "--publish-timeout", "5s"], options].concat());
-            wait_until("a backlog drains", DEADLINE, || (world.count("PUBLISHED") > 1000).then_some(()));
+            world.wait_for_more_published_than(1000);
             // What is on its way from now on stays unconfirmed.
             proxy.swallow(Direction::ToClient, true);
             let sql = "select count(*) filter (where last_error like 'unconfirmed%'), count(*) = (select count(*) from event_outbox)

@@ -1,6 +1,5 @@
 //! A database that takes reads and no writes.
 
-use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 const EVENTS: i64 = 300;
@@ -45,7 +44,7 @@ fn a_relay_waits_for_room_and_sends_nothing_twice() {
     relay.wait_for_line("outage continues", DEADLINE);
     assert_eq!(world.broker.queue_len(&queue) as usize, FIRST_ROWS);
     world.client.batch_execute("drop function fill cascade").unwrap();
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+    world.wait_for_published(EVENTS);
     assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
 }
 
@@ -83,10 +82,6 @@ fn a_run_sends_nothing_where_no_row_can_be_marked_and_goes_on_where_only_the_fir
         let forbid = format!("alter table event_outbox add check (status <> 'PUBLISHED' or id > {refused})");
         world.client.batch_execute(&forbid).unwrap();
         let output = world.once(&[], code);
-        assert_eq!(
-            (world.arrivals(&queue).len(), world.count("PUBLISHED")),
-            (sent, 300 - refused),
-            "{output:?}"
-        );
+        assert_eq!((world.arrivals(&queue).len(), world.published()), (sent, 300 - refused), "{output:?}");
     }
 }

@@ -20,9 +20,7 @@ fn a_failover_is_followed_and_a_standby_is_passed_over() {
     let queue = world.queue();
     world.insert(&queue, "{}");
     let mut relay = world.start(&[&RUN[..], &["-v"]].concat());
-    wait_until(&format!("it is published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == 1).then_some(())
-    });
+    world.wait_for_published_by(&relay, 1);
     // The standby has it all.
     let mut follower =
         postgres::Client::connect(&standby.url(&world.database.name), postgres::NoTls).unwrap();

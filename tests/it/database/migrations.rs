@@ -61,7 +61,7 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
         let settled = other.query("select from event_outbox where status = 'PUBLISHED'", &[]).unwrap();
         assert_eq!(settled.len(), 10, "{migration}");
         other.batch_execute("commit").unwrap();
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+        world.wait_for_published(EVENTS);
         assert_eq!(world.arrivals(&queue).len() as i64, EVENTS, "{migration}");
     }
 }

@@ -71,9 +71,7 @@ impl Batch {
         let queue = world.queue();
         world.insert(&queue, "{}");
         let relay = world.start(&[&RUN[..], options].concat());
-        wait_until(&format!("the relay works:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") == 1).then_some(())
-        });
+        world.wait_for_published_by(&relay, 1);
         assert_eq!(world.broker.drain_ready(&queue).len(), 1);
         broker.stall(held);
         world.insert_many(&queue, EVENTS);
@@ -93,7 +91,7 @@ impl Batch {
     /// Waits until every event is PUBLISHED, and checks that each arrived, and that at most `twice` came again.
     fn recovers(&mut self, twice: usize) {
         wait_until(&format!("all are published:\n{}", self.relay), DEADLINE * 2, || {
-            (self.world.count("PUBLISHED") == EVENTS + 1).then_some(())
+            (self.world.published() == EVENTS + 1).then_some(())
         });
         let counted = "select count(*) from event_outbox where fail_count > 0";
         assert_eq!(self.world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0, "{}", self.relay);

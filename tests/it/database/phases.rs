@@ -91,9 +91,9 @@ fn a_relay_killed_while_it_settles_has_settled_all_or_nothing() {
     relay.kill();
     // The server does not look at the connection while it sleeps; what it does is not committed by anyone.
     let ended: i64 = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap().get(0);
-    assert_eq!((ended > 0, world.count("PUBLISHED")), (true, 1));
+    assert_eq!((ended > 0, world.published()), (true, 1));
     let next = world.start(&RUN);
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS + 1).then_some(()));
+    world.wait_for_published(EVENTS + 1);
     assert!(world.arrivals(&queue).len() as i64 <= 2 * EVENTS);
     goes_on(&mut world, &queue, &next);
 }
@@ -107,7 +107,7 @@ fn taken_over(batch: Batch, twice: usize) {
     broker.heal();
     let output = world.once(&["--min-age", "0s"], 0);
     assert!(output.stdout.contains(&format!("published {EVENTS}")), "{output:?}");
-    assert_eq!(world.count("PUBLISHED"), EVENTS + 1);
+    assert_eq!(world.published(), EVENTS + 1);
     let arrived = world.arrivals(&queue);
     let surplus = arrived.len() - EVENTS as usize;
     assert!(surplus <= twice, "{surplus} came twice");
@@ -137,7 +137,7 @@ mod slow {
             broker.reset();
             broker.heal();
             world.once(&["--min-age", "0s"], 0);
-            assert_eq!(world.count("PUBLISHED"), EVENTS + 1, "{phase}");
+            assert_eq!(world.published(), EVENTS + 1, "{phase}");
             let arrived = world.arrivals(&queue).len() as i64;
             assert!((EVENTS..=2 * EVENTS).contains(&arrived), "{phase}: {arrived}");
         }

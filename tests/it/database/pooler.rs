@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use super::{EVENTS, RUN, goes_on};
-use crate::harness::{Pooler, Servers, wait_until};
+use crate::harness::{Pooler, Servers};
 use crate::world::{DEADLINE, World};
 
 /// One pooler for the tests here; none of them breaks it.
@@ -35,9 +35,7 @@ fn once_run_enqueue_and_status_work_through_it() {
     let status = world.outboxd(&["status", "--min-age", "0s"]);
     assert_eq!(status.code, Some(0), "{status:?}");
     let relay = world.start(&RUN);
-    wait_until(&format!("it is published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == EVENTS + 1).then_some(())
-    });
+    world.wait_for_published_by(&relay, EVENTS + 1);
     goes_on(&mut world, &queue, &relay);
     assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 2);
     assert_eq!(world.count("FAILED") + world.count("DEAD"), 1);
@@ -53,7 +51,7 @@ fn relays_behind_it_share_a_table_without_a_duplicate() {
     world.insert_many(&queue, MANY);
     let relays: Vec<_> =
         (0..3).map(|_| world.start(&[&RUN[..], &["--batch-rows", "100"]].concat())).collect();
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == MANY).then_some(()));
+    world.wait_for_published(MANY);
     assert_eq!(world.arrivals(&queue).len() as i64, MANY);
     for relay in &relays {
         assert!(!relay.output().1.contains("level=error "), "{relay}");
@@ -70,7 +68,7 @@ fn a_pool_of_one_is_enough() {
     world.insert_many(&queue, 10 * EVENTS);
     let output = world.once(&["--batch-rows", "60"], 0);
     assert!(!output.stderr.contains("going on with one claim at a time"), "{output:?}");
-    assert_eq!(world.count("PUBLISHED"), 10 * EVENTS);
+    assert_eq!(world.published(), 10 * EVENTS);
     assert_eq!(world.arrivals(&queue).len() as i64, 10 * EVENTS);
 }
 
@@ -81,7 +79,7 @@ fn nothing_is_left_behind_on_the_servers_sessions() {
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
     world.once(&["--time-zone", "Asia/Tokyo"], 0);
-    assert_eq!(world.count("PUBLISHED"), EVENTS);
+    assert_eq!(world.published(), EVENTS);
     let mut client = world.database.connect();
     let settings = "select current_setting('TimeZone') = 'Asia/Tokyo', current_setting('enable_sort'), \
         current_setting('statement_timeout')";

@@ -1,7 +1,7 @@
 //! Nothing is sent from a table that could not record it.
 
 use super::RUN;
-use super::refusing::{published, refusals};
+use super::refusing::refusals;
 use crate::world::{DEADLINE, World};
 
 const NO_PARTITION: &str = "alter table event_outbox rename to unpublished;
@@ -38,7 +38,7 @@ fn nothing_is_sent_until_a_missing_partition_is_created() {
         let mut relay = world.start(&RUN);
         relay.wait_for_line("nothing is sent until events can be marked", DEADLINE);
         world.client.batch_execute("create table rest partition of event_outbox default").unwrap();
-        published(&mut world, &relay, events);
+        world.wait_for_published_by(&relay, events);
         assert_eq!(world.arrivals(&queue).len() as i64, events);
     }
 }

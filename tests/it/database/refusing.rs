@@ -7,7 +7,7 @@ use outboxd::outbox::{Outbox, Scope};
 use outboxd::policy::Settlement;
 
 use crate::database::{EVENTS, goes_on, lines};
-use crate::harness::{Proc, unique, wait_until};
+use crate::harness::{unique, wait_until};
 use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
@@ -40,12 +40,6 @@ const MEND: &str = "drop function if exists refuse cascade; \
     alter table event_outbox drop constraint if exists \"not this one\"";
 
 /// Waits until this many events are PUBLISHED.
-pub(super) fn published(world: &mut World, relay: &Proc, count: i64) {
-    wait_until(&format!("{count} are published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == count).then_some(())
-    });
-}
-
 #[test]
 fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
     for refusal in 0..3 {
@@ -58,7 +52,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
         let expired = world.insert_with(&queue, "{}", "created_at, expired_at", "'2020-01-01', '2020-01-02'");
         world.client.batch_execute(&refusals(bad)[refusal]).unwrap();
         let mut relay = world.start(&RUN);
-        published(&mut world, &relay, EVENTS);
+        world.wait_for_published_by(&relay, EVENTS);
         // Whatever else became of its claim is written with it, not in a later one.
         assert_eq!((world.row(nowhere).status.as_str(), world.row(nowhere).fail_count), ("FAILED", 1));
         assert_eq!(world.row(expired).status, "EXPIRED");
@@ -77,7 +71,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
         assert_eq!(noted, refusal == 2, "{:?}", world.row(bad));
 
         world.client.batch_execute(MEND).unwrap();
-        published(&mut world, &relay, EVENTS + 1 + 5);
+        world.wait_for_published_by(&relay, EVENTS + 1 + 5);
         assert_eq!(world.row(bad).last_error, None);
         assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
     }
@@ -92,9 +86,9 @@ fn what_follows_a_confirmed_row_of_its_key_that_refuses_its_settle_is_sent() {
     let follower = world.insert_with(&queue, "{}", columns.0, columns.1);
     world.client.batch_execute(&refusals(bad)[0]).unwrap();
     let relay = world.start(&RUN);
-    published(&mut world, &relay, 1);
+    world.wait_for_published_by(&relay, 1);
     let later = world.insert_with(&queue, "{}", columns.0, columns.1);
-    published(&mut world, &relay, 2);
+    world.wait_for_published_by(&relay, 2);
     let expected = [bad, follower, later].map(|id| world.row(id).event_id);
     assert_eq!(world.arrivals(&queue), expected, "{relay}");
 }
@@ -133,7 +127,7 @@ fn a_trigger_that_keeps_a_row_as_it_is_without_a_word_does_not_have_it_sent_agai
     let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
     assert!(line.contains("silently undone") && line.contains(&format!("id={bad} ")), "{line}");
     world.client.batch_execute(MEND).unwrap();
-    published(&mut world, &relay, 1 + 5);
+    world.wait_for_published_by(&relay, 1 + 5);
 }
 
 /// Triggers that let the row of this id be written, but not as what it should become.
@@ -280,7 +274,7 @@ fn an_outcome_that_is_refused_does_not_slow_the_chains_of_others() {
     world.client.batch_execute(&refusals(bad)[0]).unwrap();
     // The next beat is an hour away.
     let relay = world.start(&["--interval", "1h", "--min-age", "0s", "--batch-rows", "10"]);
-    published(&mut world, &relay, CHAIN);
+    world.wait_for_published_by(&relay, CHAIN);
 }
 
 /// The table takes what an operator writes into the row, and nothing of the relay's.
@@ -315,7 +309,7 @@ fn what_an_operator_has_sent_again_is_sent_once_for_each_time_although_the_table
         world.client.execute(again, &[&bad]).unwrap();
     }
     world.client.batch_execute(MEND).unwrap();
-    published(&mut world, &relay, 1 + 5 + 5);
+    world.wait_for_published_by(&relay, 1 + 5 + 5);
 }
 
 /// A walk that meets many keys which others hold looks ahead, and must see what may be sent behind a confirmed row.
@@ -369,7 +363,7 @@ mod slow {
                 .batch_execute(&refusal.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
                 .unwrap();
             let mut relay = world.start(&RUN);
-            published(&mut world, &relay, EVENTS);
+            world.wait_for_published_by(&relay, EVENTS);
             assert_eq!((world.row(nowhere).status.as_str(), world.row(nowhere).fail_count), ("FAILED", 1));
             for _ in 0..3 {
                 goes_on(&mut world, &queue, &relay);
@@ -379,7 +373,7 @@ mod slow {
             assert_eq!(lines(&relay, "outage"), 0, "{relay}");
             assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 3, "{relay}");
             world.client.batch_execute(MEND).unwrap();
-            published(&mut world, &relay, EVENTS + 1 + 3);
+            world.wait_for_published_by(&relay, EVENTS + 1 + 3);
         }
     }
 
@@ -393,7 +387,7 @@ mod slow {
             world.client.batch_execute(&twists(bad)[twist]).unwrap();
             // In claims so small that a drain of all of them goes on for a while behind the row.
             let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
-            published(&mut world, &relay, EVENTS);
+            world.wait_for_published_by(&relay, EVENTS);
             for _ in 0..5 {
                 goes_on(&mut world, &queue, &relay);
             }
@@ -402,7 +396,7 @@ mod slow {
             let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
             assert!(line.contains(&format!("id={bad} ")), "{line}");
             world.client.batch_execute(MEND).unwrap();
-            published(&mut world, &relay, EVENTS + 1 + 5);
+            world.wait_for_published_by(&relay, EVENTS + 1 + 5);
             assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
         }
     }

@@ -6,7 +6,7 @@ use outboxd::config::Config;
 use outboxd::outbox::{Outbox, Scope};
 use outboxd::policy::Settlement;
 
-use super::refusing::{published, refusals};
+use super::refusing::refusals;
 use super::{RUN, lines};
 use crate::harness::{unique, wait_until};
 use crate::relay::inflow::receipt;
@@ -58,7 +58,7 @@ fn a_rule_that_does_something_instead_is_trouble_and_no_rows_fault() {
     assert!(line.contains("0A000") && line.contains("make it a trigger"), "{line}");
     world.insert(&queue, "{}");
     world.client.batch_execute("drop rule kept on event_outbox").unwrap();
-    published(&mut world, &relay, 2);
+    world.wait_for_published_by(&relay, 2);
     assert_eq!(lines(&relay, "cannot be written"), 0, "{relay}");
     assert_eq!(world.arrivals(&queue).len(), 2, "{relay}");
 }
@@ -101,7 +101,7 @@ fn a_grant_that_is_missing_is_trouble_and_no_rows_fault() {
             .client
             .batch_execute(&format!("grant update ({column}) on event_outbox to {}", role.name))
             .unwrap();
-        published(&mut world, &relay, 3);
+        world.wait_for_published_by(&relay, 3);
         wait_until(&format!("it has failed:\n{relay}"), DEADLINE, || {
             (world.count("FAILED") == 1).then_some(())
         });
@@ -129,7 +129,7 @@ mod slow {
             .batch_execute(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
             .unwrap();
         let mut relay = world.start(&RUN);
-        published(&mut world, &relay, MANY);
+        world.wait_for_published_by(&relay, MANY);
         for (words, id) in [("a confirm cannot be written", bad), ("an outcome cannot be written", lost)] {
             let line = relay.wait_for_line(words, DEADLINE * 2);
             assert!(line.contains(&format!("id={id} ")) && line.contains("57014"), "{line}");

@@ -25,7 +25,7 @@ fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
         world.insert_many(&queue, EVENTS);
         let relay = world.start(&RUN);
         wait_until(&format!("{code}: all are published:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") == EVENTS).then_some(())
+            (world.published() == EVENTS).then_some(())
         });
         let counted = "select count(*) from event_outbox where fail_count > 0 or last_error is not null";
         assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0, "{code}");
@@ -56,9 +56,7 @@ fn rows_that_were_decided_about_between_claim_and_settle_stay_as_they_are() {
     }
     batch.relay.signal("CONT");
     batch.broker.heal();
-    wait_until(&format!("the others are published:\n{}", batch.relay), DEADLINE, || {
-        (batch.world.count("PUBLISHED") == EVENTS + 1 - 3).then_some(())
-    });
+    batch.world.wait_for_published_by(&batch.relay, EVENTS + 1 - 3);
     goes_on(&mut batch.world, &batch.queue, &batch.relay);
     let world = &mut batch.world;
     assert_eq!(world.row(id(1)).status, "SKIPPED");
@@ -99,9 +97,7 @@ fn stricter_defaults_of_the_database_do_not_matter() {
     world.client.batch_execute(inherited).unwrap();
     let options = [&RUN[..], &["--batch-rows", "50", "--time-zone", "Asia/Tokyo"]].concat();
     let relays: Vec<_> = (0..2).map(|_| world.start(&options)).collect();
-    wait_until(&format!("all are published:\n{}", relays[0]), DEADLINE, || {
-        (world.count("PUBLISHED") == MANY).then_some(())
-    });
+    world.wait_for_published_by(&relays[0], MANY);
     for relay in &relays {
         assert_eq!(lines(relay, "level=error ") + lines(relay, "level=warn "), 0, "{relay}");
     }

@@ -187,9 +187,7 @@ fn late_confirms_are_written_in_the_applications_zone() {
     let ids: Vec<i64> =
         (0..EVENTS).map(|_| write(&mut world, "Asia/Tokyo", &queue, "5 minutes", "null")).collect();
     let relay = world.start(&[&RUN[..], &["--time-zone", "Asia/Tokyo"]].concat());
-    wait_until(&format!("all are published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == EVENTS).then_some(())
-    });
+    world.wait_for_published_by(&relay, EVENTS);
     assert!(distance(&mut world, "Asia/Tokyo", "last_retried_at", ids[0]).abs() < 60.0);
     assert_eq!(world.arrivals(&queue).len() as i64, EVENTS);
 }

@@ -132,6 +132,6 @@ mod slow {
             let whole = message.text() == text_of(message.body.len());
             assert!(whole, "the payload of {} bytes arrived changed", message.body.len());
         }
-        assert_eq!(world.count("PUBLISHED"), 8);
+        assert_eq!(world.published(), 8);
     }
 }

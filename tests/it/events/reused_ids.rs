@@ -67,7 +67,7 @@ fn the_confirm_of_a_lost_claim_marks_no_other_event() {
     world.amqp_url = url.into();
     let relay = Relay::start(Config { interval: Duration::from_millis(100), ..config(&world) }).unwrap();
     let published = |world: &mut World| {
-        wait_until("it is published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        world.wait_for_published(1);
     };
     replace(&mut world, "0", "2020-01-01", &queue, "first");
     published(&mut world);

@@ -225,7 +225,7 @@ fn a_cc_header_sends_the_message_to_further_queues() {
     world.insert_with(&queue, "{}", "created_at, headers", &headers);
     world.once(&[], 0);
     assert_eq!(world.arrivals(&queue), world.arrivals(&copy));
-    assert_eq!(world.count("PUBLISHED"), 1);
+    assert_eq!(world.published(), 1);
 }
 
 #[test]

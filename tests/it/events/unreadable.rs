@@ -120,7 +120,7 @@ mod slow {
             // The dead head of a key that cannot be read is in nobody's way.
             world.insert_many(&queue, GOOD);
             world.once(&[], 0);
-            assert_eq!(world.count("PUBLISHED"), 7 * GOOD);
+            assert_eq!(world.published(), 7 * GOOD);
         }
     }
 

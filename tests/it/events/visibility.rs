@@ -46,7 +46,7 @@ fn an_event_that_was_rolled_back_is_never_sent() {
 
     world.once(&[], 0);
     assert_eq!(world.arrivals(&queue), [kept]);
-    assert_eq!(world.count("PUBLISHED"), 1);
+    assert_eq!(world.published(), 1);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn an_event_that_commits_after_later_ones_were_sent_is_sent_by_the_next_run() {
     transaction.commit().unwrap();
     world.once(&[], 0);
     assert_eq!(world.arrivals(&queue), [late]);
-    assert_eq!(world.count("PUBLISHED"), 2);
+    assert_eq!(world.published(), 2);
 }
 
 #[test]

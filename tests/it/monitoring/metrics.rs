@@ -184,6 +184,6 @@ mod slow {
             ],
         );
         assert!(samples["outboxd_batch_events_count"] >= 10.0, "{samples:?}");
-        assert_eq!(world.count("PUBLISHED"), 20_000);
+        assert_eq!(world.published(), 20_000);
     }
 }

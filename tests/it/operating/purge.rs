@@ -95,7 +95,7 @@ fn a_purge_takes_filters_a_limit_and_the_setting() {
     world.insert_many("c", 10);
     let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - interval '2 days'";
     world.client.execute(sql, &[]).unwrap();
-    let left = |world: &mut World| world.count("PUBLISHED");
+    let left = |world: &mut World| world.published();
     assert_eq!(says(&world, &["purge", "--older-than", "1d", "--limit", "1200"]), "purged 1200 events\n");
     assert_eq!(left(&mut world), 2_310);
     assert_eq!(says(&world, &["purge", "--retention", "1d", "--type", "a.*"]), "purged 2300 events\n");
@@ -123,7 +123,7 @@ fn a_walk_passes_young_rows_and_ends_behind_a_page_of_them() {
         created_at = case event_type when 'old' then now() - interval '2 days' else now() end";
     world.client.execute(sql, &[]).unwrap();
     assert_eq!(says(&world, &["purge", "--older-than", "1d"]), "purged 3000 events\n");
-    assert_eq!(world.count("PUBLISHED"), 12_000);
+    assert_eq!(world.published(), 12_000);
 }
 
 #[test]
@@ -157,10 +157,7 @@ fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retentio
     let mut relay = world.start(&["--retention", "1d", "--interval", "20ms"]);
     relay.wait_for_line("msg=\"retention: purged\" events=1495", DEADLINE);
     relay.signal("TERM");
-    assert_eq!(
-        (relay.wait(DEADLINE).stderr.matches("receipt_event").count(), world.count("PUBLISHED")),
-        (1, 4)
-    );
+    assert_eq!((relay.wait(DEADLINE).stderr.matches("receipt_event").count(), world.published()), (1, 4));
 }
 
 /// These tests need a large table.
@@ -220,6 +217,6 @@ mod slow {
         }
         assert_eq!(i64::try_from(world.arrivals(&queue).len()).unwrap(), written);
         json(&world, &["purge", "--older-than", "0s"]);
-        assert_eq!(world.count("PUBLISHED"), 0);
+        assert_eq!(world.published(), 0);
     }
 }

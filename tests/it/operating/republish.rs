@@ -36,7 +36,7 @@ fn published_events_are_sent_again_and_say_that_they_may_be_duplicates() {
     for message in &messages {
         assert_eq!(message.headers.get(HEADER), Some(&AmqpValue::Boolean(true)), "{message:?}");
     }
-    assert_eq!(world.count("PUBLISHED"), 4);
+    assert_eq!(world.published(), 4);
     assert!(ids.iter().all(|id| world.row(*id).last_error.is_none()));
 
     // The same again finds nothing of what it sent.

@@ -74,6 +74,6 @@ mod slow {
         assert!(left > 0, "the purge was over before the event was sent");
         relay.signal("TERM");
         assert_eq!(relay.wait(DEADLINE).code, Some(0));
-        assert_eq!(world.count("PUBLISHED"), 1);
+        assert_eq!(world.published(), 1);
     }
 }

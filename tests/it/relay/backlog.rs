@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::thread;
 
-use crate::harness::{Output, Proc, unique, wait_until};
+use crate::harness::{Output, Proc, unique};
 use crate::world::{DEADLINE, World};
 
 /// The events that two relays share: a hundred claims.
@@ -11,7 +11,7 @@ const SHARED: i64 = 2_000;
 
 /// Every event arrived once, and every row says so.
 fn assert_each_exactly_once(world: &mut World, queue: &str, count: i64) {
-    assert_eq!(world.count("PUBLISHED"), count);
+    assert_eq!(world.published(), count);
     let arrived = world.arrivals(queue);
     assert_eq!(arrived.len() as i64, count, "messages");
     let distinct: HashSet<String> = arrived.into_iter().collect();
@@ -41,7 +41,7 @@ fn two_running_relays_share_a_table_without_a_duplicate() {
         relay.wait_for_line("msg=started", DEADLINE);
     }
     world.insert_many(&queue, SHARED);
-    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == SHARED).then_some(()));
+    world.wait_for_published(SHARED);
     let outputs: Vec<Output> = relays
         .into_iter()
         .map(|mut relay| {
@@ -85,7 +85,7 @@ fn one_run_takes_as_many_claims_as_it_needs() {
     world.insert_many(&queue, 1_200);
     let output = world.once(&[], 75);
     assert_eq!(summed(&output, "claimed"), 3_000, "{output:?}");
-    assert_eq!((world.count("PUBLISHED"), world.count("FAILED")), (2_400, 600));
+    assert_eq!((world.published(), world.count("FAILED")), (2_400, 600));
     assert_eq!(world.arrivals(&queue).len(), 2_400);
 }
 
@@ -100,7 +100,7 @@ fn events_written_while_it_drains_are_sent_by_the_same_run() {
     // The next beat is an hour away, so what arrives now arrives by this drain.
     world.insert_many(&queue, 100);
     world.release_settles();
-    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 130).then_some(()));
+    world.wait_for_published(130);
     relay.signal("TERM");
     let output = relay.wait(DEADLINE);
     assert_eq!((output.code, summed(&output, "published")), (Some(0), 130), "{output:?}");
@@ -125,7 +125,7 @@ fn rows_that_are_gone_when_they_are_settled_are_counted_and_no_error() {
     assert_eq!(summed(&output, "published"), 30, "{output:?}");
     assert_eq!(summed(&output, "gone meanwhile"), 20, "{output:?}");
     assert_eq!((world.arrivals(&queue).len(), world.arrivals(&kept).len()), (20, 30));
-    assert_eq!((world.count("PUBLISHED"), world.count("WAITING")), (30, 0));
+    assert_eq!((world.published(), world.count("WAITING")), (30, 0));
 }
 
 /// These tests take several seconds each.

@@ -54,7 +54,7 @@ fn a_late_confirm_is_of_the_sending_that_it_came_for() {
     let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
     let late = outbox.settle_late(&all).unwrap();
     assert_eq!((late.written, late.refused, late.open), (vec![tried_before, waiting], vec![], vec![]));
-    assert_eq!(world.count("PUBLISHED"), 2);
+    assert_eq!(world.published(), 2);
     // One whose row said so when it was claimed is of the new sending.
     let of_it = Confirmed { retried: world.row(retried).last_error, ..confirmed(retried) };
     assert_eq!(outbox.settle_late(&[of_it]).unwrap().written, [retried]);
@@ -108,7 +108,7 @@ fn a_row_that_waits_for_someone_keeps_the_others_of_its_kind_waiting_for_a_momen
         open.retain(|it| late.open.contains(&it.row));
         (open.len() == 1 && late.refused.iter().any(|it| it.row == waits && it.alone)).then_some(())
     });
-    assert_eq!((world.count("PUBLISHED"), open[0].row), (MANY - 1, waits));
+    assert_eq!((world.published(), open[0].row), (MANY - 1, waits));
     world.client.batch_execute("select pg_advisory_unlock(7)").unwrap();
     assert_eq!(outbox.settle_late(&open).unwrap().written, [waits]);
 }
@@ -185,7 +185,7 @@ mod slow {
             );
             world.client.batch_execute(&backlog).unwrap();
             let _relay = world.start(&["--interval", "1h", "--min-age", "10m", "--batch-rows", "10"]);
-            wait_until("the drain has begun", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+            world.wait_for_more_published_than(0);
             let [late, plain, first, second] = ["'late'", "null", "'new'", "'new'"].map(|key| {
                 world.insert_with(
                     &queue,

@@ -32,7 +32,7 @@ fn the_first_tick_is_at_the_start() {
     let queue = world.queue();
     world.insert_many(&queue, 3);
     let mut relay = world.start(&["--interval", "1h"]);
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 3).then_some(()));
+    world.wait_for_published(3);
     assert!(relay.is_running(), "{relay}");
 }
 
@@ -60,14 +60,14 @@ fn sigterm_in_the_middle_of_a_drain_hands_the_rest_back() {
 fn is_ended_in_the_middle_by(signal: &str) {
     let (mut world, queue, proxy) = backlog();
     let mut relay = world.start(&[&SLOW[..], &["--grace", GRACE.0]].concat());
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+    world.wait_for_more_published_than(0);
     relay.signal(signal);
     let ended = relay.wait(GRACE.1);
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
 
     let published = event_ids(&mut world, "status = 'PUBLISHED'");
     assert!(published.len() < EVENTS as usize, "all were sent before the signal");
-    assert_eq!(world.count("PUBLISHED") + world.count("WAITING"), EVENTS);
+    assert_eq!(world.published() + world.count("WAITING"), EVENTS);
     let arrived = world.broker.drain_ready(&queue);
     assert_eq!(each_once(&arrived), published);
     assert_eq!(event_ids(&mut world, "fail_count > 0 or last_error is not null"), BTreeSet::new());
@@ -76,7 +76,7 @@ fn is_ended_in_the_middle_by(signal: &str) {
     proxy.heal();
     world.once(&["--batch-rows", "2000"], 0);
     assert_eq!(each_once(&world.broker.drain_ready(&queue)), rest);
-    assert_eq!(world.count("PUBLISHED"), EVENTS);
+    assert_eq!(world.published(), EVENTS);
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn once_is_ended_by_sigterm_like_run() {
     let (mut world, queue, _proxy) = backlog();
     let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
     let mut once = Proc::spawn(OUTBOXD, &[&["once", "--grace", GRACE.0], &SLOW[..]].concat(), &environment);
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+    world.wait_for_more_published_than(0);
     once.signal("TERM");
     let ended = once.wait(GRACE.1);
     // Events remain due, and a script may want to know.
@@ -141,14 +141,14 @@ fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
     const CLAIMED_MAX: usize = 200;
     let (mut world, queue, proxy) = backlog();
     let relay = world.start(&SLOW);
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+    world.wait_for_more_published_than(0);
     relay.kill();
     let left = "select count(*) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";
     wait_until("its sessions are gone", DEADLINE, || {
         (world.client.query_one(left, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
     });
-    let published = world.count("PUBLISHED");
+    let published = world.published();
     assert!(published < EVENTS, "all were sent before the signal");
     proxy.heal();
     let output = world.once(&[], 0);
@@ -174,7 +174,7 @@ fn a_relay_that_starts_before_its_table_waits_for_it() {
     assert_eq!(count(&relay, "level=error "), 1, "{relay}");
     init(&world.database.url);
     world.insert(&queue, "{}");
-    wait_until("it is published", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    world.wait_for_published(1);
 }
 
 /// How many lines of the log hold this text.
@@ -221,7 +221,7 @@ mod slow {
         );
         rabbit.start_app();
         relay.wait_for_line("the broker is usable again after", DEADLINE);
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
+        world.wait_for_published(10);
         world.broker = Broker::open(&rabbit.url());
         assert_eq!(world.broker.drain_ready(&queue).len(), 10);
     }
@@ -241,7 +241,7 @@ mod slow {
         server.restart();
         relay.wait_for_line("the database is usable again after", DEADLINE);
         world.client = world.database.connect();
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
+        world.wait_for_published(10);
         assert_eq!(each_once(&world.broker.drain_ready(&queue)).len(), 10);
     }
 

@@ -131,7 +131,7 @@ impl Scene<'_> {
         self.run(&["once"], 0);
         assert_eq!(self.world.arrivals("t"), [new.trim_end()]);
         self.run(&["purge", "--older-than", "0s"], 0);
-        assert_eq!(self.world.count("PUBLISHED"), 0);
+        assert_eq!(self.world.published(), 0);
     }
 
     /// Runs the frozen configuration file on its sources. The outbox must be there, and empty.

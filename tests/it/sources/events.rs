@@ -74,7 +74,7 @@ fn once_moves_no_more_than_its_limit_and_a_dry_run_nothing() {
     assert_eq!((app.pending(), app.count("WAITING")), (150, 0));
     says(&app.once(&["--max-events", "20"], 75).stdout, &["ended it, more is due"]);
     app.once(&["--max-events", "30", "--min-age", "1h"], 75);
-    assert_eq!((app.pending(), app.count("WAITING"), app.count("PUBLISHED")), (100, 30, 20));
+    assert_eq!((app.pending(), app.count("WAITING"), app.published()), (100, 30, 20));
     app.once(&["--max-events", "130"], 0);
     assert_eq!(app.bodies().len(), 150);
 }
@@ -84,7 +84,7 @@ fn a_backlog_is_published_while_it_is_moved_in_bounded_batches() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) select repeat('x', 1000) from generate_series(1, 1200)");
     app.once(&["--batch-bytes", "64KiB"], 0);
-    assert_eq!(app.count("PUBLISHED"), 1200);
+    assert_eq!(app.published(), 1200);
     assert_eq!(app.number("select max(count(*)) over () from app group by xmin::text limit 1"), 65);
     assert!(app.number("select count(*) from event_outbox where created_at > (select min(published_at) from event_outbox)") > 0);
 }

@@ -71,7 +71,7 @@ impl App {
 
     fn await_published(&mut self, count: i64, relay: &Proc) {
         wait_until(&format!("{count} are published:\n{relay}"), DEADLINE, || {
-            (self.count("PUBLISHED") >= count).then_some(())
+            (self.published() >= count).then_some(())
         });
     }
 }

@@ -95,7 +95,7 @@ fn a_missing_index_is_built_while_a_relay_runs_and_an_application_writes() {
         writing.join().unwrap()
     });
     assert!(index_is_valid(&mut world.client));
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == written).then_some(()));
+    world.wait_for_published(written);
     drop(relay);
     let broken = "select count(*) from event_outbox where fail_count > 0 or last_error is not null";
     assert_eq!(number(&mut world.client, broken), 0);

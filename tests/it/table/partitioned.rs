@@ -164,7 +164,7 @@ fn stage_1_tries_again_when_a_row_changes_partition() {
     let mut world = beside_moving_rows(|database, broker, event_ids| {
         Stage1::start(Config::new(database, broker).unwrap()).unwrap().publish_now(event_ids, DEADLINE);
     });
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 5).then_some(()));
+    world.wait_for_published(5);
 }
 
 /// These tests take several seconds each.
@@ -199,7 +199,7 @@ mod slow {
                 }
                 assert_complete(&mut world);
                 assert!(!world.once(&[], 0).stderr.contains("warn"));
-                assert_eq!((world.count("PUBLISHED"), world.arrivals(&queue).len()), (10, 10));
+                assert_eq!((world.published(), world.arrivals(&queue).len()), (10, 10));
                 let said = complaints(&world);
                 let of_ranges = said.matches("takes its unfinished events along").count();
                 assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");

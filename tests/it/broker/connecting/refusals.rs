@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{PASSWORD, assert_discreet, assert_published, once};
-use crate::harness::{Broker, Direction, Proxy, rabbit, unique, wait_until};
+use crate::harness::{Broker, Direction, Proxy, rabbit, unique};
 use crate::world::{DEADLINE, World};
 
 /// A user with every right on the default virtual host.
@@ -68,7 +68,7 @@ fn a_user_without_any_right_publishes_nothing_and_goes_on_once_it_may() {
     rabbit().set_permissions("/", &user, ["^$", ".*", "^$"]);
     world.end_backoff();
     once(&world.database.url, &world.amqp_url, &[], 0);
-    assert_eq!(world.count("PUBLISHED"), 50);
+    assert_eq!(world.published(), 50);
     assert_eq!(world.arrivals(&queue).len(), 50, "each exactly once");
 }
 
@@ -110,18 +110,18 @@ mod slow {
         // The drain would take 25 s, so the user is deleted in the middle of it.
         proxy.delay(Direction::ToClient, Duration::from_millis(50));
         let mut relay = world.start(&["--interval", "300ms", "--window", "2", "--workers", "2"]);
-        wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+        world.wait_for_more_published_than(0);
         rabbit().delete_user(&user);
         relay.wait_for_line("check user and password in AMQP_URL", DEADLINE);
         let (_, log) = relay.output();
         assert!(log.contains(&format!("user '{user}' is deleted")), "{log}");
-        let published = world.count("PUBLISHED");
+        let published = world.published();
         assert!(published < EVENTS, "all were sent before the user was deleted");
         proxy.heal();
         assert_eq!(published + world.count("WAITING"), EVENTS);
         rabbit().add_user(&user, PASSWORD);
         rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+        world.wait_for_published(EVENTS);
         let counted = "select count(*) from event_outbox where fail_count > 0";
         assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0);
         let arrived = world.arrivals(&queue);

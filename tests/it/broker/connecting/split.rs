@@ -68,5 +68,5 @@ fn a_role_that_may_not_look_for_others_still_relays() {
     world.client.batch_execute("revoke all on pg_locks from public").unwrap();
     world.insert(&world.queue(), "{}");
     let _relay = resting(&role.url, &world.amqp_url);
-    assert_eq!(world.count("PUBLISHED"), 1);
+    assert_eq!(world.published(), 1);
 }

@@ -108,9 +108,7 @@ impl Scene {
         let queue = world.queue();
         world.insert_many(&queue, WARM_UP);
         let relay = world.start(&[&RUN[..], options].concat());
-        wait_until(&format!("the relay works:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") == WARM_UP).then_some(())
-        });
+        world.wait_for_published_by(&relay, WARM_UP);
         let base = Resources::at_rest(&relay);
         Scene { world, queue, relay, base, inserted: WARM_UP, arrived: Vec::new() }
     }
@@ -125,14 +123,12 @@ impl Scene {
     fn drain(&mut self, count: i64) {
         let before = self.inserted;
         self.insert(count);
-        wait_until("the drain is on its way", DEADLINE, || {
-            (self.world.count("PUBLISHED") > before).then_some(())
-        });
+        self.world.wait_for_more_published_than(before);
     }
 
     /// Called when a fault has shown: it must have met the drain in the middle.
     fn was_in_the_middle(&mut self) {
-        let published = self.world.count("PUBLISHED");
+        let published = self.world.published();
         assert!(published < self.inserted, "all were sent before the fault:\n{}", self.relay);
     }
 
@@ -162,9 +158,7 @@ impl Scene {
 
     /// Waits until every event is PUBLISHED, and checks all the promises; `twice` bounds the duplicates.
     fn recovers(&mut self, twice: usize) {
-        wait_until(&format!("all are published; so far:\n{}", self.relay), DEADLINE, || {
-            (self.world.count("PUBLISHED") == self.inserted).then_some(())
-        });
+        self.world.wait_for_published_by(&self.relay, self.inserted);
         self.base.return_to(&self.relay);
         assert!(self.relay.is_running(), "{}", self.relay);
         let counted = "select count(*) from event_outbox where fail_count > 0 or status <> 'PUBLISHED'";

@@ -228,7 +228,7 @@ mod slow {
         dead.refuse(false);
         // It does not wait for the next poll, which is an hour away.
         relay.wait_for_line(UP, DEADLINE);
-        wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 10).then_some(()));
+        world.wait_for_published(10);
         assert_eq!(world.arrivals(&queue).len(), 10);
     }
 }

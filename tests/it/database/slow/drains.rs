@@ -44,7 +44,7 @@ fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
 fn confirms_outlive_the_claim_whose_session_ended() {
     let (mut world, queue, relay) = draining();
     let mut ended = 0;
-    while ended < 5 && world.count("PUBLISHED") < EVENTS - 1000 {
+    while ended < 5 && world.published() < EVENTS - 1000 {
         let sessions: i64 = world.client.query_one(TERMINATE, &[]).unwrap().get(0);
         ended += usize::from(sessions > 0);
         goes_on(&mut world);
@@ -109,15 +109,15 @@ fn draining() -> (World, String, Proc) {
 }
 
 fn is_draining(world: &mut World) {
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
-    assert!(world.count("PUBLISHED") < EVENTS, "all were sent before the fault");
+    world.wait_for_more_published_than(0);
+    assert!(world.published() < EVENTS, "all were sent before the fault");
 }
 
 /// Waits for more to be PUBLISHED, unless all are.
 fn goes_on(world: &mut World) {
-    let before = world.count("PUBLISHED");
+    let before = world.published();
     wait_until("it goes on", DEADLINE, || {
-        let published = world.count("PUBLISHED");
+        let published = world.published();
         (published > before || published == EVENTS).then_some(())
     });
 }
@@ -126,7 +126,7 @@ fn goes_on(world: &mut World) {
 /// and that no attempt was counted.
 fn all_arrive(world: &mut World, relay: &Proc, queue: &str, twice: usize) {
     // However slow the machine is: only a drain that stands still has failed.
-    while world.count("PUBLISHED") < EVENTS {
+    while world.published() < EVENTS {
         goes_on(world);
     }
     let unfair = "select count(*) from event_outbox where fail_count > 0";

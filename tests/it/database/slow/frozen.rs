@@ -32,7 +32,7 @@ fn a_frozen_relay_loses_its_rows_and_its_late_writes_change_nothing() {
     goes_on(world, &batch.queue, &batch.relay);
     let after = rows(world);
     assert_eq!(after[..before.len()], before[..], "{}", batch.relay);
-    assert_eq!((world.count("SKIPPED"), world.count("PUBLISHED")), (1, EVENTS + 2));
+    assert_eq!((world.count("SKIPPED"), world.published()), (1, EVENTS + 2));
     // Sent by both relays, but for the one that was skipped, and the new ones.
     assert_eq!(world.arrivals(&batch.queue).len() as i64, EVENTS + (EVENTS - 1) + 2);
 }
@@ -51,12 +51,12 @@ fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile(
     relay.signal("STOP");
     wait_for_free_rows(&mut world.client);
     world.once(&["--min-age", "0s"], 0);
-    assert_eq!(world.count("PUBLISHED"), MANY);
+    assert_eq!(world.published(), MANY);
     let sent = i64::from(world.broker.queue_len(&queue));
     relay.signal("CONT");
     goes_on(&mut world, &queue, &relay);
     let late = i64::from(world.broker.queue_len(&queue)) - sent - 1;
     // It notices with its next sign of life on the claim, of which there is one each second.
     assert!(late < 300, "{late} were sent late:\n{relay}");
-    assert_eq!(world.count("PUBLISHED"), MANY + 1);
+    assert_eq!(world.published(), MANY + 1);
 }

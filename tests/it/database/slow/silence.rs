@@ -115,12 +115,10 @@ fn a_backend_frozen_in_a_claim_holds_its_rows_and_nothing_else() {
     batch.relay.wait_for_line(UNANSWERED, DEADLINE);
     // Others are sent, although the confirms of those behind the frozen backend cannot be written yet.
     goes_on(&mut batch.world, &batch.queue, &batch.relay);
-    assert_eq!(batch.world.count("PUBLISHED"), 2);
+    assert_eq!(batch.world.published(), 2);
     assert_eq!(batch.world.arrivals(&batch.queue).len() as i64, EVENTS + 1);
     signal(frozen, "CONT");
-    wait_until(&format!("all are published:\n{}", batch.relay), DEADLINE, || {
-        (batch.world.count("PUBLISHED") == EVENTS + 2).then_some(())
-    });
+    batch.world.wait_for_published_by(&batch.relay, EVENTS + 2);
     assert!(batch.world.arrivals(&batch.queue).is_empty());
 }
 
@@ -139,9 +137,9 @@ fn a_frozen_backend_does_not_keep_the_relay_from_ending() {
     // Killed or continued: the rows are due again.
     signal(frozen, "CONT");
     wait_for_free_rows(&mut world.client);
-    let missing = EVENTS + 1 - world.count("PUBLISHED");
+    let missing = EVENTS + 1 - world.published();
     world.once(&["--min-age", "0s"], 0);
-    assert_eq!(world.count("PUBLISHED"), EVENTS + 1);
+    assert_eq!(world.published(), EVENTS + 1);
     assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + missing);
 }
 
@@ -167,7 +165,7 @@ fn a_commit_that_waits_for_a_missing_standby_is_not_waited_for_and_counts_in_the
     // Twice 20 s: the settle's commit, and that of its confirms by themselves. Only then it is told.
     batch.relay.wait_for_line(UNANSWERED, 2 * DEADLINE);
     assert!(batch.relay.is_running(), "{}", batch.relay);
-    assert_eq!(batch.world.count("PUBLISHED"), 1);
+    assert_eq!(batch.world.published(), 1);
     set(&mut admin, "");
     batch.recovers(0);
 }

@@ -108,7 +108,7 @@ mod slow {
             written += 500;
             wait_until(&format!("{written} are published:\n{relay}"), DEADLINE, || {
                 most = most.max(threads());
-                let published = world.count("PUBLISHED");
+                let published = world.published();
                 if published > seen && published < written {
                     seen = published;
                     proxy.reset();

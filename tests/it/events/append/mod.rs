@@ -52,7 +52,7 @@ fn a_rollback_leaves_nothing_and_a_commit_is_relayed() {
     tx.commit().unwrap();
     world.once(&["--min-age", "0s"], 0);
     assert_eq!(world.arrivals(&queue), [kept]);
-    assert_eq!(world.count("PUBLISHED"), 1);
+    assert_eq!(world.published(), 1);
 }
 
 #[test]

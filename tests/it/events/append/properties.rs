@@ -103,7 +103,7 @@ fn of_two_rows_with_one_id_only_the_returned_one_fails() {
         append_one(&mut world.client, &twin.clone().header("CC", vec![key]));
     }
     world.once(&["--min-age", "0s", "--workers", "1"], 75);
-    assert_eq!((world.count("PUBLISHED"), world.count("FAILED")), (11, 10));
+    assert_eq!((world.published(), world.count("FAILED")), (11, 10));
     world.broker.delete_exchange(&exchange);
 }
 

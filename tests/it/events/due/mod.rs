@@ -226,7 +226,7 @@ fn ids_use_all_their_64_bits() {
     assert_eq!(ids.last(), Some(&i64::MAX));
     // One row per claim, so that each id is also where the next claim goes on.
     world.once(&["--batch-rows", "1"], 0);
-    assert_eq!(world.count("PUBLISHED"), 6);
+    assert_eq!(world.published(), 6);
     assert_eq!(world.arrivals(&queue).len(), 6);
 }
 

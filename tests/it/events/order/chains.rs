@@ -102,7 +102,7 @@ mod slow {
         let chain = insert_chain(&mut world.client, &queue, Some("k"), EVENTS);
         let mut relay = world.start(&["--interval", "1h", "--grace", "10s"]);
         wait_until(&format!("some are published:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") > 10).then_some(())
+            (world.published() > 10).then_some(())
         });
         relay.signal("TERM");
         let ended = relay.wait(DEADLINE);
@@ -111,7 +111,7 @@ mod slow {
         let first = arrived(&mut world, &queue);
         assert!(first.len() < chain.len(), "all were sent before the signal");
         assert_eq!(first, chain[..first.len()]);
-        assert_eq!(world.count("PUBLISHED"), first.len() as i64);
+        assert_eq!(world.published(), first.len() as i64);
         let touched =
             "select count(*) from event_outbox where status = 'WAITING' and last_retried_at is not null";
         assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);

@@ -43,10 +43,10 @@ impl Scene {
     /// Writes more events, and waits until the relay is in the middle of its chains. So no test runs out of events,
     /// however late it comes to its next fault.
     fn goes_on(&mut self) {
-        let from = self.world.count("PUBLISHED");
+        let from = self.world.published();
         self.lengthen_chains();
         wait_until(&format!("it goes on:\n{}", self.relay), DEADLINE, || {
-            (self.world.count("PUBLISHED") > from + EACH).then_some(())
+            (self.world.published() > from + EACH).then_some(())
         });
     }
 
@@ -75,9 +75,7 @@ impl Scene {
     /// Mends the road, and checks everything in the end.
     fn ends_well(&mut self) {
         self.proxy.heal();
-        wait_until(&format!("all are published:\n{}", self.relay), DEADLINE, || {
-            (self.world.count("PUBLISHED") == self.events).then_some(())
-        });
+        self.world.wait_for_published_by(&self.relay, self.events);
         let failed = "select count(*) from event_outbox where fail_count > 0";
         assert_eq!(self.world.client.query_one(failed, &[]).unwrap().get::<_, i64>(0), 0);
         let verdict = Oracle::read(&mut self.world.client).check(&self.world.arrivals(&self.queue));
@@ -135,14 +133,14 @@ mod slow {
              update event_outbox set status = 'DEAD', available_at = null from head where event_outbox.id = head.id";
         let blocked = scene.world.client.execute(block, &[]).unwrap();
         assert_eq!(blocked, 3);
-        let before = scene.world.count("PUBLISHED");
+        let before = scene.world.published();
         scene.relay.signal("CONT");
         // It sends what has no key, and goes on living.
         wait_until(&format!("those without a key:\n{}", scene.relay), DEADLINE, || {
             let open = "select count(*) from event_outbox where status = 'WAITING' and ordering_key is null";
             (scene.world.client.query_one(open, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
         });
-        let keyed = scene.world.count("PUBLISHED");
+        let keyed = scene.world.published();
         assert!(keyed >= before);
         let fixed = "update event_outbox set status = 'WAITING' where status = 'DEAD'";
         // Those whose confirm was in hand when it was frozen are PUBLISHED meanwhile, which is right.

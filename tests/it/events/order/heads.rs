@@ -301,9 +301,7 @@ fn the_whole_chain_leaves_in_order_once_the_road_is_open_again() {
     let touched = "select count(*) from event_outbox where id <> $1 and (last_retried_at is not null or fail_count > 0)";
     assert_eq!(world.client.query_one(touched, &[&chain[0]]).unwrap().get::<_, i64>(0), 0);
     road.open(&world.broker);
-    wait_until(&format!("all are published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == 40).then_some(())
-    });
+    world.wait_for_published_by(&relay, 40);
     assert_eq!(arrived(&mut world, &road.queue), chain);
 }
 

@@ -24,7 +24,7 @@ impl Standing {
         let (mut world, proxy, queue) = behind_proxy();
         let relay = world.start(&["--interval", "50ms", "--batch-rows", "2", "--publish-timeout", "5m"]);
         world.insert(&queue, "{}");
-        wait_until("the relay works", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        world.wait_for_published(1);
         world.arrivals(&queue);
         proxy.stall(Direction::ToClient);
         Standing { world, proxy, queue, relay }

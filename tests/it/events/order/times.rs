@@ -61,7 +61,7 @@ mod slow {
         let (mut world, proxy, queue) = behind_proxy();
         let relay = world.start(&["--interval", "50ms"]);
         world.insert(&queue, "{}");
-        wait_until("the relay works", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        world.wait_for_published(1);
         world.arrivals(&queue);
         // Each event of the chain waits that long for the one before it.
         proxy.delay(Direction::ToClient, Duration::from_millis(300));

@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use crate::harness::{Proc, free_port, unique, wait_until};
+use crate::harness::{Proc, free_port, unique};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// Beats so short that a quiet log is no chance.
@@ -41,12 +41,6 @@ fn once(world: &World, arguments: &[&str], further: &[(&str, &str)]) -> Vec<Stri
     output.stderr.lines().map(str::to_owned).collect()
 }
 
-fn all_published(world: &mut World, relay: &Proc, count: i64) {
-    wait_until(&format!("{count} are published:\n{relay}"), DEADLINE, || {
-        (world.count("PUBLISHED") == count).then_some(())
-    });
-}
-
 #[test]
 fn a_daemon_that_works_is_silent_but_for_start_stop_and_one_summary() {
     let mut world = World::new();
@@ -54,7 +48,7 @@ fn a_daemon_that_works_is_silent_but_for_start_stop_and_one_summary() {
     let mut relay = run(&world, &[]);
     for count in 1..=10 {
         world.insert(&queue, "{}");
-        all_published(&mut world, &relay, count);
+        world.wait_for_published_by(&relay, count);
         if count == 1 {
             // Or the first drain might still find the second event.
             relay.wait_for_line("msg=relayed", DEADLINE);

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{QUICK, Urls, all_published};
+use super::{QUICK, Urls};
 use crate::harness::{Direction, Proc, Proxy, free_port, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
@@ -40,7 +40,7 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
     let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &arguments, &urls.and(&[]));
     // Enough for claims of full size.
     world.insert_many(&queue, 300);
-    all_published(&mut world, &relay, 300);
+    world.wait_for_published_by(&relay, 300);
 
     // No confirm comes: at this level that is a line per event, more than wait for a reader.
     proxy.swallow(Direction::ToClient, true);
@@ -50,7 +50,7 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
     });
     proxy.reset();
     proxy.heal();
-    all_published(&mut world, &relay, EVENTS + 300);
+    world.wait_for_published_by(&relay, EVENTS + 300);
 
     let reading = thread::spawn(move || {
         let mut told = String::new();
@@ -79,7 +79,7 @@ fn a_relay_ends_although_nobody_reads_its_log() {
     let urls = Urls::of(&world);
     let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &[&["run"], &QUICK[..]].concat(), &urls.and(&[]));
     world.insert(&queue, "{}");
-    all_published(&mut world, &relay, 1);
+    world.wait_for_published_by(&relay, 1);
     let asked = Instant::now();
     relay.signal("TERM");
     let ended = relay.wait(DEADLINE);

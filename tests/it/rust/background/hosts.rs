@@ -44,7 +44,7 @@ fn relays_and_stage_1_of_one_process_share_a_table_and_nothing_is_sent_twice() {
     let total = 2 * 5 * ROUNDS;
     wait_until("all are PUBLISHED", DEADLINE, || {
         relays.iter().for_each(|it| it.nudge());
-        (world.count("PUBLISHED") == total as i64).then_some(())
+        (world.published() == total as i64).then_some(())
     });
     let arrived = world.arrivals(&queue);
     assert_eq!((arrived.len(), arrived.iter().collect::<HashSet<_>>().len()), (total, total));
@@ -71,7 +71,7 @@ fn a_nudge_while_it_works_is_heard_when_it_is_done() {
     world.insert(&queue, "{}");
     handle.nudge();
     drop(go_on);
-    wait_until("the event is PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    world.wait_for_published(1);
     assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(total) if total.published == 1));
 }
 

@@ -41,7 +41,7 @@ fn a_nudge_is_enough_to_have_an_event_sent() {
     has_ticked(&handle);
     world.insert(&queue, "{}");
     handle.nudge();
-    wait_until("the event is PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    world.wait_for_published(1);
     let Stopped::Ended(total) = handle.stop(DEADLINE) else { panic!() };
     assert_eq!((total.claimed, total.published), (1, 1));
 }
@@ -55,7 +55,7 @@ fn several_relays_in_one_process_do_not_know_of_each_other() {
     }
     let handles: Vec<RelayHandle> = worlds.iter().map(|world| Relay::start(config(world)).unwrap()).collect();
     for world in &mut worlds {
-        wait_until("the event is PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+        world.wait_for_published(1);
     }
     for handle in handles {
         assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(total) if total.published == 1));

@@ -87,18 +87,18 @@ fn while_it_drains_a_large_backlog() {
         let mut config = config(&world);
         (config.broker.workers, config.broker.window) = (2, 4);
         let handle = Relay::start(config).unwrap();
-        let before = world.count("PUBLISHED");
-        wait_until("it is under way", DEADLINE, || (world.count("PUBLISHED") > before).then_some(()));
+        let before = world.published();
+        world.wait_for_more_published_than(before);
         if dropped {
             drops(handle);
         } else {
             assert!(ends(handle, DEADLINE));
         }
-        let left = MANY - world.count("PUBLISHED");
+        let left = MANY - world.published();
         assert!(left > 0, "it was done already");
         wait_until("the rest is free", DEADLINE, || (free(&mut world) == MANY).then_some(()));
     }
-    assert_eq!(i64::from(world.broker.queue_len(&queue)), world.count("PUBLISHED"));
+    assert_eq!(i64::from(world.broker.queue_len(&queue)), world.published());
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn while_the_observer_takes_its_time() {
     assert!(!ends(handle, Duration::from_millis(300)));
     drop(go_on);
     // What was left behind ends in order.
-    wait_until("the event is settled", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    world.wait_for_published(1);
     assert_eq!(world.arrivals(&queue).len(), 1);
 }
 
@@ -177,15 +177,15 @@ mod slow {
             let mut config = config(&world);
             config.retention = Some(ONE);
             let handle = Relay::start(config).unwrap();
-            let before = world.count("PUBLISHED");
-            wait_until("it is under way", DEADLINE, || (world.count("PUBLISHED") < before).then_some(()));
+            let before = world.published();
+            wait_until("it is under way", DEADLINE, || (world.published() < before).then_some(()));
             if dropped {
                 drops(handle);
             } else {
                 assert!(ends(handle, DEADLINE));
             }
         }
-        assert!(world.count("PUBLISHED") > 0, "it was done already");
+        assert!(world.published() > 0, "it was done already");
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod slow {
                     (world.count("WAITING") == 0).then_some(())
                 });
             }
-            assert_eq!(world.count("PUBLISHED"), 2 * number);
+            assert_eq!(world.published(), 2 * number);
         }
         let sql = "select sum(fail_count) from event_outbox";
         assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
@@ -276,11 +276,11 @@ mod slow {
         let tick = relay.drain(&stop, Duration::from_millis(500));
         assert!(tick.more && tick.trouble.is_none(), "{tick:?}");
         let left = world.count("WAITING");
-        assert!(left > 0 && world.count("PUBLISHED") == MANY - left);
+        assert!(left > 0 && world.published() == MANY - left);
         world.client.batch_execute("drop trigger pause on event_outbox").unwrap();
         // The limit was that call's.
         assert!(!relay.tick(&stop).more);
-        assert_eq!(world.count("PUBLISHED"), MANY);
+        assert_eq!(world.published(), MANY);
     }
 
     #[test]

@@ -41,7 +41,7 @@ fn a_committed_event_is_published_at_once_and_settled() {
     let stage1 = stage1(&world);
     assert_eq!(now(&stage1, &event_id), Answer::Published);
     assert_eq!(world.arrivals(&queue), std::slice::from_ref(&event_id));
-    wait_until("the event is settled", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    world.wait_for_published(1);
     assert_eq!(now(&stage1, &event_id), Answer::AlreadyPublished);
     assert_eq!(world.arrivals(&queue).len(), 0);
 }
@@ -132,7 +132,7 @@ fn many_threads_race_the_relay_and_nothing_is_sent_twice() {
         assert!(fine.contains(answer), "{answer:?}");
     }
     assert!(answers.contains(&Answer::Published));
-    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == total).then_some(()));
+    world.wait_for_published(total);
     let arrived = world.arrivals(&queue);
     let distinct: HashSet<&String> = arrived.iter().collect();
     assert_eq!((arrived.len() as i64, distinct.len() as i64), (total, total));

@@ -28,7 +28,7 @@ fn a_confirm_that_could_not_be_written_is_written_later_without_another_request(
     let mut tries = || -> i64 { world.client.query_one("select last_value from tries", &[]).unwrap().get(0) };
     wait_until("it has given up", DEADLINE, || (tries() >= 5).then_some(()));
     world.client.batch_execute("drop trigger refuse on event_outbox").unwrap();
-    wait_until("the confirm is written", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    wait_until("the confirm is written", DEADLINE, || (world.published() == 1).then_some(()));
     world.once(&["--min-age", "0s"], 0);
     assert_eq!(world.arrivals(&queue), [id]);
 }

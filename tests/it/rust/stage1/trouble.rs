@@ -34,7 +34,7 @@ fn is_right_in_an_outage(answer: &Answer) -> bool {
 fn the_relay_delivers(world: &mut World, queue: &str, ids: &HashSet<String>) {
     let relay = world.start(&["--interval", "100ms", "--min-age", "0s"]);
     let total = ids.len() as i64;
-    wait_until("all are PUBLISHED", DEADLINE, || (world.count("PUBLISHED") == total).then_some(()));
+    world.wait_for_published(total);
     drop(relay);
     let sql = "select coalesce(sum(fail_count), 0) from event_outbox";
     assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
@@ -58,7 +58,7 @@ fn the_last_handle_ends_an_idle_stage_1_at_once() {
     let stage1 = stage1(&world);
     let id = write(&mut world, &queue);
     assert_eq!(now(&stage1, &id), Answer::Published);
-    wait_until("the event is settled", DEADLINE, || (world.count("PUBLISHED") == 1).then_some(()));
+    world.wait_for_published(1);
     let other = stage1.clone();
     drop(stage1);
     assert_eq!(now(&other, &id), Answer::AlreadyPublished);

@@ -70,9 +70,7 @@ mod slow {
             .client
             .batch_execute("update event_outbox set created_at = created_at - interval '10 min'")
             .unwrap();
-        wait_until(&format!("the rest is published:\n{relay}"), DEADLINE, || {
-            (world.count("PUBLISHED") == 20).then_some(())
-        });
+        world.wait_for_published_by(&relay, 20);
         assert_eq!(world.arrivals(&queue).len(), 10);
     }
 
@@ -97,7 +95,7 @@ mod slow {
             let relay = world.start(&OPTIONS);
             let after = write(&mut world, &queue, "WAITING", 0);
             wait_until(&format!("{status}, {payload}: three are published:\n{relay}"), DEADLINE, || {
-                (world.count("PUBLISHED") == 3).then_some(())
+                (world.published() == 3).then_some(())
             });
             let found = [before, given_up, once_failed, after].map(|id| world.row(id).status);
             assert_eq!(found, ["PUBLISHED", "DEAD", "PUBLISHED", "PUBLISHED"], "{status}, {payload}");

@@ -34,7 +34,7 @@ fn under_a_backlog_and_when_idle_without_a_copy_or_a_warning() {
     wait_for_session(&proxy, 2);
     assert!(world.count("WAITING") > 0, "{relay}");
     proxy.heal();
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 400).then_some(()));
+    world.wait_for_published(400);
     wait_for_session(&proxy, proxy.accepted() + 1);
     assert_eq!(world.arrivals(&queue).len(), 400);
     let log = relay.output().1;

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::broker::outages::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
-use crate::harness::{Broker, Proc, Rabbit, breakable, wait_until};
+use crate::harness::{Broker, Proc, Rabbit, breakable};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// Closes every connection, as an operator does. The test's own goes with it.
@@ -138,7 +138,7 @@ fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
     let ended = relay.wait(GRACE_MAX);
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
     assert!(!ended.stderr.contains("still not done after the grace"), "{ended:?}");
-    let published = world.count("PUBLISHED");
+    let published = world.published();
     assert!(published < inserted, "all were sent before the signal");
     assert_eq!(world.count("WAITING"), inserted - published);
     drop(fault);
@@ -209,7 +209,7 @@ fn a_connection_that_ends_between_ticks_is_opened_again_without_a_word() {
     relay.wait_for_line("claimed=1 published=1", DEADLINE);
     rabbit.eval(CLOSE_ALL);
     world.insert(&queue, "{}");
-    wait_until("it is published", DEADLINE, || (world.count("PUBLISHED") == 2).then_some(()));
+    world.wait_for_published(2);
     let (_, log) = relay.output();
     assert!(!log.contains("level=error ") && !log.contains("level=warn "), "{log}");
     assert_eq!(ids(&Broker::open(&rabbit.url()).drain_ready(&queue)).len(), 2);
@@ -245,7 +245,7 @@ fn a_memory_alarm_before_the_first_publish_keeps_the_batch_back() {
     }
 
     rabbit.memory_alarm(false);
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 500).then_some(()));
+    world.wait_for_published(500);
     assert!(world.client.query("select from event_outbox where fail_count > 0", &[]).unwrap().is_empty());
     let arrived = world.broker.drain_ready(&queue);
     assert!(ids(&arrived).len() == 500 && arrived.len() <= 502, "{} messages:\n{relay}", arrived.len());

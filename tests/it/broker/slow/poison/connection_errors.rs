@@ -12,7 +12,7 @@ const RUN: [&str; 6] = ["--interval", "200ms", "--backoff-base", "1h", "--backof
 
 /// Waits until all the innocent are published, and checks that the guilty one alone is not, and says why.
 fn check(world: &mut World, relay: &mut Proc, guilty: i64, innocent: i64) {
-    wait_with(relay, "the innocent are published", || world.count("PUBLISHED") == innocent);
+    wait_with(relay, "the innocent are published", || world.published() == innocent);
     wait_with(relay, "the guilty one stays back", || world.row(guilty).backs_off);
     let row = world.row(guilty);
     assert!(row.status != "PUBLISHED" && row.last_error.is_some(), "{row:?}");
@@ -116,7 +116,7 @@ fn a_missing_exchange_that_the_client_cannot_read_of_costs_its_neighbours_nothin
     }
     world.insert_many(&queue, 300);
     let relay = world.start(&RUN);
-    wait_with(&relay, "the innocent are published", || world.count("PUBLISHED") == 600);
+    wait_with(&relay, "the innocent are published", || world.published() == 600);
     let published: Vec<_> = states(&mut world, &queue).into_iter().filter(|it| it.0 == "PUBLISHED").collect();
     assert_eq!(published, [("PUBLISHED".to_owned(), 0, 600)]);
     for id in guilty {
@@ -135,5 +135,5 @@ fn an_event_that_ends_every_connection_lets_the_others_go_however_short_the_back
     world.insert_with(&queue, "{}", "created_at, routing_key", "'2020-01-01', 'amq.rabbitmq.reply-to.x.y'");
     world.insert_many(&queue, 9);
     let relay = world.start(&["--interval", "200ms", "--backoff-base", "10ms", "--backoff-max", "10ms"]);
-    wait_with(&relay, "the others are published", || world.count("PUBLISHED") >= 9);
+    wait_with(&relay, "the others are published", || world.published() >= 9);
 }

@@ -127,7 +127,7 @@ fn a_storm_of_nacks_kills_no_event_and_ends_when_there_is_room() {
     let mut arrived = Vec::new();
     wait_until("all are published", DEADLINE, || {
         arrived.extend(world.arrivals(&full));
-        (world.count("PUBLISHED") == 2_000).then_some(())
+        (world.published() == 2_000).then_some(())
     });
     arrived.extend(world.arrivals(&full));
     assert_eq!(arrived.len(), 1_000, "each exactly once");

@@ -27,10 +27,10 @@ fn draining(arguments: &[&str]) -> (World, Proxy, String, Proc) {
     world.amqp_url = url("amqps", "127.0.0.1", proxy.port(), &parameters);
     let limits = ["--interval", "200ms", "--workers", "2", "--window", "100"];
     let relay = world.start(&[&limits[..], arguments].concat());
-    wait_until("the drain is on its way", DEADLINE, || (world.count("PUBLISHED") > 0).then_some(()));
+    world.wait_for_more_published_than(0);
     proxy.stall(Direction::ToServer);
     proxy.stall(Direction::ToClient);
-    assert!(world.count("PUBLISHED") < EVENTS, "all were sent before the fault");
+    assert!(world.published() < EVENTS, "all were sent before the fault");
     (world, proxy, queue, relay)
 }
 
@@ -49,7 +49,7 @@ fn a_stalled_connection_with_tls_is_given_up_after_publish_timeout() {
     let free = "select count(*) from (select 1 from event_outbox for update nowait) as t";
     wait_until("no row is locked", DEADLINE, || world.client.query_one(free, &[]).ok());
     proxy.heal();
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == EVENTS).then_some(()));
+    world.wait_for_published(EVENTS);
     let counted = "select count(*) from event_outbox where fail_count > 0";
     assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0, "{relay}");
     check_arrivals(&world, &queue);
@@ -62,7 +62,7 @@ fn sigterm_ends_a_relay_within_its_grace_while_a_connection_with_tls_stalls() {
     relay.signal("TERM");
     let ended = relay.wait(Duration::from_secs(20));
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
-    assert_eq!(world.count("PUBLISHED") + world.count("WAITING"), EVENTS);
+    assert_eq!(world.published() + world.count("WAITING"), EVENTS);
     proxy.heal();
     // The rest goes as if nothing had been.
     world.once(&[], 0);

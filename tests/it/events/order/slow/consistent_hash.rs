@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use crate::harness::{AmqpValue, ExchangeType, Rabbit, RabbitOptions, wait_until};
-use crate::world::{DEADLINE, World};
+use crate::harness::{AmqpValue, ExchangeType, Rabbit, RabbitOptions};
+use crate::world::World;
 
 #[test]
 fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
@@ -27,7 +27,7 @@ fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
 
     let _relays =
         [(); 2].map(|()| world.start(&["--min-age", "0s", "--interval", "100ms", "--batch-rows", "20"]));
-    wait_until("all are published", DEADLINE, || (world.count("PUBLISHED") == 500).then_some(()));
+    world.wait_for_published(500);
 
     let mut arrived = HashMap::<_, Vec<u32>>::new();
     for queue in queues {
