@@ -47,9 +47,24 @@ pub struct Role {
     pub url: String,
 }
 
+/// Returns the environment that gives a program a database and no broker.
+pub fn database_env(database_url: &str) -> [(&str, &str); 1] {
+    [("DATABASE_URL", database_url)]
+}
+
+/// Returns the environment that gives a program a database and a broker.
+pub fn servers_env<'a>(database_url: &'a str, amqp_url: &'a str) -> [(&'a str, &'a str); 2] {
+    [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)]
+}
+
+/// Runs a command of the binary on this database, without a broker.
+pub fn outboxd_on(database_url: &str, arguments: &[&str]) -> Output {
+    Proc::run(OUTBOXD, arguments, &database_env(database_url), DEADLINE)
+}
+
 /// Makes an empty outbox.
 pub fn init(database_url: &str) {
-    let made = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", database_url)], DEADLINE);
+    let made = outboxd_on(database_url, &["init"]);
     assert_eq!(made.code, Some(0), "{made:?}");
 }
 
@@ -241,26 +256,27 @@ impl World {
 
     /// Runs `outboxd once` with these further arguments, and expects the exit code.
     pub fn once(&self, arguments: &[&str], code: i32) -> Output {
-        let output = Proc::run(OUTBOXD, &self.arguments("once", arguments), &self.environment(), DEADLINE);
+        let output = Proc::run(OUTBOXD, &self.arguments("once", arguments), &self.env(), DEADLINE);
         assert_eq!(output.code, Some(code), "{output:?}");
         output
     }
 
     /// Starts `outboxd run` with these further arguments, as a process. It logs every tick.
     pub fn start(&self, arguments: &[&str]) -> Proc {
-        Proc::spawn(OUTBOXD, &self.arguments("run", &[&["-v"], arguments].concat()), &self.environment())
+        Proc::spawn(OUTBOXD, &self.arguments("run", &[&["-v"], arguments].concat()), &self.env())
     }
 
     /// Runs any command of the binary.
     pub fn outboxd(&self, arguments: &[&str]) -> Output {
-        Proc::run(OUTBOXD, arguments, &self.environment(), DEADLINE)
+        Proc::run(OUTBOXD, arguments, &self.env(), DEADLINE)
+    }
+
+    /// Returns the environment that gives a program this world's database and broker.
+    pub fn env(&self) -> [(&str, &str); 2] {
+        servers_env(&self.database.url, &self.amqp_url)
     }
 
     fn arguments<'a>(&'a self, command: &'a str, further: &[&'a str]) -> Vec<&'a str> {
         [&[command, "--config", self.config_path()], further].concat()
-    }
-
-    fn environment(&self) -> [(&str, &str); 2] {
-        [("DATABASE_URL", &self.database.url), ("AMQP_URL", &self.amqp_url)]
     }
 }

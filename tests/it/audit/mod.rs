@@ -16,13 +16,13 @@ use outboxd::inbox::{first_time, purge};
 use postgres::Client;
 
 use crate::harness::{Database, Proc, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD};
+use crate::world::{DEADLINE, OUTBOXD, outboxd_on};
 
 /// A consumer's database, which has no outbox.
 fn consumer() -> Database {
     Servers::shared().database_from("inbox", |url| {
         for _ in 0..2 {
-            let made = Proc::run(OUTBOXD, &["init", "--inbox"], &[("DATABASE_URL", url)], DEADLINE);
+            let made = outboxd_on(url, &["init", "--inbox"]);
             assert_eq!(
                 (made.code, made.stdout.as_str()),
                 (Some(0), "table event_inbox is there\n"),

@@ -2,10 +2,10 @@
 
 use super::{PASSWORD, Told};
 use crate::harness::{breakable, wait_until};
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, World, servers_env};
 
 fn told(world: &World, amqp_url: &str) -> Told {
-    Told::by(&[], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", amqp_url)])
+    Told::by(&[], &servers_env(&world.database.url, amqp_url))
 }
 
 #[test]

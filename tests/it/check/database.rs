@@ -1,8 +1,8 @@
 //! The database's server, and what stands before it.
 
 use super::{PASSWORD, Told};
-use crate::harness::{Pooler, Postgres, PostgresOptions, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, World, init};
+use crate::harness::{Pooler, Postgres, PostgresOptions, Servers};
+use crate::world::{World, init, outboxd_on, servers_env};
 
 fn port(url: &str) -> u16 {
     url::Url::parse(url).unwrap().port().unwrap()
@@ -12,7 +12,7 @@ fn port(url: &str) -> u16 {
 fn a_role_that_reads_only_by_default_may_write_when_asked() {
     let world = World::new();
     let url = format!("{}?options=-c%20default_transaction_read_only%3Don", world.database.url);
-    let told = Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &world.amqp_url)]);
+    let told = Told::by(&[], &servers_env(&url, &world.amqp_url));
     told.ends(0).is("writable", "ok", &[]);
 }
 
@@ -64,7 +64,7 @@ fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
     let told = Told::of(&world, &["--listen"]);
     told.ends(0).is("trigger", "warning", &["no NOTIFY trigger", "outboxd init --notify"]);
     told.is("notify", "ok", &["outboxd_", "was heard after"]);
-    let made = Proc::run(OUTBOXD, &["init", "--notify"], &[("DATABASE_URL", &world.database.url)], DEADLINE);
+    let made = outboxd_on(&world.database.url, &["init", "--notify"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     Told::of(&world, &["--listen"]).ends(0).is("trigger", "ok", &["NOTIFY"]);
     Told::of(&world, &[]).lacks("trigger").lacks("notify");
@@ -80,7 +80,7 @@ mod slow {
         let database = server.database_from("outbox", init);
         let standby = server.standby();
         let (url, amqp_url) = (standby.url(&database.name), Servers::shared().amqp_url());
-        let told = Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", amqp_url)]);
+        let told = Told::by(&[], &servers_env(&url, amqp_url));
         told.ends(69).is("database", "ok", &["a standby"]).is("writable", "error", &["is it a standby?"]);
         told.is("indexes", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
     }
@@ -94,7 +94,7 @@ mod slow {
             "create role app login; grant select, update on event_outbox to app; create table t (n integer)";
         world.client.batch_execute(sql).unwrap();
         let url = world.database.url_as("app");
-        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
+        let environment = servers_env(&url, Servers::shared().amqp_url());
         let mut holder = world.database.connect();
         // Only the age of a transaction that has written is certain for such a role.
         holder.batch_execute("begin; insert into t values (0)").unwrap();
@@ -132,10 +132,10 @@ mod slow {
         database.connect().batch_execute("create role app login password 'right'").unwrap();
         let amqp_url = Servers::shared().amqp_url();
         let wrong = database.url.replace("postgres@", &format!("app:{}@", PASSWORD));
-        let told = Told::by(&[], &[("DATABASE_URL", &wrong), ("AMQP_URL", amqp_url)]);
+        let told = Told::by(&[], &servers_env(&wrong, amqp_url));
         told.ends(77).is("database", "error", &["password authentication failed", "check user and password"]);
         let missing = server.url("nowhere");
-        let told = Told::by(&[], &[("DATABASE_URL", &missing), ("AMQP_URL", amqp_url)]);
+        let told = Told::by(&[], &servers_env(&missing, amqp_url));
         told.ends(78).is("database", "error", &["\"nowhere\" does not exist", "check the database's name"]);
     }
 
@@ -151,7 +151,7 @@ mod slow {
         world.client.batch_execute(&sql).unwrap();
         let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
-        let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
+        let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         let fix = format!("grant connect on database \"{name}\" to \"app\"");
         told().ends(77).is("database", "error", &["42501", &fix]);
         world.client.batch_execute(&fix).unwrap();

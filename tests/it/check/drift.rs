@@ -3,7 +3,7 @@
 use super::{Told, run};
 use crate::harness::{Proc, wait_until};
 use crate::monitoring::{address, get};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// An outbox with one event and a tenant policy. Returns the URL of a role without a tenant.
 fn secured(world: &mut World) -> String {
@@ -32,7 +32,7 @@ fn only_policies_that_pass_every_row_are_not_warned_of() {
         let sql =
             format!("drop policy if exists p on event_outbox; create policy p on event_outbox {policies}");
         world.client.batch_execute(&sql).unwrap();
-        let output = run(&["status"], &[("DATABASE_URL", &url), ("AMQP_URL", &world.amqp_url)]);
+        let output = run(&["status"], &servers_env(&url, &world.amqp_url));
         assert_eq!(output.stdout.contains("row security"), is_named, "{policies}: {output:?}");
     }
 }
@@ -45,7 +45,7 @@ mod slow {
     fn an_outbox_that_row_security_hides_does_not_pass_for_empty() {
         let mut world = World::new();
         let (url, amqp_url) = (secured(&mut world), world.amqp_url.clone());
-        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &amqp_url)];
+        let environment = servers_env(&url, &amqp_url);
         let names_it = |command: &[&str]| {
             let output = run(command, &environment);
             assert!(format!("{output:?}").contains("row security"), "{output:?}");

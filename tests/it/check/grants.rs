@@ -6,7 +6,7 @@ use postgres::{Client, NoTls};
 
 use super::{Told, run};
 use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Servers, rabbit};
-use crate::world::{World, init};
+use crate::world::{World, database_env, init, servers_env};
 
 /// The text between two marks of the manual, without the fence around it.
 fn block(name: &str) -> String {
@@ -29,15 +29,13 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     let url = world.database.url.clone();
     // Pasted whole, where there is no inbox.
     world.client.batch_execute(&block("database grants")).unwrap();
-    assert_eq!(run(&["init", "--inbox"], &[("DATABASE_URL", &url)]).code, Some(0));
+    assert_eq!(run(&["init", "--inbox"], &database_env(&url)).code, Some(0));
     world.client.batch_execute(&block("consumer grants")).unwrap();
     let url_of = |role: &str| url.replace("postgres@", &format!("{role}@"));
     let session = |role: &str| Client::connect(&url_of(role), NoTls).unwrap();
     let queue = world.queue();
     let amqp_url = world.amqp_url.clone();
-    let run_as = |role: &str, arguments: &[&str]| {
-        run(arguments, &[("DATABASE_URL", &url_of(role)), ("AMQP_URL", &amqp_url)])
-    };
+    let run_as = |role: &str, arguments: &[&str]| run(arguments, &servers_env(&url_of(role), &amqp_url));
 
     // The writer appends, by the function and by hand, and reads and changes nothing.
     assert_eq!(run_as("outbox_writer", &["enqueue", &queue]).code, Some(0));
@@ -59,7 +57,7 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     world.insert_with(&queue, "{}", "expired_at", "now() - interval '1 hour'");
     let output = run_as("outbox_relay", &["once", "--min-age", "0s"]);
     assert_eq!(output.stdout, "claimed 4: published 2, failed 1, expired 1\n", "{output:?}");
-    let told = Told::by(&[], &[("DATABASE_URL", &url_of("outbox_relay")), ("AMQP_URL", &amqp_url)]);
+    let told = Told::by(&[], &servers_env(&url_of("outbox_relay"), &amqp_url));
     told.is("grants", "ok", &["role outbox_relay may select, update"]);
     assert_eq!(run_as("outbox_relay", &["status"]).code, Some(0));
     // By hand it does all, too.
@@ -88,14 +86,14 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     world.client.batch_execute("drop index event_outbox_held").unwrap();
     let output = run_as("outbox_relay", &["init"]);
     assert!(output.code == Some(77) && output.stderr.contains("the role that owns the table"), "{output:?}");
-    assert_eq!(run(&["init"], &[("DATABASE_URL", &url)]).code, Some(0));
+    assert_eq!(run(&["init"], &database_env(&url)).code, Some(0));
     assert_eq!(run_as("outbox_purger", &purge).code, Some(0));
     let left: i64 = world.client.query_one("select count(*) from event_outbox", &[]).unwrap().get(0);
     assert_eq!(left, 0);
     assert_eq!(refused(&mut session("outbox_purger"), "update event_outbox set status = 'DEAD'"), "42501");
     world.client.batch_execute("grant outbox_purger to outbox_relay").unwrap();
     let purging = ["--retention", "1d"];
-    let told = Told::by(&purging, &[("DATABASE_URL", &url_of("outbox_relay")), ("AMQP_URL", &amqp_url)]);
+    let told = Told::by(&purging, &servers_env(&url_of("outbox_relay"), &amqp_url));
     told.ends(0).is("grants", "ok", &["and delete from"]);
 
     // The consumer notes what it has handled, and forgets it.

@@ -16,7 +16,7 @@ use std::time::Instant;
 use serde_json::Value;
 
 use crate::harness::{Output, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// A password that no output may hold.
 const PASSWORD: &str = "s3cr3t-marker";
@@ -44,7 +44,7 @@ impl Told {
 
     fn of(world: &World, arguments: &[&str]) -> Told {
         let arguments = [&["--config", world.config_path()], arguments].concat();
-        Told::by(&arguments, &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &world.amqp_url)])
+        Told::by(&arguments, &world.env())
     }
 
     /// What was found about an item: state, text and remedy of each.
@@ -132,13 +132,13 @@ fn people_read_lines_with_the_remedy_below() {
 fn a_dead_server_does_not_hide_the_other() {
     let world = World::new();
     let nowhere = format!("amqp://app:{PASSWORD}@127.0.0.1:1/%2F");
-    let told = Told::by(&[], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &nowhere)]);
+    let told = Told::by(&[], &servers_env(&world.database.url, &nowhere));
     told.ends(69)
         .is("broker", "error", &["127.0.0.1:1", "refused", "is it running?", "AMQP_URL"])
         .is("indexes", "ok", &[])
         .lacks("alarms");
     let nowhere = format!("postgres://app:{PASSWORD}@127.0.0.1:1/app");
-    let told = Told::by(&[], &[("DATABASE_URL", &nowhere), ("AMQP_URL", &world.amqp_url)]);
+    let told = Told::by(&[], &servers_env(&nowhere, &world.amqp_url));
     told.ends(69)
         .is("database", "error", &["127.0.0.1:1", "refused", "is it running?", "DATABASE_URL"])
         .is("alarms", "ok", &[])
@@ -152,7 +152,7 @@ fn servers_that_accept_and_say_nothing_are_given_up() {
     let (database, broker) =
         (format!("postgres://u:{PASSWORD}@{address}/d"), format!("amqp://u:{PASSWORD}@{address}"));
     let began = Instant::now();
-    let told = Told::by(&["--open-timeout", "1s"], &[("DATABASE_URL", &database), ("AMQP_URL", &broker)]);
+    let told = Told::by(&["--open-timeout", "1s"], &servers_env(&database, &broker));
     told.ends(69).is("database", "error", &["longer than open_timeout 1s"]);
     told.is("broker", "error", &["longer than open_timeout 1s"]);
     assert!(began.elapsed() < DEADLINE / 2);

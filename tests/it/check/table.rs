@@ -2,7 +2,7 @@
 
 use super::Told;
 use crate::harness::{Postgres, PostgresOptions, Servers};
-use crate::world::{World, init};
+use crate::world::{World, init, servers_env};
 
 /// Returns a world with the role `app`, which has no privileges. Roles belong to the whole server, so the world has
 /// a server of its own.
@@ -158,7 +158,7 @@ mod slow {
         let sql = "create schema shop; alter table event_outbox set schema shop";
         world.client.batch_execute(sql).unwrap();
         let url = world.database.url_as("app");
-        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
+        let environment = servers_env(&url, Servers::shared().amqp_url());
         let told = Told::by(&["--table", "shop.event_outbox"], &environment);
         told.ends(77).lacks("table");
         let found = told.about("grants");
@@ -180,7 +180,7 @@ mod slow {
         world.client.batch_execute(sql).unwrap();
         let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
-        let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
+        let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         let secured = |state: &str, code: i32| {
             let mut found = told().ends(code).about("grants");
             found.retain(|it| it.0 == state && it.1.contains("row security"));
@@ -209,7 +209,7 @@ mod slow {
         world.client.batch_execute(sql).unwrap();
         let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
-        let told = || Told::by(&[], &[("DATABASE_URL", &url), ("AMQP_URL", &amqp_url)]);
+        let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         told().ends(0).is("settle", "ok", &[UNSEEN]);
         world.client.batch_execute("alter table event_outbox enable row level security").unwrap();
         told().ends(0).is("settle", "warning", &["policy own decides about each settle; if it refuses one"]);
@@ -276,7 +276,7 @@ mod slow {
     fn each_right_that_is_missing_is_named_with_the_grant_that_gives_it() {
         let (_server, mut world) = world_of_app();
         let url = world.database.url_as("app");
-        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &world.amqp_url.clone())];
+        let environment = servers_env(&url, Servers::shared().amqp_url());
         let purging = ["--retention", "1d"];
         let mut grants = Vec::new();
         // What it says is enough: each round does what the one before asked for.

@@ -23,7 +23,7 @@ fn way(world: &mut World) -> Proxy {
 }
 
 fn start(world: &World, arguments: &[&str]) -> Proc {
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     Proc::spawn(OUTBOXD, &[&["once"], arguments].concat(), &environment)
 }
 

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::ends;
 use crate::harness::{Output, Proc, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
 fn an_event_is_written_with_all_its_options_and_its_id_is_printed() {
@@ -57,7 +57,7 @@ fn a_dash_reads_the_payload_from_standard_input_as_it_is() {
     let mut world = World::new();
     let payload = " {\"text\": \"näh 🐘\"}\n";
     let script = "printf '%s' \"$1\" | exec \"$0\" enqueue report.ready -";
-    let environment = [("DATABASE_URL", world.database.url.as_str())];
+    let environment = database_env(&world.database.url);
     let written = Proc::run("sh", &["-c", script, OUTBOXD, payload], &environment, DEADLINE);
     assert_eq!(written.code, Some(0), "{written:?}");
     let stored = "select payload from event_outbox where event_id = $1";
@@ -88,7 +88,7 @@ fn what_could_never_be_sent_is_refused_and_not_written() {
     ];
     for (arguments, reason) in cases {
         let arguments = [&["enqueue"], arguments].concat();
-        let refused = ends(64, &arguments, &[("DATABASE_URL", &world.database.url)]);
+        let refused = ends(64, &arguments, &database_env(&world.database.url));
         assert_eq!(refused.stderr, format!("outboxd: the event could never be sent: {reason}\n"));
         assert_eq!(refused.stdout, "");
     }
@@ -99,7 +99,7 @@ fn what_could_never_be_sent_is_refused_and_not_written() {
 fn a_payload_that_is_not_text_is_refused() {
     let mut world = World::new();
     let script = "printf '\\377' | exec \"$0\" enqueue x -";
-    let environment = [("DATABASE_URL", world.database.url.as_str())];
+    let environment = database_env(&world.database.url);
     let refused = Proc::run("sh", &["-c", script, OUTBOXD], &environment, DEADLINE);
     assert_eq!(refused.code, Some(64), "{refused:?}");
     assert!(refused.stderr.contains("payload from standard input"), "{refused:?}");
@@ -199,7 +199,7 @@ fn ordered_waits_for_the_lock_of_its_key() {
     let mut holder = world.database.connect();
     holder.batch_execute("begin; select outbox_lock_keys('{k}')").unwrap();
     let arguments = ["enqueue", "t", "--ordering-key", "k", "--ordered"];
-    let waiting = Proc::spawn(OUTBOXD, &arguments, &[("DATABASE_URL", &world.database.url)]);
+    let waiting = Proc::spawn(OUTBOXD, &arguments, &database_env(&world.database.url));
     let blocked = "select from pg_locks where not granted and pg_backend_pid() = any (pg_blocking_pids(pid))";
     wait_until("it waits", DEADLINE, || holder.query_opt(blocked, &[]).unwrap());
     holder.batch_execute("commit").unwrap();

@@ -79,7 +79,7 @@ fn a_table_that_is_missing_names_init() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     for command in ["once", "enqueue"] {
         let arguments = if command == "once" { vec!["once"] } else { vec!["enqueue", "x"] };
-        let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+        let environment = world.env();
         let output = ends(78, &arguments, &environment);
         let expected = "table event_outbox does not exist: create it with: outboxd init";
         assert!(output.stderr.contains(expected), "{output:?}");

@@ -6,7 +6,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
 use crate::harness::{Output, Proc};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, outboxd_on};
 
 const URLS: [(&str, &str); 3] = [
     ("DATABASE_URL", "postgres://app:hunter2@127.0.0.1:1/app"),
@@ -113,7 +113,7 @@ fn a_no_break_space_in_the_file_is_named() {
 
 /// Runs the binary in a shell; `line` has its arguments and redirections.
 fn shell(world: &World, line: &str) -> Output {
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     Proc::run("bash", &["-o", "pipefail", "-c", &format!("\"$0\" {line}"), OUTBOXD], &environment, DEADLINE)
 }
 
@@ -192,6 +192,6 @@ fn a_host_may_set_either_copy_of_payload_max() {
 fn a_password_behind_an_encoded_colon_is_not_printed_as_the_user() {
     let world = World::new();
     let url = format!("postgres://app%3Ahunter2@{}", world.database.url.split_once('@').unwrap().1);
-    let said = Proc::run(OUTBOXD, &["list"], &[("DATABASE_URL", &url)], DEADLINE).stderr;
+    let said = outboxd_on(&url, &["list"]).stderr;
     assert!(said.contains("not as %3A") && !said.contains("hunter2"), "{said}");
 }

@@ -1,7 +1,7 @@
 //! Too much input is refused at a stated limit, with little memory and a short error.
 
 use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
 fn enqueue_reads_no_more_than_payload_max() {
@@ -16,7 +16,7 @@ fn enqueue_reads_no_more_than_payload_max() {
         let script = format!(
             "ulimit -c 0; ulimit -v 524288; yes | head -c {bytes} | {OUTBOXD} enqueue t - --raw {flags}"
         );
-        let output = Proc::run("sh", &["-c", &script], &[("DATABASE_URL", &world.database.url)], DEADLINE);
+        let output = Proc::run("sh", &["-c", &script], &database_env(&world.database.url), DEADLINE);
         assert!(output.code == Some(code) && output.stderr.contains(words), "{bytes}: {output:?}");
     }
     assert_eq!(world.count("WAITING"), 1);

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{Folder, PASSWORD, ends, no_database};
 use crate::harness::{Proc, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
 fn a_failure_is_told_in_the_commands_words_and_without_its_output() {
@@ -50,7 +50,7 @@ fn child_runs(folder: &Folder) -> bool {
 fn an_agent_that_a_command_starts_is_neither_awaited_nor_killed() {
     let (folder, world) = (Folder::new(), World::new());
     let command = with_child(&folder, "true");
-    ends(0, &["list", "--database-password-command", &command], &[("DATABASE_URL", &world.database.url)]);
+    ends(0, &["list", "--database-password-command", &command], &database_env(&world.database.url));
     assert!(child_runs(&folder));
 }
 

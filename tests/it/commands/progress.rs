@@ -13,7 +13,7 @@ fn on_a_terminal(
     meanwhile: impl FnOnce(&Proc),
 ) -> (String, Duration) {
     let command = format!("{OUTBOXD} {arguments} >/dev/null");
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     let began = Instant::now();
     let terminal = Proc::spawn("script", &["-qec", &command, "/dev/null"], &environment);
     meanwhile(&terminal);

@@ -7,7 +7,7 @@ use outboxd::relay::{Relay, Stop};
 
 use super::{Folder, PASSWORD, changed, no_broker};
 use crate::harness::{Postgres, PostgresOptions, Proc, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, init};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, init};
 
 /// A world on a server that asks the role `app` for its password.
 pub(super) struct Guarded {
@@ -97,7 +97,7 @@ fn the_listener_follows(guarded: &mut Guarded) {
     };
     for source in sources {
         rotate(guarded, PASSWORD);
-        let environment = [source, &[("DATABASE_URL", &trusted)]].concat();
+        let environment = [source, &database_env(&trusted)].concat();
         let mut relay = guarded.start(&["--listen", "--interval", "1h"], &environment);
         relay.wait_for_line("commits are heard on", DEADLINE);
         guarded.sees_published(&relay);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{ends, no_broker, no_database};
 use crate::harness::Output;
-use crate::world::World;
+use crate::world::{World, servers_env};
 
 /// One event of each kind: due since half an hour, too young, backing off, scheduled, and finished ones.
 fn filled() -> World {
@@ -31,10 +31,6 @@ fn filled() -> World {
     world
 }
 
-fn environment(world: &World) -> [(&str, &str); 2] {
-    [("DATABASE_URL", &world.database.url), ("AMQP_URL", &world.amqp_url)]
-}
-
 fn parsed(output: &Output) -> Value {
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
@@ -42,7 +38,7 @@ fn parsed(output: &Output) -> Value {
 #[test]
 fn people_read_counts_the_backlog_and_both_servers() {
     let world = filled();
-    let output = ends(0, &["status"], &environment(&world));
+    let output = ends(0, &["status"], &world.env());
     let lines: Vec<String> =
         output.stdout.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
     for expected in [
@@ -72,7 +68,7 @@ fn people_read_counts_the_backlog_and_both_servers() {
 #[test]
 fn programs_read_the_same_as_json() {
     let world = filled();
-    let status = parsed(&ends(0, &["status", "--json"], &environment(&world)));
+    let status = parsed(&ends(0, &["status", "--json"], &world.env()));
     let counts = json!({"WAITING": 3, "FAILED": 1, "DEAD": 1, "PUBLISHED": 2, "EXPIRED": 0, "SKIPPED": 1});
     assert_eq!(status["table"], "event_outbox");
     assert_eq!(status["counts"], counts);
@@ -86,7 +82,7 @@ fn programs_read_the_same_as_json() {
     assert_eq!(status["broker"]["alarms"], "none");
     assert_eq!(status["warnings"].as_array().map(Vec::len), Some(1), "{status}");
     // No beat is over yet.
-    let patient = [&environment(&world)[..], &[("OUTBOXD_INTERVAL", "1h")]].concat();
+    let patient = [&world.env()[..], &[("OUTBOXD_INTERVAL", "1h")]].concat();
     assert_eq!(parsed(&ends(0, &["status", "--json"], &patient))["warnings"], json!([]));
 }
 
@@ -95,15 +91,15 @@ fn a_read_only_default_is_no_trouble() {
     let mut world = World::new();
     let sql = format!("alter database {} set default_transaction_read_only = on", world.database.name);
     world.client.batch_execute(&sql).unwrap();
-    assert_eq!(parsed(&ends(0, &["status", "--json"], &environment(&world)))["database"]["state"], "ok");
+    assert_eq!(parsed(&ends(0, &["status", "--json"], &world.env()))["database"]["state"], "ok");
 }
 
 #[test]
 fn nothing_due_has_no_age() {
     let world = World::new();
-    let status = parsed(&ends(0, &["status", "--json"], &environment(&world)));
+    let status = parsed(&ends(0, &["status", "--json"], &world.env()));
     assert_eq!((&status["due"], &status["oldest_due_age_seconds"]), (&json!(0), &Value::Null));
-    let text = ends(0, &["status"], &environment(&world));
+    let text = ends(0, &["status"], &world.env());
     assert!(!text.stdout.contains("oldest"), "{text:?}");
 }
 
@@ -112,7 +108,7 @@ fn a_server_that_is_down_does_not_hide_the_other() {
     let world = filled();
     let (database, broker) = (no_database(), no_broker());
 
-    let no_broker = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &broker)];
+    let no_broker = servers_env(&world.database.url, &broker);
     let text = ends(69, &["status"], &no_broker);
     assert!(text.stdout.contains("WAITING            3"), "{text:?}");
     let json = parsed(&ends(69, &["status", "--json"], &no_broker));
@@ -120,7 +116,7 @@ fn a_server_that_is_down_does_not_hide_the_other() {
     assert_eq!(json["warnings"], json!([]), "the broker is why nothing leaves");
     assert!(json["broker"]["error"].as_str().unwrap().contains("refused"), "{json}");
 
-    let no_database = [("DATABASE_URL", database.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let no_database = servers_env(&database, &world.amqp_url);
     let text = ends(69, &["status"], &no_database);
     assert!(text.stdout.contains("reachable, takes messages"), "{text:?}");
     let json = parsed(&ends(69, &["status", "--json"], &no_database));
@@ -132,7 +128,7 @@ fn a_server_that_is_down_does_not_hide_the_other() {
 fn a_missing_table_is_named() {
     let world = World::new();
     let arguments = ["status", "--table", "app.nowhere"];
-    let output = ends(78, &arguments, &environment(&world));
+    let output = ends(78, &arguments, &world.env());
     assert!(
         output.stdout.contains("table app.nowhere does not exist: create it with: outboxd init"),
         "{output:?}"

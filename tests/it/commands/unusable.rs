@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use super::{PASSWORD, changed, ends, no_broker, no_database};
 use crate::harness::{Broker, Database, Postgres, PostgresOptions, Servers, rabbit, unique};
-use crate::world::{World, init};
+use crate::world::{World, init, servers_env};
 
 /// The commands that need both servers.
 const RELAYS: [&[&str]; 2] = [&["once", "-vv"], &["status"]];
@@ -13,7 +13,7 @@ const RELAYS: [&[&str]; 2] = [&["once", "-vv"], &["status"]];
 fn an_unreachable_broker_ends_with_69_although_nothing_is_due() {
     let world = World::new();
     let url = no_broker();
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
+    let environment = servers_env(&world.database.url, &url);
     let output = ends(69, &["once"], &environment);
     let last = output.stderr.lines().last().unwrap();
     assert!(last.starts_with("outboxd: connecting to broker 127.0.0.1:"), "{output:?}");
@@ -29,7 +29,7 @@ fn an_unreachable_broker_costs_no_event_anything() {
     let id = world.insert("x", "{}");
     let before = world.row(id);
     let url = no_broker();
-    ends(69, &["once"], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
+    ends(69, &["once"], &servers_env(&world.database.url, &url));
     assert_eq!(world.row(id), before);
     assert!(!before.attempted);
 }
@@ -38,7 +38,7 @@ fn an_unreachable_broker_costs_no_event_anything() {
 fn an_unreachable_database_ends_with_69() {
     let url = no_database();
     let amqp_url = Servers::shared().amqp_url();
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url)];
+    let environment = servers_env(&url, amqp_url);
     let output = ends(69, &["once"], &environment);
     let last = output.stderr.lines().last().unwrap();
     assert!(last.starts_with("outboxd: connecting to database 127.0.0.1:"), "{output:?}");
@@ -53,7 +53,7 @@ fn an_unknown_virtual_host_ends_with_77() {
     let world = World::new();
     let url = changed(&world.amqp_url, |url| url.set_path("/nowhere"));
     for arguments in RELAYS {
-        let output = ends(77, arguments, &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
+        let output = ends(77, arguments, &servers_env(&world.database.url, &url));
         let told = output.stdout + &output.stderr;
         assert!(told.contains("nowhere") && told.contains("check the virtual host in AMQP_URL"), "{told}");
     }
@@ -98,7 +98,7 @@ fn guarded() -> (Postgres, Database) {
 fn a_wrong_database_password_ends_with_77() {
     let (_server, database) = guarded();
     let url = database.url.replace("postgres@", &format!("app:{PASSWORD}@"));
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", Servers::shared().amqp_url())];
+    let environment = servers_env(&url, Servers::shared().amqp_url());
     for arguments in [&["once", "-vv"][..], &["status"], &["init"], &["enqueue", "x"]] {
         let output = ends(77, arguments, &environment);
         let told = output.stdout + &output.stderr;
@@ -115,7 +115,7 @@ fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
     let id = world.insert(&queue, "{}");
     let url = world.database.url.replace("postgres@", "app:right@");
     let amqp_url = world.amqp_url.clone();
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", &amqp_url)];
+    let environment = servers_env(&url, &amqp_url);
     let denied = "permission denied for table event_outbox (SQLSTATE 42501): grant it to the relay's role";
     for rights in ["", "grant select on event_outbox to app"] {
         world.client.batch_execute(rights).unwrap();
@@ -137,7 +137,7 @@ fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
 fn a_database_that_does_not_exist_ends_with_78() {
     let servers = Servers::shared();
     let url = changed(&servers.database().url, |url| url.set_path("/nowhere"));
-    let output = ends(78, &["once"], &[("DATABASE_URL", &url), ("AMQP_URL", servers.amqp_url())]);
+    let output = ends(78, &["once"], &servers_env(&url, servers.amqp_url()));
     assert!(output.stderr.contains("database \"nowhere\" does not exist"), "{output:?}");
 }
 
@@ -156,7 +156,7 @@ mod slow {
             (database.as_str(), world.amqp_url.as_str(), "database"),
             (&world.database.url, &broker, "broker"),
         ] {
-            let environment = [("DATABASE_URL", database), ("AMQP_URL", broker)];
+            let environment = servers_env(database, broker);
             // The healthy server has to answer within the same time.
             let output = ends(69, &["once", "--open-timeout", "4s"], &environment);
             assert!(output.stderr.contains(&format!("{side} {address}")), "{output:?}");
@@ -169,7 +169,7 @@ mod slow {
         let id = world.insert("x", "{}");
         let url = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
         for arguments in RELAYS {
-            let output = ends(77, arguments, &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
+            let output = ends(77, arguments, &servers_env(&world.database.url, &url));
             let told = output.stdout + &output.stderr;
             assert!(told.contains("check user and password in AMQP_URL"), "{told}");
         }

@@ -3,7 +3,7 @@
 
 use super::{RUN, amqp_url, goes_on, lines, port};
 use crate::harness::{Behaviour, Hostile, Postgres, PostgresOptions, Proc, Servers, free_port, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, init};
+use crate::world::{DEADLINE, OUTBOXD, World, init, outboxd_on, servers_env};
 
 fn list(ports: &[u16], database: &str) -> String {
     let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
@@ -52,14 +52,14 @@ fn a_standby_alone_is_told_from_a_server_that_is_ill() {
     let database = primary.database_from("outbox", init);
     let standby = primary.standby();
     let url = standby.url(&database.name);
-    let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url())];
+    let environment = servers_env(&url, amqp_url());
     for arguments in [&["once"][..], &["enqueue", "x"]] {
         let output = Proc::run(OUTBOXD, arguments, &environment, DEADLINE);
         assert_eq!(output.code, Some(69), "{output:?}");
         assert!(output.stderr.contains("the server takes no writes; is it a standby?"), "{output:?}");
     }
     let url = format!("{url}?target_session_attrs=read-write");
-    let output = Proc::run(OUTBOXD, &["enqueue", "x"], &[("DATABASE_URL", &url)], DEADLINE);
+    let output = outboxd_on(&url, &["enqueue", "x"]);
     assert!(output.stderr.contains("it is a standby") && !output.stderr.contains("running"), "{output:?}");
 }
 
@@ -95,7 +95,7 @@ fn a_server_that_is_closed_for_writing_is_not_used_while_another_does_not_answer
         [(free_port(), "", 69), (free_port(), "?target_session_attrs=primary", 0), (server.port(), "", 0)]
     {
         let url = list(&[server.port(), other], &database.name) + query;
-        let output = Proc::run(OUTBOXD, &["enqueue", "x"], &[("DATABASE_URL", &url)], DEADLINE);
+        let output = outboxd_on(&url, &["enqueue", "x"]);
         assert_eq!(output.code, Some(code), "{url}: {output:?}");
         assert_eq!(output.stderr.contains("default_transaction_read_only"), code != 0, "{output:?}");
     }
@@ -154,7 +154,7 @@ mod slow {
         let dead = free_port();
         let missing = port(&Servers::shared().database().url);
         let url = list(&[dead, silent.port(), missing], "nowhere");
-        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url())];
+        let environment = servers_env(&url, amqp_url());
         let started = std::time::Instant::now();
         let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
         assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());

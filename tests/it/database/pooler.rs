@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::{EVENTS, RUN, goes_on};
 use crate::harness::{Pooler, Servers};
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, World, database_env};
 
 /// One pooler for the tests here; none of them breaks it.
 fn pooler() -> &'static Pooler {
@@ -97,7 +97,7 @@ fn nothing_is_left_behind_on_the_servers_sessions() {
 fn init_works_through_it_or_says_why_not() {
     let database = Servers::shared().database();
     let url = pooler().url(&database.name);
-    let environment = [("DATABASE_URL", url.as_str())];
+    let environment = database_env(&url);
     let output = crate::harness::Proc::run(crate::world::OUTBOXD, &["init"], &environment, DEADLINE);
     let made: bool =
         database.connect().query_one("select to_regclass('event_outbox') is not null", &[]).unwrap().get(0);

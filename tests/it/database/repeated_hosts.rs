@@ -2,8 +2,7 @@
 
 use url::Url;
 
-use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{World, outboxd_on};
 
 #[test]
 fn the_host_that_is_up_is_found_in_any_place_of_the_query() {
@@ -20,7 +19,7 @@ fn the_host_that_is_up_is_found_in_any_place_of_the_query() {
         format!("host={up}&port={port}&host={down}&port=1"),
     ] {
         let url = format!("postgresql+psycopg://{login}@/{}?{query}", world.database.name);
-        let output = Proc::run(OUTBOXD, &["list"], &[("DATABASE_URL", &url)], DEADLINE);
+        let output = outboxd_on(&url, &["list"]);
         assert_eq!((output.code, output.stdout.as_str()), (Some(0), "no events\n"), "{query}: {output:?}");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::amqp_url;
 use crate::harness::{Certificates, Identity, Output, Postgres, PostgresOptions, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, init};
+use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
 /// A password that no output may hold.
 const PASSWORD: &str = "s3cr3t-marker";
@@ -86,7 +86,7 @@ fn enqueue(url: &str, code: i32) -> Output {
 }
 
 fn try_enqueue(url: &str) -> Output {
-    let environment = [("DATABASE_URL", url), ("AMQP_URL", amqp_url())];
+    let environment = servers_env(url, amqp_url());
     let output = Proc::run(OUTBOXD, &["enqueue", "x", "-vv"], &environment, DEADLINE);
     let told = format!("{}{}", output.stdout, output.stderr);
     assert!(!told.contains(PASSWORD) && !told.contains("panic"), "{told}");

@@ -4,7 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{EVENTS, RUN, amqp_url};
 use crate::harness::{Proc, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// The original's table.
 const ZONELESS: &str = "create table event_outbox (
@@ -195,7 +195,7 @@ fn late_confirms_are_written_in_the_applications_zone() {
 #[test]
 fn a_zone_that_the_server_does_not_know_is_a_clear_error_at_the_first_session() {
     let world = world();
-    let amqp = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", amqp_url())];
+    let amqp = servers_env(&world.database.url, amqp_url());
     for command in [&["once"][..], &["enqueue", "x"], &["status"]] {
         let arguments = [command, &["--time-zone", "Mars/Olympus"]].concat();
         let output = Proc::run(OUTBOXD, &arguments, &amqp, DEADLINE);

@@ -161,11 +161,7 @@ fn an_address_that_is_taken_or_not_ours_ends_the_relay_with_a_word() {
     // In a network namespace of its own, the relay opens nothing to the machine's network.
     let isolated = |addr: &str| {
         let arguments = ["--map-root-user", "--net", OUTBOXD, "run", "--metrics-addr", addr];
-        Proc::spawn(
-            "unshare",
-            &arguments,
-            &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &world.amqp_url)],
-        )
+        Proc::spawn("unshare", &arguments, &world.env())
     };
     let output = isolated("[2001:db8::1]:9790").wait(DEADLINE);
     assert_eq!(output.code, Some(69), "{output:?}");

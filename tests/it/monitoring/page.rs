@@ -2,7 +2,7 @@
 
 use super::{get, shown, wait_for_samples};
 use crate::harness::wait_until;
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, World, database_env};
 
 /// A text that would be a script, were it not escaped.
 const EVIL: &str = "<script>alert('x')</script>";
@@ -75,7 +75,7 @@ fn the_commands_on_the_page_work() {
     let command = command.split("</code>").next().unwrap().replace("&amp;", "&");
     let binary = crate::world::OUTBOXD;
     let script = command.replacen("outboxd", binary, 1);
-    let environment = [("DATABASE_URL", world.database.url.as_str())];
+    let environment = database_env(&world.database.url);
     let done = crate::harness::Proc::run("/bin/sh", &["-c", &script], &environment, DEADLINE);
     assert_eq!(done.code, Some(0), "{script}: {done:?}");
     wait_until("what was behind it is published", DEADLINE, || {

@@ -5,7 +5,7 @@ use std::{fs, thread};
 
 use super::{address, get, shown, wait_for_samples};
 use crate::harness::{Proc, free_port, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env, temp_path};
 
 const PASSWORD: &str = "s3cr3t-marker";
 const PAYLOAD: &str = "payload-marker";
@@ -29,7 +29,7 @@ fn passwords_are_not_shown_whatever_is_in_trouble() {
         "--listen-url",
         &database,
     ];
-    let environment = [("DATABASE_URL", database.as_str()), ("AMQP_URL", &broker)];
+    let environment = servers_env(&database, &broker);
     let mut relay = Proc::spawn(OUTBOXD, &arguments, &environment);
     let addr = address(&mut relay);
     wait_until("the broker's trouble is known", DEADLINE, || {

@@ -1,7 +1,7 @@
 //! Printed commands are pasted into a shell, and payloads are printed to a terminal.
 
 use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 /// Runs the first command in `text` that begins so, in a shell without settings.
 fn paste(text: &str, beginning: &str, end: &str) -> String {
@@ -19,7 +19,7 @@ fn a_payload_is_escaped_for_a_terminal_and_not_for_a_pipe() {
     assert!(world.outboxd(&["show", "1", "--payload"]).stdout.ends_with("\u{1b}[31mred\n\t\u{9b}0m\n"));
     for (flag, expected) in [("", "\\u{1b}[31mred\r\n\t\\u{9b}0m"), ("--json", "\\u009b0m")] {
         let command = format!("{OUTBOXD} show 1 --payload {flag}");
-        let environment = [("DATABASE_URL", world.database.url.as_str())];
+        let environment = database_env(&world.database.url);
         let shown = Proc::run("script", &["-qec", &command, "/dev/null"], &environment, DEADLINE).stdout;
         assert!(shown.contains(expected) && !shown.contains(['\u{1b}', '\u{9b}']), "{shown:?}");
     }

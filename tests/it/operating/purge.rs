@@ -9,8 +9,8 @@ use super::{
     DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, holds, json, says, sending,
     write,
 };
-use crate::harness::{Proc, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::harness::wait_until;
+use crate::world::{DEADLINE, World, outboxd_on};
 
 fn statuses(world: &mut World) -> Vec<String> {
     let rows = world.client.query("select status from event_outbox order by id", &[]).unwrap();
@@ -148,7 +148,7 @@ fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retentio
         create trigger hold before delete on event_outbox for each row when (old.id = 1400) execute function hold()";
     world.client.batch_execute(protect).unwrap();
     let purge = ["purge", "--older-than", "1d", "--limit", "1"];
-    let said = Proc::run(OUTBOXD, &purge, &[("DATABASE_URL", &world.database.url)], DEADLINE);
+    let said = outboxd_on(&world.database.url, &purge);
     assert!(
         said.stdout.starts_with("purged 1 event\nleft 1 event") && said.stderr.contains("receipt_event"),
         "{said:?}"
@@ -179,7 +179,7 @@ mod slow {
         let purge = || {
             // The events of the writer, too, as soon as they are published.
             let line = ["purge", "--older-than", "100ms", "--json"];
-            let output = Proc::run(OUTBOXD, &line, &[("DATABASE_URL", &database.url)], DEADLINE);
+            let output = outboxd_on(&database.url, &line);
             assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");
             serde_json::from_str::<Value>(&output.stdout).unwrap()["changed"].as_u64().unwrap()
         };

@@ -5,7 +5,7 @@ use postgres::Client;
 use serde_json::Value;
 
 use crate::harness::{Postgres, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, init};
+use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
 #[test]
 fn a_session_with_only_a_snapshot_is_a_possible_cause_and_a_writer_is_certain() {
@@ -27,7 +27,7 @@ fn a_session_with_only_a_snapshot_is_a_possible_cause_and_a_writer_is_certain() 
     ));
     let run = |role: &str, arguments: &[&str]| {
         let url = database.url_as(role);
-        let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", Servers::shared().amqp_url())];
+        let environment = servers_env(&url, Servers::shared().amqp_url());
         Proc::run(OUTBOXD, arguments, &environment, DEADLINE).stdout
     };
     let line_of = |text: &str, pid: &str| {

@@ -7,7 +7,7 @@ use outboxd::outbox::Outbox;
 use serde_json::{Value, json};
 
 use super::{DEAD, FAILED, PUBLISHED, SCHEDULED, WAITING, json, says, write, write_keyed};
-use crate::world::World;
+use crate::world::{World, outboxd_on};
 
 fn outbox(url: &str) -> Outbox {
     let config = Config::new(url, "amqp://localhost").unwrap();
@@ -157,12 +157,7 @@ fn what_a_role_may_not_see_is_not_left_out() {
     assert_eq!((session.age, session.state.as_deref()), (None, None), "it shows no time");
     // And it can look at the table.
     let id = write(&mut world, WAITING).to_string();
-    let shown = crate::harness::Proc::run(
-        crate::world::OUTBOXD,
-        &["show", &id],
-        &[("DATABASE_URL", &role.url)],
-        crate::world::DEADLINE,
-    );
+    let shown = outboxd_on(&role.url, &["show", &id]);
     assert!(shown.stdout.ends_with("due now: the next poll takes it, if a relay runs\n"), "{shown:?}");
     drop(watcher);
     let sql = format!("drop owned by {0}; drop role {0}", role.name);

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::thread;
 
 use crate::harness::{Output, Proc, unique};
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, World, servers_env};
 
 /// The events that two relays share: a hundred claims.
 const SHARED: i64 = 2_000;
@@ -60,7 +60,7 @@ fn two_running_relays_share_a_table_without_a_duplicate() {
 
 /// `once` without the world, whose sessions are not for several threads.
 fn once(database_url: &str, amqp_url: &str) -> Output {
-    let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
+    let environment = servers_env(database_url, amqp_url);
     Proc::run(crate::world::OUTBOXD, &["once", "--batch-rows", "20"], &environment, DEADLINE)
 }
 

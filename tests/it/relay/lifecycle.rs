@@ -82,7 +82,7 @@ fn is_ended_in_the_middle_by(signal: &str) {
 #[test]
 fn once_is_ended_by_sigterm_like_run() {
     let (mut world, queue, _proxy) = backlog();
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     let mut once = Proc::spawn(OUTBOXD, &[&["once", "--grace", GRACE.0], &SLOW[..]].concat(), &environment);
     world.wait_for_more_published_than(0);
     once.signal("TERM");

@@ -19,7 +19,7 @@ fn restored() -> World {
 
 /// Runs a line of the shell, and returns the JSON that it prints.
 fn json(world: &World, line: &str, code: i32) -> Value {
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     let output =
         Proc::run("sh", &["-c", &line.replace("outboxd ", "\"$0\" "), OUTBOXD], &environment, DEADLINE);
     assert_eq!(output.code, Some(code), "{line}: {output:?}");

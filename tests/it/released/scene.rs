@@ -78,8 +78,7 @@ impl Scene<'_> {
     }
 
     pub fn run(&self, arguments: &[&str], code: i32) -> String {
-        let environment =
-            [("DATABASE_URL", self.world.database.url.as_str()), ("AMQP_URL", &self.world.amqp_url)];
+        let environment = self.world.env();
         let arguments = [arguments, &["--config", self.world.config_path()]].concat();
         let output = Proc::run(self.relay, &arguments, &environment, DEADLINE);
         assert_eq!(output.code, Some(code), "{:?} {arguments:?}: {output:?}", self.relay);

@@ -30,7 +30,7 @@ fn world() -> World {
 /// Runs an example with this as its standard input, and expects that it succeeds.
 fn run(world: &World, name: &str, input: &str) -> Output {
     let (path, script) = (example(name), "printf '%s' \"$1\" | \"$0\"");
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     let output = Proc::run("sh", &["-c", script, path.to_str().unwrap(), input], &environment, DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
     output

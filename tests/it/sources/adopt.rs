@@ -1,7 +1,7 @@
 //! `outboxd adopt`, and the recipes of `docs/migrating.md`.
 
-use crate::harness::{Output, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::harness::{Output, Servers};
+use crate::world::{World, outboxd_on};
 
 /// A database without an outbox, and a queue, which `QUEUE` in the SQL stands for.
 fn application(sql: &str) -> (World, String) {
@@ -14,7 +14,7 @@ fn application(sql: &str) -> (World, String) {
 /// As a role that can change nothing.
 fn adopt(world: &World, table: &str) -> Output {
     let url = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
-    Proc::run(OUTBOXD, &["adopt", table], &[("DATABASE_URL", &url)], DEADLINE)
+    outboxd_on(&url, &["adopt", table])
 }
 
 /// The payloads that arrive with this configuration.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::shapes::init;
 use crate::harness::{Pooler, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
 fn behind_a_session_pooler_init_names_print() {
@@ -34,7 +34,7 @@ mod slow {
             let mut other = world.database.connect();
             other.batch_execute(report).unwrap();
             let pid: i32 = other.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
-            let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+            let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
             running.wait_for_line(&format!("waits for session {pid} of postgres"), DEADLINE);
             let index = "select indexrelid from pg_index where indexrelid = 'event_outbox_keys'::regclass";
             let first: u32 = world.client.query_one(index, &[]).unwrap().get(0);

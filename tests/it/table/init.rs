@@ -7,7 +7,7 @@ use std::time::Duration;
 use postgres::Client;
 
 use crate::harness::{Database, Output, Proc, Servers, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, outboxd_on};
 
 /// The table as the pattern's author writes it, before anyone has heard of a relay.
 const ORIGINAL: &str = "
@@ -48,7 +48,7 @@ fn the_table_is_created_and_a_second_run_changes_nothing() {
 #[test]
 fn eight_inits_at_once_all_succeed_and_one_of_them_creates() {
     let database = Servers::shared().database();
-    let environment = [("DATABASE_URL", database.url.as_str())];
+    let environment = database_env(&database.url);
     let (mut client, mut other) = (database.connect(), database.connect());
     // Whoever creates the schema has to wait for this one, so that all of them meet.
     let mut open = other.transaction().unwrap();
@@ -88,7 +88,7 @@ fn a_missing_index_is_built_while_a_relay_runs_and_an_application_writes() {
             }
             written
         });
-        let made = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)], DEADLINE);
+        let made = outboxd_on(&world.database.url, &["init"]);
         done.store(true, Ordering::Relaxed);
         assert_eq!(made.code, Some(0), "{made:?}");
         assert_eq!(made.stdout, "table event_outbox has what it lacked\n", "{made:?}");
@@ -175,7 +175,7 @@ fn readers_and_writers_go_on_while_init_looks_through_an_original_table() {
         create event trigger pause on ddl_command_end when tag in ('ALTER TABLE') execute function pause()";
     client.batch_execute(pause).unwrap();
     client.batch_execute("select pg_advisory_lock(1)").unwrap();
-    let mut made = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &database.url)]);
+    let mut made = Proc::spawn(OUTBOXD, &["init"], &database_env(&database.url));
     wait_until("init has looked through the table", DEADLINE, || {
         assert!(made.is_running(), "{made}");
         let waiting = format!("{SESSIONS} and wait_event_type = 'Lock' and wait_event = 'advisory'");
@@ -261,7 +261,7 @@ fn an_init_that_was_killed_is_finished_by_the_next_one() {
     let (mut writer, mut waits) = (database.connect(), database.connect());
     let mut open = writer.transaction().unwrap();
     open.batch_execute("update event_outbox set payload = '[]' where id = 2").unwrap();
-    let mut killed = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &database.url)]);
+    let mut killed = Proc::spawn(OUTBOXD, &["init"], &database_env(&database.url));
     wait_until("init waits for the writer", DEADLINE, || {
         assert!(killed.is_running(), "{killed}");
         let waiting = format!("{SESSIONS} and wait_event_type = 'Lock'");
@@ -338,7 +338,7 @@ fn a_view_is_no_table_to_complete() {
 fn a_role_that_may_not_create_is_told_so() {
     let database = Servers::shared().database();
     let url = format!("{}?options=-crole%3Dpg_read_all_data", database.url);
-    let refused = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &url)], DEADLINE);
+    let refused = outboxd_on(&url, &["init"]);
     assert_eq!(refused.code, Some(77), "{refused:?}");
     assert!(refused.stderr.contains("permission denied for schema public"), "{refused:?}");
     let tables = "select count(*) from pg_class where relname like 'event_outbox%'";
@@ -347,7 +347,7 @@ fn a_role_that_may_not_create_is_told_so() {
 
 fn init(database: &Database, arguments: &[&str], code: i32) -> Output {
     let arguments = [&["init"], arguments].concat();
-    let output = Proc::run(OUTBOXD, &arguments, &[("DATABASE_URL", &database.url)], DEADLINE);
+    let output = outboxd_on(&database.url, &arguments);
     assert_eq!(output.code, Some(code), "{output:?}");
     output
 }

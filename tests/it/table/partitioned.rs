@@ -8,7 +8,7 @@ use outboxd::relay::{Answer, Stage1};
 
 use super::shapes::{complaints, init};
 use crate::harness::{Proc, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, outboxd_on, servers_env};
 
 const COMPLETED: &str = "table event_outbox has what it lacked\n";
 const UNCHANGED: &str = "table event_outbox is complete already\n";
@@ -214,7 +214,7 @@ mod slow {
         world.client.batch_execute(own).unwrap();
         let mut report = world.database.connect();
         report.batch_execute("begin isolation level repeatable read; select").unwrap();
-        let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+        let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
         running.wait_for_line("readers and writers go on", DEADLINE);
         world.client.batch_execute("set lock_timeout = '5s'").unwrap();
         world.insert_many("t", 10);
@@ -225,7 +225,7 @@ mod slow {
 
         // An open writer is in the way of the steps that are not concurrent.
         report.batch_execute("commit; begin; lock only event_outbox in row exclusive mode").unwrap();
-        let mut running = Proc::spawn(OUTBOXD, &["init"], &[("DATABASE_URL", &world.database.url)]);
+        let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
         running.wait_for_line("whose transaction uses table", DEADLINE);
         world.insert_many("t", 10);
         report.batch_execute("commit").unwrap();
@@ -275,12 +275,7 @@ mod slow {
             [(&["once"][..], "PUBLISHED", 5), (&["skip", "--type", "*"], "SKIPPED", 2)]
         {
             let mut world = beside_moving_rows(|database, broker, _| {
-                let output = Proc::run(
-                    OUTBOXD,
-                    arguments,
-                    &[("DATABASE_URL", database), ("AMQP_URL", broker)],
-                    DEADLINE,
-                );
+                let output = Proc::run(OUTBOXD, arguments, &servers_env(database, broker), DEADLINE);
                 assert!(output.code == Some(0) && !output.stderr.contains("40001"), "{output:?}");
             });
             assert_eq!(world.count(status), count);
@@ -297,7 +292,7 @@ mod slow {
         world.client.batch_execute(sql).unwrap();
         let role = world.create_role("select, update");
         assert_eq!(complaints(&world), "");
-        let output = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &role.url)], DEADLINE);
+        let output = outboxd_on(&role.url, &["init"]);
         assert_eq!(output.stdout, UNCHANGED, "{output:?}");
         assert_eq!(init(&world, 0), COMPLETED);
         assert_complete(&mut world);

@@ -8,7 +8,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, once};
 use crate::harness::{Broker, Output, Proc, free_port, rabbit, unique};
-use crate::world::{OUTBOXD, World, temp_path};
+use crate::world::{OUTBOXD, World, database_env, servers_env, temp_path};
 
 /// Mounts two files over the system's, in a namespace that only the program sees, and becomes the program.
 const NAMESPACE: [&str; 6] = [
@@ -55,7 +55,7 @@ fn check_second_address(first: &str, second: &str, port: u16, open_timeout: &str
         url.set_host(Some("twofold")).unwrap();
         url.set_port(Some(port)).unwrap();
     });
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
+    let environment = servers_env(&world.database.url, &url);
     let output = names.run(&[OUTBOXD, "once", "--open-timeout", open_timeout], &environment);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_published(&world.row(id));
@@ -79,7 +79,7 @@ fn each_address_of_a_name_is_a_node() {
     }
     let names = Names::new("::1 mq\n127.0.0.2 mq\n127.0.0.3 mq\n127.0.0.4 mq\n", "");
     let url = changed(&super::with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
-    let told = names.run(&[OUTBOXD, "check"], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &url)]);
+    let told = names.run(&[OUTBOXD, "check"], &servers_env(&world.database.url, &url));
     for words in ["(127.0.0.2) accepts the login", "(127.0.0.3) accepts the login", "(127.0.0.4) failed"] {
         assert!(told.stdout.contains(&format!("mq:{port} {words}")), "{told:?}");
     }
@@ -93,7 +93,7 @@ fn a_name_that_does_not_resolve_ends_in_time_and_is_named() {
     let before = world.row(id);
     let names = Names::new("127.0.0.1 localhost\n", "");
     let url = format!("amqp://app:{PASSWORD}@nowhere.invalid/%2F");
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
+    let environment = servers_env(&world.database.url, &url);
     let output = names.run(&[OUTBOXD, "once", "--open-timeout", "8s"], &environment);
     assert_eq!(output.code, Some(69), "{output:?}");
     let last = output.stderr.lines().last().unwrap();
@@ -203,7 +203,7 @@ mod slow {
             url.set_host(Some("twofold")).unwrap();
             url.set_port(Some(address.port())).unwrap();
         });
-        let environment = [("DATABASE_URL", url.as_str())];
+        let environment = database_env(&url);
         let output = names.run(&[OUTBOXD, "enqueue", "x", "--open-timeout", "8s"], &environment);
         assert_eq!(output.code, Some(0), "{output:?}");
     }
@@ -234,7 +234,7 @@ mod slow {
             &format!("nameserver {server}\noptions timeout:30 attempts:4\n"),
         );
         let url = format!("amqp://app:{PASSWORD}@broker.example/%2F");
-        let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
+        let environment = servers_env(&world.database.url, &url);
         let output = names.run(&[OUTBOXD, "once", "--open-timeout", "3s"], &environment);
         assert_eq!(output.code, Some(69), "{output:?}");
         let last = output.stderr.lines().last().unwrap();

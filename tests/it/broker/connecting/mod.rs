@@ -14,7 +14,7 @@ use std::{io, thread};
 use url::Url;
 
 use crate::harness::{Behaviour, Hostile, Output, Proc, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, Row, World};
+use crate::world::{DEADLINE, OUTBOXD, Row, World, servers_env};
 
 /// A password that no output may hold.
 const PASSWORD: &str = "s3cr3t-marker";
@@ -64,7 +64,7 @@ fn address_of(url: &str) -> SocketAddr {
 
 /// Runs `once` with this broker, and expects the exit code, in time and without the password.
 fn once(database_url: &str, amqp_url: &str, arguments: &[&str], code: i32) -> Output {
-    let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
+    let environment = servers_env(database_url, amqp_url);
     let arguments = [&["once", "-vv"], arguments].concat();
     let output = Proc::run(OUTBOXD, &arguments, &environment, IN_TIME);
     assert_eq!(output.code, Some(code), "{output:?}");

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::{PASSWORD, assert_published, check_delivery, listeners, showing, trusting, url, world};
 use crate::harness::{Certificates, Proc, Rabbit, free_port};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 #[test]
 fn a_broker_that_wants_a_certificate_gets_the_one_in_the_url() {
@@ -25,7 +25,7 @@ fn a_broker_that_wants_a_certificate_takes_no_other_client() {
     let before = world.row(id);
     for client in [String::new(), showing(certificates.stranger())] {
         let url = url("amqps", "localhost", strict, &(ca.clone() + &client));
-        let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &url)];
+        let environment = servers_env(&world.database.url, &url);
         let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
         let last = output.stderr.lines().last().unwrap();
         assert!(last.starts_with("outboxd: connecting to broker localhost:"), "{output:?}");
@@ -73,7 +73,7 @@ mod slow {
             showing(certificates.client())
         );
         let database_url = world.database.url.clone();
-        let environment = [("DATABASE_URL", database_url.as_str()), ("AMQP_URL", &url)];
+        let environment = servers_env(&database_url, &url);
         let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
         assert_eq!(output.code, Some(0), "{output:?}");
         assert_published(&world.row(id));

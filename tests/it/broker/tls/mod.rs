@@ -12,7 +12,7 @@ use std::{fs, thread};
 use crate::harness::{
     Behaviour, Broker, Certificates, Hostile, Identity, Output, Proc, Rabbit, free_port, rabbit,
 };
-use crate::world::{DEADLINE, OUTBOXD, Row, World, temp_path};
+use crate::world::{DEADLINE, OUTBOXD, Row, World, servers_env, temp_path};
 
 const USER: &str = "tls-app";
 
@@ -85,7 +85,7 @@ fn world() -> World {
 
 /// Runs `once` with this URL, and expects the exit code in time, and no password.
 fn once(database_url: &str, amqp_url: &str, code: i32) -> Output {
-    let environment = [("DATABASE_URL", database_url), ("AMQP_URL", amqp_url)];
+    let environment = servers_env(database_url, amqp_url);
     // Short only where it may have to pass.
     let timeout = if code == 69 { "6s" } else { "20s" };
     let output = Proc::run(OUTBOXD, &["once", "-vv", "--open-timeout", timeout], &environment, IN_TIME);

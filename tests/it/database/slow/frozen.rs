@@ -3,7 +3,7 @@
 
 use crate::database::{Batch, EVENTS, RUN, goes_on, wait_for_free_rows};
 use crate::harness::{Proc, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// What can be seen of every row.
 fn rows(world: &mut World) -> Vec<String> {
@@ -20,8 +20,7 @@ fn a_frozen_relay_loses_its_rows_and_its_late_writes_change_nothing() {
     let first = "update event_outbox set status = 'SKIPPED' where id = \
         (select min(id) from event_outbox where status = 'WAITING')";
     assert_eq!(world.client.execute(first, &[]).unwrap(), 1);
-    let environment =
-        [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", Servers::shared().amqp_url())];
+    let environment = servers_env(&world.database.url, Servers::shared().amqp_url());
     let other = Proc::run(OUTBOXD, &["once", "--min-age", "0s"], &environment, DEADLINE);
     assert!(other.stdout.contains(&format!("claimed {0}: published {0}", EVENTS - 1)), "{other:?}");
     let before = rows(world);

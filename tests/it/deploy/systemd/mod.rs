@@ -7,7 +7,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
 use crate::harness::{Direction, Proc, free_port, unique};
-use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, temp_path};
 
 /// Longer than any relay is silent that is not stuck, with the shortest watchdog below.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -37,7 +37,7 @@ impl Manager {
     /// Starts a relay that tells this one.
     fn start(&self, world: &World, arguments: &[&str], further: &[(&str, &str)]) -> Proc {
         let told = [("NOTIFY_SOCKET", self.name.as_str()), ("WATCHDOG_USEC", "400000")];
-        let urls = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", world.amqp_url.as_str())];
+        let urls = world.env();
         let arguments = [&["run", "--config", world.config_path()], arguments].concat();
         Proc::spawn(OUTBOXD, &arguments, &[&told[..], &urls, further].concat())
     }
@@ -87,7 +87,7 @@ fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
     let manager = Manager::new();
     let world = World::new();
     let url = format!("postgres://nobody@127.0.0.1:{}/nowhere", free_port());
-    let mut relay = manager.start(&world, &[], &[("DATABASE_URL", &url)]);
+    let mut relay = manager.start(&world, &[], &database_env(&url));
     let messages = manager.until("STATUS=outage: ");
     assert!(messages[0].starts_with("READY=1\n"), "{messages:?}");
     let status = messages.last().unwrap();

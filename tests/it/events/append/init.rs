@@ -3,9 +3,9 @@
 use outboxd::{NewEvent, append};
 use postgres::Client;
 
-use crate::harness::{Proc, Servers};
+use crate::harness::Servers;
 use crate::table::shapes::{complaints, init};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{World, outboxd_on};
 
 const SIGNATURE: &str = "outbox_append(text, text, text, jsonb, interval, interval, text, text, text)";
 
@@ -35,10 +35,10 @@ fn the_function_lives_where_the_table_does() {
     world.client.batch_execute("create schema app; alter table event_outbox set schema app").unwrap();
     let url = format!("{}?options=-csearch_path%3Dpublic,app", world.database.url);
     world.client.batch_execute(&format!("drop function {SIGNATURE}")).unwrap();
-    let made = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &url)], DEADLINE);
+    let made = outboxd_on(&url, &["init"]);
     assert_eq!(made.stdout, "table event_outbox has what it lacked\n", "{made:?}");
     world.client.execute("select app.outbox_append('t', '{}')", &[]).unwrap();
-    let again = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &url)], DEADLINE);
+    let again = outboxd_on(&url, &["init"]);
     assert_eq!(again.stdout, "table event_outbox is complete already\n", "{again:?}");
 }
 
@@ -49,7 +49,7 @@ fn somebody_elses_function_of_that_name_is_left_alone() {
     let theirs = format!("create function {SIGNATURE} returns text language sql as $$ select 'mine' $$");
     client.batch_execute(&theirs).unwrap();
     let before = definition(&mut client);
-    let refused = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &database.url)], DEADLINE);
+    let refused = outboxd_on(&database.url, &["init"]);
     let expected = "outboxd: function \"public\".\"outbox_append\" exists and does not append to table event_outbox: \
         rename it, then run: outboxd init\n";
     assert_eq!((refused.code, refused.stderr.as_str()), (Some(78), expected));
@@ -86,7 +86,7 @@ fn an_earlier_install_works_with_a_warning_until_its_owner_runs_init() {
     assert!(refused.to_string().contains("outboxd init"), "{refused}");
 
     let reader = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
-    let tried = Proc::run(OUTBOXD, &["init"], &[("DATABASE_URL", &reader)], DEADLINE);
+    let tried = outboxd_on(&reader, &["init"]);
     assert!(tried.code == Some(0) && tried.stderr.contains("as the table's owner"), "{tried:?}");
 
     assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");

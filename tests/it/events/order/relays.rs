@@ -8,7 +8,7 @@ use postgres::Client;
 
 use super::{arrived, behind_proxy, insert_chain, set, statuses};
 use crate::harness::{Direction, Proc, Proxy, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// A relay whose confirms are held back, and which so holds the first events of a key.
 struct Standing {
@@ -42,8 +42,7 @@ impl Standing {
 
     /// What another relay sends meanwhile, in one run.
     fn another_run(&mut self) -> String {
-        let environment =
-            [("DATABASE_URL", self.world.database.url.as_str()), ("AMQP_URL", Servers::shared().amqp_url())];
+        let environment = servers_env(&self.world.database.url, Servers::shared().amqp_url());
         let output = Proc::run(OUTBOXD, &["once", "--min-age", "0s"], &environment, DEADLINE);
         assert_eq!(output.code, Some(0), "{output:?}");
         output.stdout

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::harness::{Proc, free_port, unique};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// Beats so short that a quiet log is no chance.
 const QUICK: [&str; 4] = ["--interval", "50ms", "--min-age", "0s"];
@@ -25,7 +25,7 @@ impl Urls {
     }
 
     fn and<'a>(&'a self, further: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
-        [&[("DATABASE_URL", self.database.as_str()), ("AMQP_URL", self.amqp.as_str())], further].concat()
+        [&servers_env(&self.database, &self.amqp), further].concat()
     }
 }
 

@@ -6,7 +6,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop, WakeUp};
 
 use crate::harness::{Database, Pooler, Proc, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, World, outboxd_on};
 
 mod slow;
 
@@ -22,7 +22,7 @@ fn world() -> World {
 }
 
 fn init_notify(database_url: &str) {
-    let made = Proc::run(OUTBOXD, &["init", "--notify"], &[("DATABASE_URL", database_url)], DEADLINE);
+    let made = outboxd_on(database_url, &["init", "--notify"]);
     assert_eq!(made.code, Some(0), "{made:?}");
 }
 

@@ -34,7 +34,7 @@ fn compile(release: &str) -> PathBuf {
 }
 
 fn host_works(release: &str, program: &Path, world: &World) {
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     let output = Proc::run(program, &[], &environment, DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(output.stdout, format!("the host of {release} works\n"));

@@ -230,7 +230,7 @@ fn a_memory_alarm_before_the_first_publish_keeps_the_batch_back() {
     let tried: i64 = world.client.query_one(tried, &[]).unwrap().get(0);
     assert!(tried <= 1, "{tried} were tried:\n{relay}");
 
-    let environment = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
+    let environment = world.env();
     // Whether it gives up by itself, or has no time to.
     for bound in [["--publish-timeout", "1s"], ["--max-duration", "1s"]] {
         let arguments = [&["once", "--grace", "2s"], &bound[..]].concat();

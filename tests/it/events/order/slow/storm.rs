@@ -12,7 +12,7 @@ use postgres::Client;
 use crate::events::order::oracle::{Oracle, Verdict};
 use crate::events::order::{Road, set};
 use crate::harness::{Proc, Proxy, Servers, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// How many faults a storm has. They take about 18 s.
 const FAULTS: usize = 28;
@@ -73,7 +73,7 @@ impl Ship {
             ["--claim-max-idle", "5s"],
         ];
         let arguments = [&["run", "--config", world.config_path()], options.as_flattened()].concat();
-        Proc::spawn(OUTBOXD, &arguments, &[("DATABASE_URL", &world.database.url), ("AMQP_URL", amqp_url)])
+        Proc::spawn(OUTBOXD, &arguments, &servers_env(&world.database.url, amqp_url))
     }
 
     fn restart(&mut self, world: &World) {
