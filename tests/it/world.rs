@@ -104,6 +104,12 @@ impl World {
         name
     }
 
+    /// Runs one or more SQL statements in the test's own session, and expects them to succeed.
+    #[track_caller]
+    pub fn sql(&mut self, statements: &str) {
+        self.client.batch_execute(statements).unwrap();
+    }
+
     /// Creates a role that can log in and has `privileges` on the outbox, such as `select, update`.
     ///
     /// Roles belong to the whole server, which tests share, so the name is `relay_` and a unique suffix. The role has
@@ -114,7 +120,7 @@ impl World {
         let sql = format!(
             "create role {name} login password '{password}'; grant {privileges} on event_outbox to {name}"
         );
-        self.client.batch_execute(&sql).unwrap();
+        self.sql(&sql);
         let mut url = url::Url::parse(&self.database.url_as(&name)).unwrap();
         url.set_password(Some(password)).unwrap();
         Role { name, url: url.into() }
@@ -230,7 +236,7 @@ impl World {
             create trigger hold before update on event_outbox for each row
                 when (new.status = 'PUBLISHED' and old.status <> 'PUBLISHED') execute function hold();
             select pg_advisory_lock(1)";
-        self.client.batch_execute(sql).unwrap();
+        self.sql(sql);
     }
 
     /// Waits until `hold_settles` has stopped a statement.
@@ -241,7 +247,7 @@ impl World {
     }
 
     pub fn release_settles(&mut self) {
-        self.client.batch_execute("select pg_advisory_unlock(1)").unwrap();
+        self.sql("select pg_advisory_unlock(1)");
     }
 
     /// The configuration file that `once` and `run` of this world read; TOML.

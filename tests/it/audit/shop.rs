@@ -21,7 +21,7 @@ impl Shop {
     }
 
     pub fn on(mut world: World) -> Shop {
-        world.client.batch_execute(inbox::schema_sql()).unwrap();
+        world.sql(inbox::schema_sql());
         Shop { queue: world.queue(), world }
     }
 
@@ -41,7 +41,7 @@ impl Shop {
     }
 
     pub fn sql(&mut self, sql: &str) {
-        self.world.client.batch_execute(sql).unwrap();
+        self.world.sql(sql);
     }
 
     pub fn set(&mut self, change: &str) {

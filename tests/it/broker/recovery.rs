@@ -63,10 +63,7 @@ fn events_of_two_lost_connections_are_sent_again_on_the_ordinary_channels() {
     ));
     world.amqp_url = world.amqp_url.replace("guest:", &format!("{user}:"));
     world.insert_many(&queue, EVENTS);
-    world
-        .client
-        .batch_execute("update event_outbox set last_error = 'unconfirmed x2: connection lost'")
-        .unwrap();
+    world.sql("update event_outbox set last_error = 'unconfirmed x2: connection lost'");
     world.once(&OPTIONS, 0);
     assert_eq!(duplicates(&world, &queue, EVENTS), 0);
 }
@@ -91,10 +88,7 @@ fn connections_that_are_cut_in_a_row_make_no_event_back_off() {
     let (mut world, proxy) = far_world(ROUND_TRIP);
     let queue = world.queue();
     world.insert_many(&queue, 2 * EVENTS);
-    world
-        .client
-        .batch_execute("update event_outbox set last_error = 'unconfirmed x3: connection lost'")
-        .unwrap();
+    world.sql("update event_outbox set last_error = 'unconfirmed x3: connection lost'");
     // A message takes over 100 bytes, so each cut comes while a group of dozens is in flight.
     proxy.cut_after(Direction::ToServer, 20_000);
     let relay = world.start(&[&OPTIONS[..], &["--interval", "1s"]].concat());

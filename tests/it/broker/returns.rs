@@ -24,7 +24,7 @@ fn events_with_one_id_have_a_verdict_each() {
     world.configure(
         "[[route]]\nevent_type = \"accepted\"\nexchange = \"amq.direct\"\nunroutable = \"accept\"\n",
     );
-    world.client.batch_execute("alter table event_outbox drop constraint event_outbox_event_id_key").unwrap();
+    world.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
     let hidden = format!(r#"{{"BCC": ["{queue}"]}}"#);
     let rows = [
         // Type, exchange, routing key, headers, what becomes of it.

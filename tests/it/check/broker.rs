@@ -68,7 +68,7 @@ mod slow {
             "warning",
             &["not publish to the default exchange", "no route names"],
         );
-        world.client.batch_execute("delete from event_outbox").unwrap();
+        world.sql("delete from event_outbox");
         let seen = told(&world, &url);
         seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events go there"]);
         // What it says is enough.

@@ -31,7 +31,7 @@ fn a_zone_that_the_server_does_not_know_is_an_error_of_its_own() {
 #[test]
 fn times_without_a_zone_are_warned_of_until_theirs_is_named() {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox alter created_at type timestamp").unwrap();
+    world.sql("alter table event_outbox alter created_at type timestamp");
     let told = Told::of(&world, &[]);
     let found = told.ends(0).about("time_zone");
     assert_eq!(found.len(), 2, "{found:?}");
@@ -92,7 +92,7 @@ mod slow {
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         let sql =
             "create role app login; grant select, update on event_outbox to app; create table t (n integer)";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let url = world.database.url_as("app");
         let environment = servers_env(&url, Servers::shared().amqp_url());
         let mut holder = world.database.connect();
@@ -102,7 +102,7 @@ mod slow {
         let sql = "do $$ begin for n in 1..100001 loop
             begin insert into t values (n); exception when others then raise; end;
         end loop; end $$";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let told = Told::by(&[], &environment);
         let remedy = format!("select pg_terminate_backend({pid})");
         told.ends(0).is("snapshots", "warning", &["old snapshot", &format!("session {pid}"), &remedy]);
@@ -148,15 +148,15 @@ mod slow {
             "create role app login; grant select, update on event_outbox to app;
              revoke connect on database {name} from public"
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         let fix = format!("grant connect on database \"{name}\" to \"app\"");
         told().ends(77).is("database", "error", &["42501", &fix]);
-        world.client.batch_execute(&fix).unwrap();
+        world.sql(&fix);
         told().ends(0).is("database", "ok", &["as app"]);
-        world.client.batch_execute("alter role app connection limit 0").unwrap();
+        world.sql("alter role app connection limit 0");
         told().ends(69).is("database", "error", &["too many connections", "allow more"]);
     }
 }

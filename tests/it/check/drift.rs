@@ -11,7 +11,7 @@ fn secured(world: &mut World) -> String {
     world.insert(&world.queue(), "{}");
     let sql = "alter table event_outbox add tenant text default 'north', enable row level security;
         create policy own on event_outbox using (tenant = current_setting('app.tenant', true))";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     role.url
 }
 
@@ -31,7 +31,7 @@ fn only_policies_that_pass_every_row_are_not_warned_of() {
     ] {
         let sql =
             format!("drop policy if exists p on event_outbox; create policy p on event_outbox {policies}");
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         let output = run(&["status"], &servers_env(&url, &world.amqp_url));
         assert_eq!(output.stdout.contains("row security"), is_named, "{policies}: {output:?}");
     }
@@ -67,11 +67,11 @@ mod slow {
 
         // This one fails every statement, with an error that says nothing of policies.
         let failing = "alter policy own on event_outbox using (tenant = current_setting('app.tenant'))";
-        world.client.batch_execute(failing).unwrap();
+        world.sql(failing);
         assert!(names_it(&["once"]) != Some(0) && names_it(&["status"]) != Some(0));
 
         let fix = Told::by(&[], &environment).about("grants").pop().unwrap().2;
-        world.client.batch_execute(&fix).unwrap();
+        world.sql(&fix);
         wait_until("ready", DEADLINE, || (get(addr, "/readyz").status == 200).then_some(()));
         world.wait_for_published(1);
         assert_eq!(run(&["once"], &environment).stderr, "");
@@ -81,10 +81,10 @@ mod slow {
     #[test]
     fn run_logs_a_dropped_index_once_also_if_it_is_dropped_later() {
         let mut world = World::new();
-        world.client.batch_execute("drop index event_outbox_held").unwrap();
+        world.sql("drop index event_outbox_held");
         let mut relay = world.start(&["--interval", "100ms"]);
         assert!(relay.wait_for_line("lacks the index", DEADLINE).contains("event_outbox_held"));
-        world.client.batch_execute("drop index event_outbox_refused").unwrap();
+        world.sql("drop index event_outbox_refused");
         relay.wait_for_line("event_outbox_refused", DEADLINE);
         assert_eq!(relay.output().1.matches("lacks the index").count(), 2, "{relay}");
     }
@@ -93,21 +93,21 @@ mod slow {
     fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
         let mut world = World::new();
         let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
-        world.client.batch_execute(role).unwrap();
+        world.sql(role);
         for (sql, item, words) in [
             ("grant insert on event_outbox to public", "grants", "public"),
             ("grant select (payload) on event_outbox to web_anon", "grants", "open to web_anon:"),
             ("alter sequence event_outbox_id_seq cache 20", "sequence", "cache of 20"),
         ] {
-            world.client.batch_execute(sql).unwrap();
+            world.sql(sql);
             let (state, text, fix) = Told::of(&world, &[]).ends(0).about(item).pop().unwrap();
             assert!(state == "warning" && text.contains(words), "{sql}: {text}");
-            world.client.batch_execute(&fix).unwrap();
+            world.sql(&fix);
         }
         let shut_out =
             "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";
         for sql in ["", shut_out] {
-            world.client.batch_execute(sql).unwrap();
+            world.sql(sql);
             assert_eq!(Told::of(&world, &[]).document["warnings"], 0);
         }
     }

@@ -28,9 +28,9 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let url = world.database.url.clone();
     // Pasted whole, where there is no inbox.
-    world.client.batch_execute(&block("database grants")).unwrap();
+    world.sql(&block("database grants"));
     assert_eq!(run(&["init", "--inbox"], &database_env(&url)).code, Some(0));
-    world.client.batch_execute(&block("consumer grants")).unwrap();
+    world.sql(&block("consumer grants"));
     let url_of = |role: &str| url.replace("postgres@", &format!("{role}@"));
     let session = |role: &str| Client::connect(&url_of(role), NoTls).unwrap();
     let queue = world.queue();
@@ -64,7 +64,7 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     let retry = ["retry", "--status", "failed", "--no-deadline"];
     assert_eq!(run_as("outbox_relay", &retry).stdout, "retried 1 event\n");
     // A role with fewer rights is told which one it lacks.
-    world.client.batch_execute("revoke update (expired_at) on event_outbox from outbox_relay").unwrap();
+    world.sql("revoke update (expired_at) on event_outbox from outbox_relay");
     let denied = run_as("outbox_relay", &["retry", "--status", "failed"]);
     assert!(denied.code == Some(77) && denied.stderr.contains("grant update (expired_at)"), "{denied:?}");
     assert_eq!(run_as("outbox_relay", &["skip", "--status", "failed"]).code, Some(0));
@@ -83,7 +83,7 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     let purge = ["purge", "--older-than", "0s"];
     let output = run_as("outbox_relay", &purge);
     assert!(output.code == Some(77) && output.stderr.contains("grant select, delete"), "{output:?}");
-    world.client.batch_execute("drop index event_outbox_held").unwrap();
+    world.sql("drop index event_outbox_held");
     let output = run_as("outbox_relay", &["init"]);
     assert!(output.code == Some(77) && output.stderr.contains("the role that owns the table"), "{output:?}");
     assert_eq!(run(&["init"], &database_env(&url)).code, Some(0));
@@ -91,7 +91,7 @@ fn each_role_of_the_database_may_do_its_work_and_no_more() {
     let left: i64 = world.client.query_one("select count(*) from event_outbox", &[]).unwrap().get(0);
     assert_eq!(left, 0);
     assert_eq!(refused(&mut session("outbox_purger"), "update event_outbox set status = 'DEAD'"), "42501");
-    world.client.batch_execute("grant outbox_purger to outbox_relay").unwrap();
+    world.sql("grant outbox_purger to outbox_relay");
     let purging = ["--retention", "1d"];
     let told = Told::by(&purging, &servers_env(&url_of("outbox_relay"), &amqp_url));
     told.ends(0).is("grants", "ok", &["and delete from"]);
@@ -144,7 +144,7 @@ mod slow {
         assert_eq!(output.stdout, "claimed 1: failed 1\n", "{output:?}");
         let arrived = ["orders", "prices", "secrets"].map(|queue| admin.queue_len(queue));
         assert_eq!(arrived, [2, 1, 0]);
-        world.client.batch_execute("delete from event_outbox where status = 'FAILED'").unwrap();
+        world.sql("delete from event_outbox where status = 'FAILED'");
         Told::of(&world, &[]).ends(0).is("broker", "ok", &["as outboxd"]).is("alarms", "ok", &["none"]);
 
         // It declares, binds and reads nothing.

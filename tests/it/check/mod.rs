@@ -117,7 +117,7 @@ fn everything_in_order_is_ok_and_ends_with_0() {
 #[test]
 fn people_read_lines_with_the_remedy_below() {
     let mut world = World::new();
-    world.client.batch_execute("drop index event_outbox_held").unwrap();
+    world.sql("drop index event_outbox_held");
     let output = world.outboxd(&["check"]);
     assert_eq!(output.code, Some(0), "{output:?}");
     let lines: Vec<&str> = output.stdout.lines().collect();

@@ -73,7 +73,7 @@ fn events_that_are_held_back_are_passed_over_and_need_no_broker() {
     let lines: Vec<_> = output.stdout.lines().collect();
     assert_eq!(lines.len(), 2, "{output:?}");
     assert!(lines[0].starts_with(&format!("publish  {id} ")), "{output:?}");
-    world.client.batch_execute("delete from event_outbox").unwrap();
+    world.sql("delete from event_outbox");
     assert_eq!(world.once(&["--dry-run"], 0).stdout, "0 due; nothing was sent or changed\n");
 }
 

@@ -9,7 +9,7 @@ use crate::world::{World, init, servers_env};
 fn world_of_app() -> (Postgres, World) {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    world.client.batch_execute("create role app login").unwrap();
+    world.sql("create role app login");
     (server, world)
 }
 
@@ -20,19 +20,16 @@ fn a_table_that_is_missing_incomplete_or_foreign_names_what_mends_it() {
     told.ends(78).is("table", "error", &["event_outbox does not exist", "outboxd init"]).lacks("indexes");
     told.is("alarms", "ok", &[]);
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox drop column last_error").unwrap();
+    world.sql("alter table event_outbox drop column last_error");
     Told::of(&world, &[]).ends(78).is("table", "error", &["lacks last_error", "outboxd init"]);
-    world.client.batch_execute("alter table event_outbox alter payload type varchar[] using null").unwrap();
+    world.sql("alter table event_outbox alter payload type varchar[] using null");
     Told::of(&world, &[]).ends(78).is("table", "error", &["is not an outbox", "column payload is"]);
 }
 
 #[test]
 fn a_payload_that_is_not_kept_byte_by_byte_is_a_warning() {
     let mut world = World::new();
-    world
-        .client
-        .batch_execute("alter table event_outbox alter payload type jsonb using payload::jsonb")
-        .unwrap();
+    world.sql("alter table event_outbox alter payload type jsonb using payload::jsonb");
     Told::of(&world, &[]).ends(0).is("table", "warning", &["jsonb", "the very bytes"]);
 }
 
@@ -43,7 +40,7 @@ fn a_status_that_is_not_taken_and_indexes_that_are_missing_are_warnings() {
         alter table event_outbox add constraint few
             check (status in ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED'));
         drop index event_outbox_keys, event_outbox_refused";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let told = Told::of(&world, &[]);
     told.ends(0).is("status", "warning", &["SKIPPED", "drop constraint few"]);
     let found = told.about("indexes");
@@ -55,8 +52,8 @@ fn a_status_that_is_not_taken_and_indexes_that_are_missing_are_warnings() {
 #[test]
 fn remedies_name_the_table_as_a_shell_takes_it() {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox rename to \"it's\"").unwrap();
-    world.client.batch_execute("alter index event_outbox_held rename to \"it's_unfinished\"").unwrap();
+    world.sql("alter table event_outbox rename to \"it's\"");
+    world.sql("alter index event_outbox_held rename to \"it's_unfinished\"");
     let told = Told::of(&world, &["--table", "it's", "--listen"]);
     let found = told.ends(0).about("indexes");
     let init = r"outboxd init --table 'it'\''s'";
@@ -67,7 +64,7 @@ fn remedies_name_the_table_as_a_shell_takes_it() {
 #[test]
 fn a_lock_that_is_held_by_another_says_where_to_look() {
     let mut world = World::new();
-    world.client.batch_execute("begin; lock table event_outbox").unwrap();
+    world.sql("begin; lock table event_outbox");
     let output = world.outboxd(&["list"]);
     assert_eq!(output.code, Some(69), "{output:?}");
     assert!(output.stderr.contains("55P03") && output.stderr.contains("pg_locks"), "{output:?}");
@@ -76,11 +73,11 @@ fn a_lock_that_is_held_by_another_says_where_to_look() {
 #[test]
 fn a_claim_that_would_read_a_large_table_is_a_warning() {
     let mut world = World::new();
-    world.client.batch_execute("drop index event_outbox_unfinished").unwrap();
+    world.sql("drop index event_outbox_unfinished");
     Told::of(&world, &[]).ends(0).is("plan", "ok", &["the table is small"]);
     let sql = "insert into event_outbox (event_id, event_type, payload, status)
         select lpad(n::text, 26, '0'), 'x', repeat('x', 1000), 'PUBLISHED' from generate_series(1, 10000) as n";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     Told::of(&world, &[]).ends(0).is("plan", "warning", &["may read all", "MiB", "outboxd init"]);
     let output = world.outboxd(&["init"]);
     assert_eq!(output.code, Some(0), "{output:?}");
@@ -113,10 +110,10 @@ fn triggers_of_children_that_see_what_the_relay_writes_are_warnings() {
         create trigger whole before update on old for each statement execute function pass();
         create trigger born before insert on old for each row execute function pass();
         create rule kept as on update to old where old.id < 0 do instead nothing";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
     let sql = "create trigger touch before update on \"Older\" for each row execute function pass()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     Told::of(&world, &[]).ends(0).is(
         "settle",
         "warning",
@@ -134,12 +131,9 @@ fn a_trigger_of_a_partitioned_table_is_named_once_and_one_of_a_partition_too() {
         alter table parted rename to event_outbox;
         create function pass() returns trigger language plpgsql as $$ begin return new; end $$;
         create trigger above after update on event_outbox for each row execute function pass()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     Told::of(&world, &[]).is("settle", "warning", &["trigger above runs"]);
-    world
-        .client
-        .batch_execute("create trigger below after update on part for each row execute function pass()")
-        .unwrap();
+    world.sql("create trigger below after update on part for each row execute function pass()");
     let found = Told::of(&world, &[]).about("settle");
     let starts = ["trigger above runs at", "trigger below on part runs at"];
     assert!(
@@ -156,7 +150,7 @@ mod slow {
     fn a_schema_that_the_role_may_not_use_is_named() {
         let (_server, mut world) = world_of_app();
         let sql = "create schema shop; alter table event_outbox set schema shop";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let url = world.database.url_as("app");
         let environment = servers_env(&url, Servers::shared().amqp_url());
         let told = Told::by(&["--table", "shop.event_outbox"], &environment);
@@ -168,7 +162,7 @@ mod slow {
         let told = Told::by(&[], &environment);
         told.ends(78).is("table", "error", &["one is in shop", "--table shop.event_outbox", "grant usage"]);
         let grants = "grant usage on schema shop to app; grant select, update on shop.event_outbox to app";
-        world.client.batch_execute(grants).unwrap();
+        world.sql(grants);
         Told::by(&["--table", "shop.event_outbox"], &environment).is("grants", "ok", &[]).ends(0);
     }
 
@@ -177,7 +171,7 @@ mod slow {
         let (_server, mut world) = world_of_app();
         let sql = "grant select, update on event_outbox to app;
             alter table event_outbox enable row level security";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &servers_env(&url, &amqp_url));
@@ -189,14 +183,11 @@ mod slow {
         };
         let fix = secured("error", 77);
         // Who may change rows and not see them finds none either.
-        world.client.batch_execute("create policy own on event_outbox for update using (true)").unwrap();
+        world.sql("create policy own on event_outbox for update using (true)");
         assert_eq!(secured("error", 77), fix);
-        world
-            .client
-            .batch_execute("create policy some_rows on event_outbox for select using (id > 0)")
-            .unwrap();
+        world.sql("create policy some_rows on event_outbox for select using (id > 0)");
         secured("warning", 0);
-        world.client.batch_execute(&fix).unwrap();
+        world.sql(&fix);
         assert_eq!(told().ends(0).document["warnings"], 0);
     }
 
@@ -206,31 +197,25 @@ mod slow {
         let sql = "create role other; grant select, update on event_outbox to app;
             create policy see on event_outbox for select using (true);
             create policy own on event_outbox for update using (id > 0)";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let url = world.database.url_as("app");
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         told().ends(0).is("settle", "ok", &[UNSEEN]);
-        world.client.batch_execute("alter table event_outbox enable row level security").unwrap();
+        world.sql("alter table event_outbox enable row level security");
         told().ends(0).is("settle", "warning", &["policy own decides about each settle; if it refuses one"]);
         // Those who own the table, and superusers, pass it by.
         Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
         let sql = "alter policy own on event_outbox using (true);
             create policy theirs on event_outbox for update to other using (id > 0);
             create policy gone on event_outbox for delete using (id > 0)";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         told().ends(0).is("settle", "ok", &[UNSEEN]);
         // What may not be read may not be written either, by an update that reads.
-        world
-            .client
-            .batch_execute("create policy read on event_outbox as restrictive for select using (id > 0)")
-            .unwrap();
+        world.sql("create policy read on event_outbox as restrictive for select using (id > 0)");
         told().ends(0).is("settle", "warning", &["policy read"]);
-        world.client.batch_execute("drop policy read on event_outbox").unwrap();
-        world
-            .client
-            .batch_execute("alter policy own on event_outbox with check (status <> 'PUBLISHED')")
-            .unwrap();
+        world.sql("drop policy read on event_outbox");
+        world.sql("alter policy own on event_outbox with check (status <> 'PUBLISHED')");
         told().ends(0).is("settle", "warning", &["policy own"]);
     }
 
@@ -245,7 +230,7 @@ mod slow {
             for each row execute function pass();
         create trigger off before update on event_outbox for each row execute function pass();
         alter table event_outbox disable trigger off";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
         for (sql, words) in [
             (
@@ -262,12 +247,12 @@ mod slow {
                 "rule kept changes each settle",
             ),
         ] {
-            world.client.batch_execute(sql).unwrap();
+            world.sql(sql);
             Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "nothing, where it"]);
             let fix =
             "drop trigger if exists \"Touch\" on event_outbox; drop trigger if exists late on event_outbox;
             drop rule if exists kept on event_outbox";
-            world.client.batch_execute(fix).unwrap();
+            world.sql(fix);
         }
         Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
     }
@@ -288,13 +273,13 @@ mod slow {
             let of = found.iter().find(|it| it.1.starts_with(&format!("role app lacks {expected}"))).unwrap();
             assert!(of.2.starts_with(&format!("grant {expected}")), "{of:?}");
             assert!(of.2.ends_with("on \"public\".\"event_outbox\" to \"app\""), "{of:?}");
-            world.client.batch_execute(&of.2).unwrap();
+            world.sql(&of.2);
             grants.push(of.2.clone());
             told.is("table", "ok", &[]).is("indexes", "ok", &[]);
         }
         Told::by(&purging, &environment).ends(0).is("grants", "ok", &["may select, update and delete"]);
         assert_eq!(grants.len(), 3);
-        world.client.batch_execute("revoke delete on event_outbox from app").unwrap();
+        world.sql("revoke delete on event_outbox from app");
         Told::by(&[], &environment).ends(0).is("grants", "ok", &["may select, update the table"]);
     }
 }

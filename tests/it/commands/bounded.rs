@@ -35,10 +35,10 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
     let (queue, path) = (world.queue(), temp_path());
     world.insert_many(&queue, 5000);
     // A stop waits only for a settle, so one has to be under way.
-    world.client.batch_execute(LINGER).unwrap();
+    world.sql(LINGER);
     let sql = "create trigger linger before update on event_outbox for each row when (old.id = 30)
         execute function linger()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let slowly = ["--grace", "1s", "--batch-rows", "5", "--window", "1"];
     let left_in = ["--metrics-file", path.to_str().unwrap()];
     let mut relay = start(&world, &[&slowly[..], &left_in, arguments].concat());
@@ -72,7 +72,7 @@ fn the_backlog_is_read_once_for_the_summary_and_the_file() {
     let mut world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
     let (queue, path) = (world.queue(), temp_path());
     let sql = format!("alter database {} set log_statement = 'all'", world.database.name);
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let reads = || {
         let log = fs::read_to_string(postgres.log_path()).unwrap();
         log.matches("with blockers as materialized").count()
@@ -145,10 +145,10 @@ mod slow {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");
-        world.client.batch_execute(LINGER).unwrap();
+        world.sql(LINGER);
         let sql =
             "create trigger linger before update on event_outbox for each row execute function linger()";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
         assert_eq!(ended.code, Some(69), "{ended:?}");
         let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or the table (a \

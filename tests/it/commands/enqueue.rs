@@ -168,10 +168,7 @@ fn a_compressed_payload_arrives_from_a_bytea_table_with_its_properties() {
     );
     let refused = shell(&world, &script);
     assert!(refused.code == Some(78) && refused.stderr.contains("of type bytea"), "{refused:?}");
-    world
-        .client
-        .batch_execute("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')")
-        .unwrap();
+    world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
     world.outboxd(&["init"]);
     assert_eq!(shell(&world, &script).stderr, "");
     world.once(&["--min-age", "0s"], 0);

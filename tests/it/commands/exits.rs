@@ -89,10 +89,7 @@ fn a_table_that_is_missing_names_init() {
 #[test]
 fn a_table_without_our_columns_names_them_and_init() {
     let mut world = World::new();
-    world
-        .client
-        .batch_execute("alter table event_outbox drop column headers, drop column last_error")
-        .unwrap();
+    world.sql("alter table event_outbox drop column headers, drop column last_error");
     let output = world.once(&[], 78);
     let expected = "table event_outbox lacks headers, last_error: add what is missing with: outboxd init";
     assert!(output.stderr.contains(expected), "{output:?}");
@@ -101,7 +98,7 @@ fn a_table_without_our_columns_names_them_and_init() {
 #[test]
 fn a_table_of_a_foreign_shape_names_what_is_missing() {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox drop column payload").unwrap();
+    world.sql("alter table event_outbox drop column payload");
     let output = world.once(&[], 78);
     assert!(
         output.stderr.contains("table event_outbox is not an outbox: it has no column payload"),

@@ -110,7 +110,7 @@ mod slow {
         // The pause in each settle keeps even the fastest machine from finishing in time.
         let sql = "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.1); return null; end';
             create trigger slowly after update on event_outbox execute function slowly()";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let slowly = ["--max-duration", "4s", "--workers", "1", "--window", "1", "--batch-rows", "5"];
         let document = summary(&world, &slowly, 75);
         let found = fields(&document, ["limit", "leaves_work", "stopped", "error", "not_due", "failed"]);

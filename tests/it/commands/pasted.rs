@@ -64,7 +64,7 @@ fn a_urls_schema_is_used_or_refused_and_never_ignored() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    world.client.batch_execute(r#"create schema "My Shop""#).unwrap();
+    world.sql(r#"create schema "My Shop""#);
     for parameter in ["schema=My%20Shop", "currentSchema=%22My%20Shop%22,public"] {
         let url = format!("{}?{parameter}", world.database.url);
         for command in [&["init"][..], &["enqueue", &queue], &["once", "--min-age", "0s"]] {

@@ -39,7 +39,7 @@ fn slow_down(world: &mut World, of: &str) {
         "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.3); return null; end';
          create trigger slowly after {of} on event_outbox execute function slowly()"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 /// Waits until the terminal has shown this text.
@@ -81,13 +81,13 @@ fn a_run_shows_its_progress_and_leaves_nothing_of_it() {
 fn changes_by_hand_show_theirs() {
     let mut world = World::new();
     world.insert_many("x", 1_100);
-    world.client.batch_execute("update event_outbox set status = 'DEAD'").unwrap();
+    world.sql("update event_outbox set status = 'DEAD'");
     // The second batch waits while the test holds the lock. It polls, because a command has a short lock_timeout.
     let sql = "create function gate() returns trigger language plpgsql as $$ begin
             while not pg_try_advisory_xact_lock(1) loop perform pg_sleep(0.02); end loop; return null; end $$;
         create trigger gate after update or delete on event_outbox for each row when (old.id = 1100)
             execute function gate()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let mut gate = world.database.connect();
     for (command, what) in
         [("retry --status dead", "retried"), ("purge --older-than 1s --status dead", "purged")]
@@ -101,7 +101,7 @@ fn changes_by_hand_show_theirs() {
         assert!(lines.iter().any(|it| it.starts_with(&format!("{what} 1000 of 1100, "))), "{told:?}");
         assert!(lines.iter().any(|it| it.ends_with(" left")), "{told:?}");
         assert!(told.ends_with('\r') && drawn(&told, "outboxd").is_empty(), "{told:?}");
-        world.client.batch_execute("update event_outbox set status = 'DEAD', available_at = null").unwrap();
+        world.sql("update event_outbox set status = 'DEAD', available_at = null");
     }
     assert_eq!(world.count("DEAD"), 0);
 }

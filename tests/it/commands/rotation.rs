@@ -23,16 +23,16 @@ impl Guarded {
         let hba = vec![format!("host all app 127.0.0.1/32 {method}")];
         let server = Postgres::start(&PostgresOptions { hba, ..PostgresOptions::default() });
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-        world.client.batch_execute("create role app login; grant all on event_outbox to app").unwrap();
+        world.sql("create role app login; grant all on event_outbox to app");
         let url = world.database.url_as("app");
         Guarded { queue: world.queue(), world, url, _server: server }
     }
 
     /// Changes the password and ends the role's sessions.
     pub(super) fn rotate(&mut self, password: &str) {
-        self.world.client.batch_execute(&format!("alter role app password '{password}'")).unwrap();
+        self.world.sql(&format!("alter role app password '{password}'"));
         let end = "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'app'";
-        self.world.client.batch_execute(end).unwrap();
+        self.world.sql(end);
     }
 
     pub(super) fn sees_published(&mut self, relay: &Proc) {

@@ -90,7 +90,7 @@ fn programs_read_the_same_as_json() {
 fn a_read_only_default_is_no_trouble() {
     let mut world = World::new();
     let sql = format!("alter database {} set default_transaction_read_only = on", world.database.name);
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     assert_eq!(parsed(&ends(0, &["status", "--json"], &world.env()))["database"]["state"], "ok");
 }
 

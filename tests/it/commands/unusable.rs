@@ -118,7 +118,7 @@ fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
     let environment = servers_env(&url, &amqp_url);
     let denied = "permission denied for table event_outbox (SQLSTATE 42501): grant it to the relay's role";
     for rights in ["", "grant select on event_outbox to app"] {
-        world.client.batch_execute(rights).unwrap();
+        world.sql(rights);
         let output = ends(77, &["once"], &environment);
         assert!(output.stderr.contains(denied), "{rights}: {output:?}");
     }
@@ -126,10 +126,10 @@ fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
     assert!(!world.row(id).attempted);
 
     // What the message asks for is enough.
-    world.client.batch_execute("grant update on event_outbox to app").unwrap();
+    world.sql("grant update on event_outbox to app");
     ends(0, &["once"], &environment);
     assert_eq!(world.row(id).status, "PUBLISHED");
-    world.client.batch_execute("grant insert on event_outbox to app").unwrap();
+    world.sql("grant insert on event_outbox to app");
     ends(0, &["enqueue", "x"], &environment);
 }
 

@@ -51,7 +51,7 @@ fn nothing_is_sent_by_a_role_that_may_not_delete() {
     assert_refused(&mut world, &queue, 77, &["delete", "grant"]);
 
     world.insert_many(&queue, 5);
-    world.client.batch_execute(policies).unwrap();
+    world.sql(policies);
     for output in ["once", "check"].map(|it| world.outboxd(&[it, "--retention", "0s"])) {
         assert!(output.code >= Some(77) && format!("{output:?}").contains("create policy"), "{output:?}");
     }
@@ -65,12 +65,12 @@ fn config(world: &World) -> Config {
 #[test]
 fn a_confirm_that_is_written_late_deletes_its_event() {
     let (mut world, queue) = deleting(2);
-    world.client.batch_execute(&refusals(2)[0].replace(" update on", " update or delete on")).unwrap();
+    world.sql(&refusals(2)[0].replace(" update on", " update or delete on"));
     // A tick does not purge.
     let (mut relay, stop) = (Relay::new(config(&world)), Stop::new());
     assert_eq!(relay.tick(&stop).tally.published, 1);
     assert_eq!(statuses(&mut world), ["WAITING"]);
-    world.client.batch_execute("drop function refuse cascade").unwrap();
+    world.sql("drop function refuse cascade");
     wait_until("the confirm is written", DEADLINE, || (relay.tick(&stop).tally.published == 1).then_some(()));
     assert_eq!((statuses(&mut world).len(), world.arrivals(&queue).len()), (0, 2));
 }
@@ -148,7 +148,7 @@ mod slow {
             "create table notes (id bigint references event_outbox); insert into notes values (1)";
         for refusal in [&at_once, &at_commit, &silently, referenced] {
             let (mut world, queue) = deleting(20);
-            world.client.batch_execute(refusal).unwrap();
+            world.sql(refusal);
             let check = world.outboxd(&["check", "--retention", "0s"]);
             assert_eq!(
                 (check.code, check.stdout.contains("trigger refuse")),

@@ -20,7 +20,7 @@ fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session(
         create constraint trigger hang after update on event_outbox deferrable initially deferred
             for each row when (old.id = 1) execute function hang();
         select pg_advisory_lock(1)";
-    world.client.batch_execute(hang).unwrap();
+    world.sql(hang);
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     config.claim.batch_rows = 10;
     let (tell, told) = mpsc::channel();
@@ -32,7 +32,7 @@ fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session(
     let relay = relay.spawn().unwrap();
     wait_until("the other claims are committed", DEADLINE, || (world.published() == 90).then_some(()));
     assert!(told.try_iter().sum::<u64>() <= 90 && relay.status().trouble.is_none());
-    world.client.batch_execute(&format!("{TERMINATE_CLAIMS}; select pg_advisory_unlock(1)")).unwrap();
+    world.sql(&format!("{TERMINATE_CLAIMS}; select pg_advisory_unlock(1)"));
     world.wait_for_published(100);
     assert_eq!(world.arrivals(&queue).len(), 100);
 }
@@ -104,7 +104,7 @@ fn rows_over_their_share_of_a_claim_arrive_whole_and_one_session_is_enough() {
          alter role {} connection limit 1",
         role.name
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     world.database.url = role.url;
     let output = world.once(&["--batch-rows", "50", "--batch-bytes", "64KiB"], 0);
     assert!(output.stderr.contains("going on with one claim at a time"), "{output:?}");
@@ -148,7 +148,7 @@ mod slow {
         let (mut world, proxy) = behind_a_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(10));
         world.insert_many("any", 4000);
-        world.client.batch_execute("update event_outbox set ordering_key = id / 3").unwrap();
+        world.sql("update event_outbox set ordering_key = id / 3");
         let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
         (config.claim.batch_rows, config.claim.max_age) = (100, Some(Duration::from_secs(60)));
         let (tell, told) = mpsc::channel();

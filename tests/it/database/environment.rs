@@ -21,7 +21,7 @@ fn guarded_server() -> Postgres {
 
 fn world_on(server: &Postgres) -> World {
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
-    world.client.batch_execute("grant all on event_outbox to app").unwrap();
+    world.sql("grant all on event_outbox to app");
     world
 }
 
@@ -170,12 +170,12 @@ mod slow {
         let mut world = World::new();
         let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(3.2); return new; end';
             create trigger slow before insert or update on event_outbox for each row execute function slow()";
-        world.client.batch_execute(slow).unwrap();
+        world.sql(slow);
         let limits =
             "select format('alter database %I set %s = 3000', current_database(), name) from pg_settings
             where name in ('statement_timeout', 'transaction_timeout')";
         for row in world.client.query(limits, &[]).unwrap() {
-            world.client.batch_execute(row.get(0)).unwrap();
+            world.sql(row.get(0));
         }
         let event = enqueue(&[("DATABASE_URL", &world.database.url)], 0).stdout;
         let output = world.outboxd(&["skip", "--id", event.trim()]);
@@ -231,7 +231,7 @@ mod slow {
         let environment = [("DATABASE_URL", url.as_str()), ("AMQP_URL", amqp_url()), ("HOME", home.path())];
         let mut relay = Proc::spawn(OUTBOXD, &[&["run"], &RUN[..]].concat(), &environment);
         goes_on(&mut world, &queue, &relay);
-        world.client.batch_execute("alter role app password 'changed'").unwrap();
+        world.sql("alter role app password 'changed'");
         let ended = "select count(pg_terminate_backend(pid)) from pg_stat_activity where usename = 'app'";
         world.client.query_one(ended, &[]).unwrap();
         relay.wait_for_line("password authentication failed", DEADLINE);

@@ -16,7 +16,7 @@ fn fill(world: &mut World, code: &str) {
              $$ begin if nextval('room') = 1 then return new; end if; raise 'no room' using errcode = '{code}'; end $$;
          create trigger fill before update on event_outbox for each row execute function fill()"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_relay_waits_for_room_and_sends_nothing_twice() {
     let mut relay = world.start(&["--interval", "200ms"]);
     relay.wait_for_line("outage continues", DEADLINE);
     assert_eq!(world.broker.queue_len(&queue) as usize, FIRST_ROWS);
-    world.client.batch_execute("drop function fill cascade").unwrap();
+    world.sql("drop function fill cascade");
     world.wait_for_published(EVENTS);
     assert_eq!(i64::from(world.broker.queue_len(&queue)), EVENTS);
 }
@@ -54,11 +54,11 @@ fn nothing_is_sent_from_a_table_whose_publication_forbids_updates() {
     let queue = world.queue();
     world.insert_many(&queue, 2);
     let publish = "alter table event_outbox replica identity nothing; create publication p for all tables";
-    world.client.batch_execute(publish).unwrap();
+    world.sql(publish);
     let output = world.once(&[], 78);
     assert!(output.stderr.contains("replica identity"), "{output:?}");
     assert_eq!(world.broker.queue_len(&queue), 0);
-    world.client.batch_execute("alter table event_outbox replica identity default").unwrap();
+    world.sql("alter table event_outbox replica identity default");
     world.once(&[], 0);
     assert_eq!(world.broker.queue_len(&queue), 2);
 }
@@ -66,7 +66,7 @@ fn nothing_is_sent_from_a_table_whose_publication_forbids_updates() {
 #[test]
 fn a_reason_is_cut_to_what_last_error_takes() {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox alter last_error type varchar(100)").unwrap();
+    world.sql("alter table event_outbox alter last_error type varchar(100)");
     let id = world.insert(&"é".repeat(120), "{}");
     world.once(&[], 75);
     let row = world.row(id);
@@ -80,7 +80,7 @@ fn a_run_sends_nothing_where_no_row_can_be_marked_and_goes_on_where_only_the_fir
         let queue = world.queue();
         world.insert_many(&queue, 300);
         let forbid = format!("alter table event_outbox add check (status <> 'PUBLISHED' or id > {refused})");
-        world.client.batch_execute(&forbid).unwrap();
+        world.sql(&forbid);
         let output = world.once(&[], code);
         assert_eq!((world.arrivals(&queue).len(), world.published()), (sent, 300 - refused), "{output:?}");
     }

@@ -67,10 +67,7 @@ fn a_standby_alone_is_told_from_a_server_that_is_ill() {
 fn a_primary_that_is_read_only_by_default_is_used_when_there_is_no_better_server() {
     let mut world = World::new();
     let (queue, name, open) = (world.queue(), world.database.name.clone(), port(&world.database.url));
-    world
-        .client
-        .batch_execute(&format!("alter database {name} set default_transaction_read_only = on"))
-        .unwrap();
+    world.sql(&format!("alter database {name} set default_transaction_read_only = on"));
     for (ports, query) in [
         (&[free_port(), open][..], ""),
         (&[open, free_port()], ""),

@@ -70,12 +70,12 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
 fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
     for has_session in [true, false] {
         let (mut world, proxy) = behind_a_proxy();
-        world.client.batch_execute(if has_session { "" } else { "begin; lock table event_outbox" }).unwrap();
+        world.sql(if has_session { "" } else { "begin; lock table event_outbox" });
         let mut direct = world.database.connect();
         let mut relay = world.start(&[&RUN[..], &["--open-timeout", "1m", "--grace", "1m"]].concat());
         if has_session {
             wait_for_sessions(&mut direct, 1, "query = 'rollback'");
-            world.client.batch_execute("begin; lock table event_outbox").unwrap();
+            world.sql("begin; lock table event_outbox");
         }
         wait_for_sessions(&mut direct, 1, "wait_event_type = 'Lock'");
         drop(direct);
@@ -92,9 +92,9 @@ fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
 fn a_stop_gives_late_confirms_only_a_part_of_its_grace() {
     let (world, database) = behind_a_proxy();
     let mut batch = Batch::unconfirmed(world, &["--grace", "6s"]);
-    batch.world.client.batch_execute(TERMINATE_CLAIMS).unwrap();
+    batch.world.sql(TERMINATE_CLAIMS);
     let mut other = batch.world.database.connect();
-    batch.world.client.batch_execute("begin; lock table event_outbox").unwrap();
+    batch.world.sql("begin; lock table event_outbox");
     batch.broker.heal();
     wait_for_sessions(&mut other, 1, "wait_event_type = 'Lock'");
     drop(other);
@@ -111,7 +111,7 @@ fn a_stop_does_not_wait_for_retention() {
     let sql = "update event_outbox set status = 'PUBLISHED', created_at = 'epoch', published_at = 'epoch';
         create function linger() returns trigger language plpgsql as $$ begin perform pg_sleep(14); return old; end $$;
         create trigger linger before delete on event_outbox for each row execute function linger()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     config.retention = Some(Duration::from_secs(3600));
     let relay = Relay::start(config).unwrap();

@@ -17,9 +17,9 @@ fn settling(options: &[&str]) -> Batch {
         create trigger slow before update on event_outbox for each row
             when (new.status = 'PUBLISHED' and old.status <> 'PUBLISHED') execute function slow()";
     let mut world = World::new();
-    world.client.batch_execute(slow).unwrap();
+    world.sql(slow);
     let mut batch = Batch::unconfirmed(world, options);
-    batch.world.client.batch_execute("select setval('calls', 1, false)").unwrap();
+    batch.world.sql("select setval('calls', 1, false)");
     batch.broker.heal();
     let sleeping =
         "select from pg_stat_activity where datname = current_database() and wait_event = 'PgSleep'";

@@ -33,11 +33,11 @@ fn nothing_is_sent_until_a_missing_partition_is_created() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many(&queue, events);
-        world.client.batch_execute(NO_PARTITION).unwrap();
+        world.sql(NO_PARTITION);
         assert_refused(&mut world, &queue, 78, &["no partition of relation", "create the missing partition"]);
         let mut relay = world.start(&RUN);
         relay.wait_for_line("nothing is sent until events can be marked", DEADLINE);
-        world.client.batch_execute("create table rest partition of event_outbox default").unwrap();
+        world.sql("create table rest partition of event_outbox default");
         world.wait_for_published_by(&relay, events);
         assert_eq!(world.arrivals(&queue).len() as i64, events);
     }
@@ -48,7 +48,7 @@ fn refused_rows_at_both_ends_do_not_stop_the_row_between_them() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 21);
-    world.client.batch_execute(&refusals(11)[0].replace("old.id =", "old.id <>")).unwrap();
+    world.sql(&refusals(11)[0].replace("old.id =", "old.id <>"));
     assert_eq!(world.once(&[], 75).stdout, "claimed 21: published 1, not written 20\n");
 }
 
@@ -59,7 +59,7 @@ fn the_probe_tries_one_row_and_leaves_nothing_behind() {
     world.insert_many(&queue, 10);
     let notes = "insert into seen default values; return new";
     let trigger = for_every_row(&refusals(0)[0]).replace("raise exception 'not this one'", notes);
-    world.client.batch_execute(&format!("create table seen (call bigserial); {trigger}")).unwrap();
+    world.sql(&format!("create table seen (call bigserial); {trigger}"));
     assert_eq!(world.outboxd(&["check"]).code, Some(0));
     assert_eq!(world.once(&[], 0).stdout, "claimed 10: published 10\n");
     let seen = world.client.query_one("select count(*), max(call) from seen", &[]).unwrap();
@@ -73,7 +73,7 @@ fn nothing_is_sent_if_the_server_does_not_support_the_statement() {
     let queue = world.queue();
     world.insert_many(&queue, 1);
     let rule = "create rule kept as on update to event_outbox where old.id < 0 do instead nothing";
-    world.client.batch_execute(rule).unwrap();
+    world.sql(rule);
     assert_refused(&mut world, &queue, 78, &["0A000", "make it a trigger"]);
 }
 
@@ -87,7 +87,7 @@ mod slow {
         let queue = world.queue();
         world.insert_many(&queue, 200);
         let hangs = refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(60)");
-        world.client.batch_execute(&for_every_row(&hangs)).unwrap();
+        world.sql(&for_every_row(&hangs));
         world.start(&RUN).wait_for_line("nothing is sent until events can be marked", DEADLINE * 2);
         assert_eq!(world.broker.queue_len(&queue), 64);
     }
@@ -108,7 +108,7 @@ mod slow {
             let mut world = World::new();
             let queue = world.queue();
             world.insert_many(&queue, 3);
-            world.client.batch_execute(refusal).unwrap();
+            world.sql(refusal);
             assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "fix that"]);
         }
     }

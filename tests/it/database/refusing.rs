@@ -50,7 +50,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
         world.insert_many(&queue, EVENTS / 2);
         let nowhere = world.insert(&unique("nowhere"), "{}");
         let expired = world.insert_with(&queue, "{}", "created_at, expired_at", "'2020-01-01', '2020-01-02'");
-        world.client.batch_execute(&refusals(bad)[refusal]).unwrap();
+        world.sql(&refusals(bad)[refusal]);
         let mut relay = world.start(&RUN);
         world.wait_for_published_by(&relay, EVENTS);
         // Whatever else became of its claim is written with it, not in a later one.
@@ -70,7 +70,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
         let noted = world.row(bad).last_error.is_some_and(|it| it.contains("not this one"));
         assert_eq!(noted, refusal == 2, "{:?}", world.row(bad));
 
-        world.client.batch_execute(MEND).unwrap();
+        world.sql(MEND);
         world.wait_for_published_by(&relay, EVENTS + 1 + 5);
         assert_eq!(world.row(bad).last_error, None);
         assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
@@ -84,7 +84,7 @@ fn what_follows_a_confirmed_row_of_its_key_that_refuses_its_settle_is_sent() {
     let columns = ("created_at, ordering_key", "'2020-01-01', 'k'");
     let bad = world.insert_with(&queue, "{}", columns.0, columns.1);
     let follower = world.insert_with(&queue, "{}", columns.0, columns.1);
-    world.client.batch_execute(&refusals(bad)[0]).unwrap();
+    world.sql(&refusals(bad)[0]);
     let relay = world.start(&RUN);
     world.wait_for_published_by(&relay, 1);
     let later = world.insert_with(&queue, "{}", columns.0, columns.1);
@@ -100,7 +100,7 @@ fn a_relay_that_comes_after_sends_it_once_more_and_says_so() {
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
     world.insert_many(&queue, 2);
-    world.client.batch_execute(&refusals(bad)[2]).unwrap();
+    world.sql(&refusals(bad)[2]);
     let output = world.once(&[], 75);
     assert_eq!(output.stdout, "claimed 3: published 2, not written 1\n", "{output:?}");
     let output = world.once(&[], 75);
@@ -117,7 +117,7 @@ fn a_trigger_that_keeps_a_row_as_it_is_without_a_word_does_not_have_it_sent_agai
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
-    world.client.batch_execute(&keeps(bad)).unwrap();
+    world.sql(&keeps(bad));
     let mut relay = world.start(&RUN);
     for _ in 0..5 {
         goes_on(&mut world, &queue, &relay);
@@ -126,7 +126,7 @@ fn a_trigger_that_keeps_a_row_as_it_is_without_a_word_does_not_have_it_sent_agai
     assert_eq!(world.arrivals(&queue).len(), 1 + 5, "{relay}");
     let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
     assert!(line.contains("silently undone") && line.contains(&format!("id={bad} ")), "{line}");
-    world.client.batch_execute(MEND).unwrap();
+    world.sql(MEND);
     world.wait_for_published_by(&relay, 1 + 5);
 }
 
@@ -143,7 +143,7 @@ fn a_run_sends_what_such_a_trigger_keeps_once_and_says_that_it_is_not_written() 
         let queue = world.queue();
         let bad = world.insert(&queue, "{}");
         let other = world.insert(&queue, "{}");
-        world.client.batch_execute(&twists(bad)[twist]).unwrap();
+        world.sql(&twists(bad)[twist]);
         let output = world.once(&[], 75);
         assert_eq!(output.stdout, "claimed 2: published 1, not written 1\n", "{output:?}");
         let expected = [bad, other].map(|id| world.row(id).event_id);
@@ -165,7 +165,7 @@ fn each_outcome_counts_as_written_where_the_row_says_so() {
         let mut world = World::new();
         let ids: Vec<i64> = (0..5).map(|_| world.insert("any", "{}")).collect();
         let trigger = refusals(0)[0].replace("raise exception 'not this one'", keeps);
-        world.client.batch_execute(&trigger.replace("(old.id = 0)", "(true)")).unwrap();
+        world.sql(&trigger.replace("(old.id = 0)", "(true)"));
         let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
         let mut outbox = Outbox::new(config.database, config.claim);
         let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
@@ -193,7 +193,7 @@ fn a_run_that_such_a_trigger_keeps_from_its_work_says_so_and_what_to_do() {
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
     let other = world.insert(&queue, "{}");
-    world.client.batch_execute(&keeps(bad)).unwrap();
+    world.sql(&keeps(bad));
     for stdout in ["claimed 2: published 1, not written 1\n", "claimed 1: not written 1\n"] {
         let output = world.once(&[], 75);
         assert_eq!(output.stdout, stdout, "{output:?}");
@@ -208,7 +208,7 @@ fn a_run_that_such_a_trigger_keeps_from_its_work_says_so_and_what_to_do() {
 fn a_refusal_that_such_a_trigger_swallows_is_told_too() {
     let mut world = World::new();
     let bad = world.insert(&unique("nowhere"), "{}");
-    world.client.batch_execute(&keeps(bad)).unwrap();
+    world.sql(&keeps(bad));
     let output = world.once(&[], 75);
     assert_eq!(output.stdout, "claimed 1: not written 1\n", "{output:?}");
     assert!(output.stderr.contains("an outcome cannot be written"), "{output:?}");
@@ -227,7 +227,7 @@ fn an_outcome_that_is_refused_is_not_decided_at_every_beat_and_holds_its_key() {
     let columns = ("created_at, ordering_key", "'2020-01-01', 'k'");
     let bad = world.insert_with(&unique("nowhere"), "{}", columns.0, columns.1);
     let follower = world.insert_with(&queue, "{}", columns.0, columns.1);
-    world.client.batch_execute(&counting(bad)).unwrap();
+    world.sql(&counting(bad));
     let mut relay = world.start(&RUN);
     relay.wait_for_line("an outcome cannot be written", DEADLINE);
     for _ in 0..5 {
@@ -244,7 +244,7 @@ fn an_outcome_that_is_refused_is_not_decided_at_every_beat_and_holds_its_key() {
 fn an_outcome_that_is_refused_is_written_once_the_table_takes_it() {
     let mut world = World::new();
     let bad = world.insert(&unique("nowhere"), "{}");
-    world.client.batch_execute(&refusals(bad)[0]).unwrap();
+    world.sql(&refusals(bad)[0]);
     let mut relay = world.start(&[
         "--interval",
         "20ms",
@@ -256,7 +256,7 @@ fn an_outcome_that_is_refused_is_written_once_the_table_takes_it() {
         "1000",
     ]);
     relay.wait_for_line("an outcome cannot be written", DEADLINE);
-    world.client.batch_execute(MEND).unwrap();
+    world.sql(MEND);
     wait_until(&format!("it has failed:\n{relay}"), DEADLINE, || {
         (world.row(bad).status == "FAILED").then_some(())
     });
@@ -271,7 +271,7 @@ fn an_outcome_that_is_refused_does_not_slow_the_chains_of_others() {
     for _ in 0..CHAIN {
         world.insert_with(&queue, "{}", "created_at, ordering_key", "'2020-01-01', 'k'");
     }
-    world.client.batch_execute(&refusals(bad)[0]).unwrap();
+    world.sql(&refusals(bad)[0]);
     // The next beat is an hour away.
     let relay = world.start(&["--interval", "1h", "--min-age", "0s", "--batch-rows", "10"]);
     world.wait_for_published_by(&relay, CHAIN);
@@ -288,7 +288,7 @@ fn what_an_operator_has_sent_again_is_sent_once_for_each_time_although_the_table
         "begin raise",
         "begin if starts_with(new.last_error, 're-sent by hand') then return new; end if; raise",
     );
-    world.client.batch_execute(&refusal).unwrap();
+    world.sql(&refusal);
     let retried = ["retry", "--id", &bad.to_string(), "--status", "published", "--since", "1h"];
     let output = world.outboxd(&retried);
     assert_eq!(output.code, Some(0), "{output:?}");
@@ -308,7 +308,7 @@ fn what_an_operator_has_sent_again_is_sent_once_for_each_time_although_the_table
             "update event_outbox set last_error = 're-sent by hand; was PUBLISHED later' where id = $1";
         world.client.execute(again, &[&bad]).unwrap();
     }
-    world.client.batch_execute(MEND).unwrap();
+    world.sql(MEND);
     world.wait_for_published_by(&relay, 1 + 5 + 5);
 }
 
@@ -320,7 +320,7 @@ fn what_follows_a_confirmed_row_is_found_behind_keys_that_others_hold() {
     let queue = world.queue();
     let columns = "created_at, ordering_key";
     let bad = world.insert_with(&queue, "{}", columns, "'2020-01-01', 'k'");
-    world.client.batch_execute(&refusals(bad)[0]).unwrap();
+    world.sql(&refusals(bad)[0]);
     let mut relay = world.start(&[&RUN[..], &["--batch-rows", "1"]].concat());
     relay.wait_for_line("a confirm cannot be written", DEADLINE);
     // Two events of each key. None is due before the first of each is locked.
@@ -358,10 +358,7 @@ mod slow {
             let nowhere = world.insert(&unique("nowhere"), "{}");
             let raises = format!("raise exception 'not this one' using errcode = '{code}'");
             let refusal = refusals(bad)[0].replace("raise exception 'not this one'", &raises);
-            world
-                .client
-                .batch_execute(&refusal.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
-                .unwrap();
+            world.sql(&refusal.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")));
             let mut relay = world.start(&RUN);
             world.wait_for_published_by(&relay, EVENTS);
             assert_eq!((world.row(nowhere).status.as_str(), world.row(nowhere).fail_count), ("FAILED", 1));
@@ -372,7 +369,7 @@ mod slow {
             assert!(line.contains(code) && line.contains(&format!("id={bad} ")), "{line}");
             assert_eq!(lines(&relay, "outage"), 0, "{relay}");
             assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 3, "{relay}");
-            world.client.batch_execute(MEND).unwrap();
+            world.sql(MEND);
             world.wait_for_published_by(&relay, EVENTS + 1 + 3);
         }
     }
@@ -384,7 +381,7 @@ mod slow {
             let queue = world.queue();
             let bad = world.insert(&queue, "{}");
             world.insert_many(&queue, EVENTS);
-            world.client.batch_execute(&twists(bad)[twist]).unwrap();
+            world.sql(&twists(bad)[twist]);
             // In claims so small that a drain of all of them goes on for a while behind the row.
             let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
             world.wait_for_published_by(&relay, EVENTS);
@@ -395,7 +392,7 @@ mod slow {
             assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
             let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
             assert!(line.contains(&format!("id={bad} ")), "{line}");
-            world.client.batch_execute(MEND).unwrap();
+            world.sql(MEND);
             world.wait_for_published_by(&relay, EVENTS + 1 + 5);
             assert_eq!(world.arrivals(&queue).len(), 0, "{relay}");
         }

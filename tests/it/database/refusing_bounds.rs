@@ -22,7 +22,7 @@ fn a_run_does_not_call_unwritten_what_it_has_written_after_all() {
         "begin raise exception 'not this one';",
         "begin if nextval('tries') <= 5 then raise exception 'not this one'; end if; return new;",
     );
-    world.client.batch_execute(&format!("create sequence tries; {refusal}")).unwrap();
+    world.sql(&format!("create sequence tries; {refusal}"));
     let output = world.once(&[], 0);
     assert_eq!(output.stdout, "claimed 1: published 1\n", "{output:?}");
     assert!(output.stderr.contains("a confirm cannot be written"), "{output:?}");
@@ -38,7 +38,7 @@ fn a_rule_of_the_table_that_does_something_besides_is_no_refusal() {
     world.insert(&unique("nowhere"), "{}");
     let rule = "create table seen (id bigint);
         create rule seen as on update to event_outbox do also insert into seen values (old.id)";
-    world.client.batch_execute(rule).unwrap();
+    world.sql(rule);
     let output = world.once(&[], 75);
     assert_eq!(output.stdout, "claimed 2: published 1, failed 1\n", "{output:?}");
     assert_eq!(world.row(id).status, "PUBLISHED", "{output:?}");
@@ -52,12 +52,12 @@ fn a_rule_that_does_something_instead_is_trouble_and_no_rows_fault() {
     let id = world.insert(&queue, "{}");
     let rule =
         format!("create rule kept as on update to event_outbox where old.id = {id} do instead nothing");
-    world.client.batch_execute(&rule).unwrap();
+    world.sql(&rule);
     let mut relay = world.start(&RUN);
     let line = relay.wait_for_line("outage", DEADLINE);
     assert!(line.contains("0A000") && line.contains("make it a trigger"), "{line}");
     world.insert(&queue, "{}");
-    world.client.batch_execute("drop rule kept on event_outbox").unwrap();
+    world.sql("drop rule kept on event_outbox");
     world.wait_for_published_by(&relay, 2);
     assert_eq!(lines(&relay, "cannot be written"), 0, "{relay}");
     assert_eq!(world.arrivals(&queue).len(), 2, "{relay}");
@@ -73,7 +73,7 @@ fn what_a_trigger_dies_of_is_not_taken_for_the_relays_own() {
         let mut world = World::new();
         let bad = world.insert(&world.queue(), "{}");
         let refusal = refusals(bad)[0].replace("raise exception 'not this one'", dies);
-        world.client.batch_execute(&refusal).unwrap();
+        world.sql(&refusal);
         let output = world.once(&[], 75);
         let line = output.stderr.lines().find(|it| it.contains("cannot be written")).unwrap_or_default();
         assert!(line.contains("fix that, or the row") && !line.contains(own), "{line}");
@@ -97,10 +97,7 @@ fn a_grant_that_is_missing_is_trouble_and_no_rows_fault() {
         let mut relay = world.start(&[&RUN[..], &["--batch-rows", "2"]].concat());
         let line = relay.wait_for_line("outage", DEADLINE);
         assert!(line.contains("42501") && line.contains("outboxd check says which grant it needs"), "{line}");
-        world
-            .client
-            .batch_execute(&format!("grant update ({column}) on event_outbox to {}", role.name))
-            .unwrap();
+        world.sql(&format!("grant update ({column}) on event_outbox to {}", role.name));
         world.wait_for_published_by(&relay, 3);
         wait_until(&format!("it has failed:\n{relay}"), DEADLINE, || {
             (world.count("FAILED") == 1).then_some(())
@@ -124,10 +121,7 @@ mod slow {
         world.insert_many(&queue, MANY / 2);
         let hangs =
             refusals(bad)[0].replace("raise exception 'not this one'", "perform pg_sleep(60); return new");
-        world
-            .client
-            .batch_execute(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")))
-            .unwrap();
+        world.sql(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")));
         let mut relay = world.start(&RUN);
         world.wait_for_published_by(&relay, MANY);
         for (words, id) in [("a confirm cannot be written", bad), ("an outcome cannot be written", lost)] {
@@ -146,7 +140,7 @@ mod slow {
         // All of them together take longer than a settle has, and a row alone does not.
         let slow =
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
-        world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
+        world.sql(&slow.replace("(old.id = 0)", "(true)"));
         let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
         let mut outbox = Outbox::new(config.database, config.claim);
         let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
@@ -175,7 +169,7 @@ mod slow {
         world.insert_many(&queue, MANY);
         let slow =
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
-        world.client.batch_execute(&slow.replace("(old.id = 0)", "(true)")).unwrap();
+        world.sql(&slow.replace("(old.id = 0)", "(true)"));
         let mut relay = world.start(&RUN);
         let line = relay.wait_for_line("no time to find which", DEADLINE);
         assert!(line.contains(" rows=") && line.contains("fix that, or the row"), "{line}");

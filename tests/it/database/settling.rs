@@ -9,9 +9,7 @@ fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
     for code in ["40P01", "40001", "55P03", "57014", "25006"] {
         let mut world = World::new();
         let queue = world.queue();
-        world
-            .client
-            .batch_execute(&format!(
+        world.sql(&format!(
                 "create sequence calls;
                  create function refuse() returns trigger language plpgsql as $$
                      begin
@@ -20,8 +18,7 @@ fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
                          return new;
                      end $$;
                  create trigger refuse before update on event_outbox for each row execute function refuse()"
-            ))
-            .unwrap();
+            ));
         world.insert_many(&queue, EVENTS);
         let relay = world.start(&RUN);
         wait_until(&format!("{code}: all are published:\n{relay}"), DEADLINE, || {
@@ -85,7 +82,7 @@ fn stricter_defaults_of_the_database_do_not_matter() {
         ("idle_in_transaction_session_timeout", "17s"),
         ("standard_conforming_strings", if has_old_strings { "off" } else { "on" }),
     ] {
-        world.client.batch_execute(&format!("alter database {name} set {setting} = '{value}'")).unwrap();
+        world.sql(&format!("alter database {name} set {setting} = '{value}'"));
     }
     // Timeouts short enough to expire would also end healthy work on a busy machine, so a trigger looks for them.
     let inherited = "create function inherited() returns trigger language plpgsql as $$ begin
@@ -94,7 +91,7 @@ fn stricter_defaults_of_the_database_do_not_matter() {
             return null;
         end $$;
         create trigger inherited before update on event_outbox execute function inherited()";
-    world.client.batch_execute(inherited).unwrap();
+    world.sql(inherited);
     let options = [&RUN[..], &["--batch-rows", "50", "--time-zone", "Asia/Tokyo"]].concat();
     let relays: Vec<_> = (0..2).map(|_| world.start(&options)).collect();
     world.wait_for_published_by(&relays[0], MANY);
@@ -126,7 +123,7 @@ fn what_a_settle_sets_off_after_it_has_written_rows_apart_has_the_limits_of_befo
          end $$;
          create trigger refuse before update on event_outbox for each row execute function refuse()"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     world.once(&[], 75);
     let noted =
         world.client.query("select statement, lock, count(*) from limits group by 1, 2", &[]).unwrap();

@@ -85,7 +85,7 @@ fn the_server_prepares_every_statement_with_its_declared_parameters() {
     let mut world = World::new();
     for arguments in [&["init", "--inbox", "--print"][..], &["replay", "--print-schema"]] {
         let schema = world.outboxd(arguments).stdout;
-        world.client.batch_execute(&schema).unwrap();
+        world.sql(&schema);
     }
     let mut refused = Vec::new();
     for (name, text) in STATEMENTS {

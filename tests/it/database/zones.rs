@@ -17,8 +17,8 @@ const ZONELESS: &str = "create table event_outbox (
 fn world() -> World {
     let mut world = World::on(Servers::shared().database(), amqp_url());
     let name = world.database.name.clone();
-    world.client.batch_execute(&format!("alter database {name} set timezone = 'America/New_York'")).unwrap();
-    world.client.batch_execute(ZONELESS).unwrap();
+    world.sql(&format!("alter database {name} set timezone = 'America/New_York'"));
+    world.sql(ZONELESS);
     assert_eq!(world.outboxd(&["init"]).code, Some(0));
     world.database.url += "?options=-c%20TimeZone%3DAmerica/Caracas";
     world
@@ -173,17 +173,14 @@ fn an_operators_filters_are_read_in_the_applications_zone() {
 fn late_confirms_are_written_in_the_applications_zone() {
     let mut world = world();
     let queue = world.queue();
-    world
-        .client
-        .batch_execute(
-            "create sequence calls;
+    world.sql(
+        "create sequence calls;
              create function refuse() returns trigger language plpgsql as $$ begin
                  if nextval('calls') = 1 then raise exception 'not now' using errcode = '40001'; end if;
                  return new;
              end $$;
              create trigger refuse before update on event_outbox for each row execute function refuse()",
-        )
-        .unwrap();
+    );
     let ids: Vec<i64> =
         (0..EVENTS).map(|_| write(&mut world, "Asia/Tokyo", &queue, "5 minutes", "null")).collect();
     let relay = world.start(&[&RUN[..], &["--time-zone", "Asia/Tokyo"]].concat());

@@ -34,12 +34,12 @@ fn in_the_repeated_hour_events_leave_back_off_and_are_tried_once_per_drain() {
     let zone: String = world.client.query_one(sql, &[]).unwrap().get(0);
     let name = &world.database.name;
     let sql = format!("{ZONELESS}; alter database {name} set timezone = '{zone}'; set timezone = '{zone}'");
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let id = world.insert_with("nobody.there", "{}", "created_at", "now()");
     for (backoff, code, failures) in [("10ms", 75, 1), ("10m", 75, 2), ("10m", 0, 2)] {
         world.once(&["--min-age", "10m", "--backoff-base", backoff], code);
         assert_eq!(world.row(id).fail_count, failures);
-        world.client.batch_execute("select pg_sleep(0.01)").unwrap();
+        world.sql("select pg_sleep(0.01)");
     }
     assert_eq!(state(&world, id), "backing_off");
 }
@@ -48,7 +48,7 @@ fn in_the_repeated_hour_events_leave_back_off_and_are_tried_once_per_drain() {
 fn events_dated_in_the_future_do_not_stop_a_purge() {
     let mut world = World::new();
     world.insert_many("t", 5000);
-    world.client.batch_execute("update event_outbox set created_at = now() + '1 year'").unwrap();
+    world.sql("update event_outbox set created_at = now() + '1 year'");
     world.insert_with("t", "{}", "status, created_at, available_at", "'SKIPPED', 'infinity', '2020-01-01'");
     assert_eq!(json(&world, &["purge", "--older-than", "1d"])["changed"], json!(1));
 }
@@ -75,7 +75,7 @@ mod slow {
         ];
         for change in ["", ZONELESS] {
             let mut world = World::new();
-            world.client.batch_execute(change).unwrap();
+            world.sql(change);
             let queue = world.queue();
             let columns = "ordering_key, status, created_at, last_retried_at, available_at, last_error";
             let mut due = Vec::new();

@@ -62,7 +62,7 @@ fn relay_stage_1_replay_and_show_make_the_same_message() {
     printed(&world, &["replay", "--to", &queue, "--type", "t"], 0);
     arrives(&world);
 
-    world.client.batch_execute("delete from event_outbox").unwrap();
+    world.sql("delete from event_outbox");
     world.client.execute(insert, &[&ID, &key]).unwrap();
     let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     let stage1 = Stage1::start_with(config.builder().toml(&routes).unwrap().build().unwrap()).unwrap();

@@ -13,7 +13,7 @@ const DELICATE: &str = "{ \"z\":\t12345678901234567890123 ,\r\n \"a\" : \"😀 \
 /// Changes the payload column's type.
 fn alter_payload(world: &mut World, kind: &str, using: &str) {
     let sql = format!("alter table event_outbox alter column payload type {kind} using {using}");
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 /// Writes a due event whose payload is given as SQL with the bytes as $1, and returns its row's id.

@@ -20,7 +20,7 @@ fn replace(world: &mut World, event_id: &str, created_at: &str, event_type: &str
          insert into event_outbox (event_id, created_at, event_type, payload)
          values ('{event_id}', '{created_at}', '{event_type}', '{payload}')"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 fn config(world: &World) -> Config {
@@ -35,7 +35,7 @@ fn bodies(world: &World, queue: &str) -> Vec<String> {
 fn an_event_is_not_put_off_for_the_one_that_had_its_row() {
     let mut world = World::new();
     let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
-    world.client.batch_execute(REFUSE).unwrap();
+    world.sql(REFUSE);
     replace(&mut world, "1", "2020-01-01", "nowhere", "old");
     assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
     replace(&mut world, "1", "2020-01-02", &queue, "new");
@@ -47,7 +47,7 @@ fn stage_1_sends_another_event_in_the_row_and_not_the_same_one_twice() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), Stage1::start(config(&world)).unwrap());
     let publish = || stage1.publish_now(&["1"], DEADLINE).remove(0);
-    world.client.batch_execute(REFUSE).unwrap();
+    world.sql(REFUSE);
     replace(&mut world, "1", "2020-01-01", &queue, "old");
     assert_eq!(publish(), Answer::Published);
     wait_until("its settle is over", DEADLINE, || (publish() == Answer::AlreadyPublished).then_some(()));
@@ -77,9 +77,9 @@ fn the_confirm_of_a_lost_claim_marks_no_other_event() {
     // With a lock, so that the relay does not claim the old event again in between.
     let lose = "begin; select pg_terminate_backend(pid) from pg_stat_activity
         where datname = current_database() and application_name = 'outboxd'; lock table event_outbox";
-    world.client.batch_execute(lose).unwrap();
+    world.sql(lose);
     replace(&mut world, "1", "2020-01-02", &queue, "new");
-    world.client.batch_execute("commit").unwrap();
+    world.sql("commit");
     road.heal();
     published(&mut world);
     drop(relay);
@@ -95,7 +95,7 @@ fn one_event_id_in_rows_that_do_not_fit_into_one_claim_does_not_hang_stage_1() {
          insert into event_outbox (event_id, event_type, payload)
          select 'twin', '{queue}', repeat('x', 2000) from generate_series(1, 2)"
     );
-    world.client.batch_execute(&twins).unwrap();
+    world.sql(&twins);
     let mut config = config(&world);
     config.claim.batch_bytes = 3000;
     assert_eq!(Stage1::start(config).unwrap().publish_now(&["twin"], DEADLINE), [Answer::Published]);
@@ -115,7 +115,7 @@ mod slow {
         ] {
             let mut world = World::new();
             let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
-            world.client.batch_execute(REFUSE).unwrap();
+            world.sql(REFUSE);
             replace(&mut world, "1", "2020-01-01", &queue, "old");
             assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
             replace(&mut world, event_id, created_at, &queue, "new");
@@ -131,12 +131,9 @@ mod slow {
         for (created_at, routing_key) in [("null", "null"), ("'2020-01-01'", "$1::text")] {
             let mut world = World::new();
             let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
-            world
-                .client
-                .batch_execute(&format!("{REFUSE}; alter table event_outbox alter created_at drop not null"))
-                .unwrap();
+            world.sql(&format!("{REFUSE}; alter table event_outbox alter created_at drop not null"));
             for (payload, routing_key) in [("old", "null"), ("new", routing_key)] {
-                world.client.batch_execute("truncate event_outbox restart identity").unwrap();
+                world.sql("truncate event_outbox restart identity");
                 let sql = format!(
                     "insert into event_outbox (event_id, event_type, payload, created_at, routing_key)
                  values ('1', $1::text, '{payload}', {created_at}, {routing_key})"

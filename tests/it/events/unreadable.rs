@@ -31,7 +31,7 @@ fn world_in(encoding: &str) -> World {
 /// Writes a due event, and changes it so.
 fn odd(world: &mut World, queue: &str, change: &str) -> i64 {
     let id = world.insert(queue, "{}");
-    world.client.batch_execute(&format!("update event_outbox set {change} where id = {id}")).unwrap();
+    world.sql(&format!("update event_outbox set {change} where id = {id}"));
     id
 }
 
@@ -77,10 +77,10 @@ fn a_reason_with_letters_that_the_database_lacks_is_written_with_escapes() {
 fn an_unreadable_last_error_makes_a_possible_duplicate() {
     let mut world = world_in("WIN1252");
     let queue = world.queue();
-    world.client.batch_execute("alter table event_outbox alter last_error set storage external").unwrap();
+    world.sql("alter table event_outbox alter last_error set storage external");
     odd(&mut world, &queue, "last_error = E'\\x81'");
     odd(&mut world, &queue, "status = 'FAILED', last_error = repeat('x', 9000)");
-    world.client.batch_execute(DAMAGE).unwrap();
+    world.sql(DAMAGE);
     assert_eq!(world.once(&[], 0).stdout, "claimed 2: published 2\n");
     let arrived = format!("{:?}", world.broker.drain_ready(&queue));
     assert_eq!(arrived.matches("x-outboxd-possible-duplicate").count(), 2, "{arrived}");
@@ -91,9 +91,9 @@ fn a_damaged_value_that_forbids_updates_is_not_blamed_on_a_trigger() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop event_id, add event_id text unique;
         alter table event_outbox alter event_id set storage external";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     odd(&mut world, "t", "event_id = repeat('x', 2300)");
-    world.client.batch_execute(DAMAGE).unwrap();
+    world.sql(DAMAGE);
     let output = world.once(&[], 75);
     assert!(output.stderr.contains("or delete the row"), "{output:?}");
 }
@@ -137,7 +137,7 @@ mod slow {
             followers.push(odd(&mut world, &queue, &key));
         }
         world.insert_many(&queue, GOOD);
-        world.client.batch_execute(DAMAGE).unwrap();
+        world.sql(DAMAGE);
         let preview = world.once(&["--dry-run"], 0);
         assert!(preview.stdout.contains("cannot be read"), "{preview:?}");
         let output = world.once(&[], 75);

@@ -97,7 +97,7 @@ fn check(world: &mut World, queue: &str, arguments: &[&str], rows: &[Bad]) {
 fn texts_longer_than_amqp_allows_are_dead_at_once() {
     let mut world = World::new();
     let queue = world.queue();
-    world.client.batch_execute("alter table event_outbox alter column event_id type text").unwrap();
+    world.sql("alter table event_outbox alter column event_id type text");
     let rows = [
         dead("type", "event_type", "repeat('t', 300)", "event_type is over 255 bytes"),
         dead("type just over", "event_type", "repeat('u', 256)", "event_type is over 255 bytes"),
@@ -203,7 +203,7 @@ fn an_event_without_a_value_for_its_template_fails() {
 fn a_payload_that_is_null_is_dead_at_once() {
     let mut world = World::new();
     let queue = world.queue();
-    world.client.batch_execute("alter table event_outbox alter column payload drop not null").unwrap();
+    world.sql("alter table event_outbox alter column payload drop not null");
     check(&mut world, &queue, &[], &[dead("null", "payload", "null", "payload is null")]);
 }
 
@@ -226,7 +226,7 @@ fn the_longest_texts_that_amqp_allows_are_sent() {
     let exchange = format!("{:x<200}", unique("exchange-"));
     world.broker.declare_exchange(&exchange, crate::harness::ExchangeType::Fanout);
     world.broker.bind(&queue, &exchange, "");
-    world.client.batch_execute("alter table event_outbox alter column event_id type text").unwrap();
+    world.sql("alter table event_outbox alter column event_id type text");
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, exchange, routing_key, headers) \
          values (repeat('i', 255), repeat('t', 255), '{}', '2020-01-01', $1, repeat('k', 255), \
              jsonb_build_object(repeat('h', 255), repeat('v', 129000)))";

@@ -24,7 +24,7 @@ fn known() -> BTreeSet<String> {
     world.once(&["--metrics-file", file.to_str().unwrap()], 0);
     let text = get(addr, "/metrics").body + &fs::read_to_string(&file).unwrap();
     let consumer = "a \"b\"\\\nc";
-    world.client.batch_execute(outboxd::inbox::schema_sql()).unwrap();
+    world.sql(outboxd::inbox::schema_sql());
     world.client.execute("insert into event_inbox values ($1, 'e')", &[&consumer]).unwrap();
     world.outboxd(&["audit", "--consumer", consumer, "--type=*", "--metrics-file", file.to_str().unwrap()]);
     let audited = fs::read_to_string(&file).unwrap();

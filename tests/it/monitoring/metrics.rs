@@ -124,13 +124,13 @@ fn the_age_of_the_oldest_due_event_is_by_the_database_clock() {
     let mut world = World::new();
     // Someone else holds it, so it stays due while it is looked at.
     world.insert_with("x", "{}", "created_at", "now() - interval '90 seconds'");
-    world.client.batch_execute("begin; select from event_outbox for update").unwrap();
+    world.sql("begin; select from event_outbox for update");
     let (_relay, addr) = shown(&world, &[]);
     let age = wait_until("the age is known", DEADLINE, || {
         metrics(addr).get("outboxd_oldest_due_age_seconds").copied()
     });
     assert!((60.0..100.0).contains(&age), "{age}");
-    world.client.batch_execute("rollback").unwrap();
+    world.sql("rollback");
 }
 
 /// Each back-off begins anew when it is due, so that age stays at nothing.

@@ -93,13 +93,13 @@ fn a_confirm_that_the_table_refuses_is_said_until_it_is_written() {
              begin raise exception 'closed for today'; end $$;
          create trigger refuse before update on event_outbox for each row when (new.status = 'PUBLISHED')
              execute function refuse()";
-    world.client.batch_execute(trigger).unwrap();
+    world.sql(trigger);
     let (_relay, addr) = shown(&world, &[]);
     wait_for_samples(addr, &[("outboxd_unmarked_events", 1.0)]);
     for text in ["The table refuses to mark 1 confirmed event", "closed for today"] {
         wait_until(text, DEADLINE, || get(addr, "/").body.contains(text).then_some(()));
     }
-    world.client.batch_execute("drop trigger refuse on event_outbox").unwrap();
+    world.sql("drop trigger refuse on event_outbox");
     wait_for_samples(addr, &[("outboxd_unmarked_events", 0.0)]);
     assert_eq!(world.row(id).status, "PUBLISHED");
     assert!(!get(addr, "/").body.contains("refuses to mark"));

@@ -18,7 +18,7 @@ fn tenants() -> World {
              create table {schema}.outbox (id int primary key, type text, body text, at timestamptz, sent bool);
              insert into {schema}.outbox values (7, null, '{{}}', now() - interval '1 hour', false)"
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
     }
     let source = |pending, payload| {
         format!(
@@ -45,9 +45,9 @@ fn status_and_check_name_pending_rows_stuck_rows_and_outages() {
         &["tenant_*.outbox: 2 pending, the oldest for 1h", "warning: source tenant_a"],
     );
     says(&world, &["check"], 0, &["2 pending", "create index"]);
-    world.client.batch_execute("update tenant_b.outbox set type = 'nobody.listens'").unwrap();
+    world.sql("update tenant_b.outbox set type = 'nobody.listens'");
     says(&world, &["check"], 78, &["queue \"nobody.listens\", which does not exist"]);
-    world.client.batch_execute(RENAME).unwrap();
+    world.sql(RENAME);
     says(&world, &["status"], 78, &["OUTAGE: source tenant_b.outbox", "body"]);
     says(&world, &["check"], 78, &["error    source", "body"]);
     let document: Value = serde_json::from_str(&says(&world, &["status", "--json"], 78, &[])).unwrap();
@@ -73,13 +73,13 @@ fn an_outage_of_a_source_fails_readiness_and_a_stuck_row_does_not() {
     promtool(&["check", "metrics"], &text);
     wait_for_status(addr, "/readyz", 200);
 
-    world.client.batch_execute(RENAME).unwrap();
+    world.sql(RENAME);
     assert!(wait_for_status(addr, "/readyz", 503).contains("tenant_b.outbox"));
     wait_for_samples(addr, &[("outboxd_source_outages", 1.0)]);
     let page = get(addr, "/").body;
     for part in ["bad\"><b>Source tenant_b.outbox", "warn\"><b>Source tenant_a.outbox", "pending rows"] {
         assert!(page.contains(part), "{part} in {:?}", page.split("<body>").nth(1));
     }
-    world.client.batch_execute("alter table tenant_b.outbox rename content to body").unwrap();
+    world.sql("alter table tenant_b.outbox rename content to body");
     wait_for_status(addr, "/readyz", 200);
 }

@@ -51,7 +51,7 @@ fn what_a_trigger_says_by_the_way_is_not_in_the_log_of_a_host() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, PAYLOAD);
-    world.client.batch_execute(&dies_of("raise warning '%', new.payload")).unwrap();
+    world.sql(&dies_of("raise warning '%', new.payload"));
     log::set_logger(&EVERYTHING).unwrap();
     log::set_max_level(LevelFilter::Info);
     let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
@@ -94,7 +94,7 @@ mod slow {
             let mut world = World::new();
             let queue = world.queue();
             let id = world.insert(&queue, PAYLOAD);
-            world.client.batch_execute(&trigger).unwrap();
+            world.sql(&trigger);
             let (mut relay, address) = shown(&world, &["-vv"]);
             let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
             assert!(line.contains(words), "{trigger}: {line}");

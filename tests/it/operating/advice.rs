@@ -20,7 +20,7 @@ fn times_without_a_zone_are_warned_of_until_their_zone_is_named() {
              expired_at timestamptz, fail_count integer not null default 0)",
         world.database.name
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let expected = "table event_outbox holds times without a zone (created_at), which are read as those of the session's \
                     zone America/New_York: set time_zone";
     for command in ["init", "once"] {
@@ -36,7 +36,7 @@ fn times_without_a_zone_are_warned_of_until_their_zone_is_named() {
     // Written in Tokyo, and read as if it were New York.
     let insert = "insert into event_outbox (event_id, event_type, payload, created_at)
          values ('e', 'x', '{}', now() at time zone 'Asia/Tokyo')";
-    world.client.batch_execute(insert).unwrap();
+    world.sql(insert);
     let text = says(&world, &["show", "1"]);
     assert!(
         text.contains("(still to come: are the clocks and time_zone right?)") && !text.contains("0s ago"),
@@ -50,21 +50,21 @@ fn times_without_a_zone_are_warned_of_until_their_zone_is_named() {
 fn an_index_that_is_missing_unusable_or_another_is_named() {
     let mut world = World::new();
     assert_eq!(warnings(&world), [""; 0]);
-    world.client.batch_execute("drop index event_outbox_held").unwrap();
+    world.sql("drop index event_outbox_held");
     assert_eq!(
         warnings(&world),
         ["table event_outbox lacks the index \"event_outbox_held\": run outboxd init"]
     );
     let output = world.outboxd(&["once"]);
     assert!(output.stderr.contains("lacks the index"), "{output:?}");
-    world.client.batch_execute("create index event_outbox_held on event_outbox (id)").unwrap();
+    world.sql("create index event_outbox_held on event_outbox (id)");
     assert!(warnings(&world)[0].contains("is not the index that outboxd makes"));
     assert!(world.outboxd(&["init"]).stderr.contains("is not the index that outboxd makes"));
-    world.client.batch_execute("drop index event_outbox_held").unwrap();
+    world.sql("drop index event_outbox_held");
     assert_eq!(says(&world, &["init"]), "table event_outbox has what it lacked\n");
     assert_eq!(warnings(&world), [""; 0]);
     let broken = "update pg_index set indisvalid = false where indexrelid = 'event_outbox_keys'::regclass";
-    world.client.batch_execute(broken).unwrap();
+    world.sql(broken);
     assert!(warnings(&world)[0].contains("is not valid"));
 }
 
@@ -73,7 +73,7 @@ fn a_status_that_only_skip_writes_may_be_missing() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop constraint event_outbox_status_is_known,
          add constraint \"my check\" check (status in ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED'))";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let made = world.outboxd(&["init"]);
     assert_eq!(made.code, Some(0));
     for part in ["does not take SKIPPED", "drop constraint \"my check\"", "outboxd skip needs it"] {
@@ -91,13 +91,10 @@ fn an_older_table_gets_its_autovacuum_too() {
     let made = options(&mut world);
     let reset = "alter table event_outbox reset (autovacuum_vacuum_scale_factor, autovacuum_vacuum_threshold,
          autovacuum_vacuum_insert_scale_factor, autovacuum_analyze_scale_factor, autovacuum_vacuum_cost_delay)";
-    world.client.batch_execute(reset).unwrap();
+    world.sql(reset);
     assert_eq!(options(&mut world), None);
     assert_eq!(says(&world, &["init"]), "table event_outbox has what it lacked\n");
     assert_eq!(options(&mut world), made);
-    world
-        .client
-        .batch_execute(&format!("{reset}; alter table event_outbox set (autovacuum_enabled = true)"))
-        .unwrap();
+    world.sql(&format!("{reset}; alter table event_outbox set (autovacuum_enabled = true)"));
     assert_eq!(says(&world, &["init"]), "table event_outbox is complete already\n");
 }

@@ -53,7 +53,7 @@ fn quoted_names_and_ids_beyond_32_bits() {
              overriding system value values ({}, 'e{n}', 'x', '{{}}', {values})",
             first + n
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
     }
     work_on(&world, &["--table", table], first, first + 1, first + 2);
     let status = json(&world, &["status", "--table", table]);
@@ -64,10 +64,10 @@ fn quoted_names_and_ids_beyond_32_bits() {
 fn another_zone_changes_no_age() {
     let mut world = World::new();
     let sql = format!("alter database {} set timezone = 'Pacific/Auckland'", world.database.name);
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let ids = ROWS
         .map(|values| world.insert_with("x", "{}", "status, fail_count, created_at, published_at", values));
-    world.client.batch_execute("set timezone = 'America/Lima'").unwrap();
+    world.sql("set timezone = 'America/Lima'");
     let created: String = world
         .client
         .query_one(
@@ -91,7 +91,7 @@ fn an_original_table_with_loose_columns_and_an_enum() {
             id serial primary key, event_id varchar(26), event_type varchar(400), payload bytea,
             status outbox_status, created_at timestamp, last_retried_at timestamp, expired_at timestamp,
             fail_count bigint)";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let made = world.outboxd(&["init"]);
     assert!(made.code == Some(0) && made.stderr.contains("without a zone"), "{made:?}");
     for (n, values) in ROWS.iter().enumerate() {
@@ -99,13 +99,13 @@ fn an_original_table_with_loose_columns_and_an_enum() {
             "insert into event_outbox (event_id, event_type, payload, status, fail_count, created_at, published_at)
              values ('e{n}', 'x', '\\x00ff', {values})"
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
     }
     let blocked = json(&world, &["status"])["blocked_keys"].clone();
     assert_eq!(blocked["count"], 0, "{blocked}");
     work_on(&world, &[], 1, 2, 3);
     let nothing = "insert into event_outbox (status) values ('FAILED')";
-    world.client.batch_execute(nothing).unwrap();
+    world.sql(nothing);
     assert_eq!(json(&world, &["show", "4"])["payload_bytes"], Value::Null);
     let line = ["retry", "--id", "4", "--status", "failed", "--expires-in", "1h"];
     assert_eq!(json(&world, &line)["changed"], 1);

@@ -11,7 +11,7 @@ use crate::world::{DEADLINE, World};
 /// Dead events with these row ids and event ids.
 fn dead(rows: &[(i64, &str)]) -> World {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox drop constraint event_outbox_event_id_key").unwrap();
+    world.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
     let sql = "insert into event_outbox (id, event_id, event_type, payload, status, ordering_key) \
         overriding system value values ($1, $2, $3, '{}', 'DEAD', 'k')";
     let queue = world.queue();
@@ -38,7 +38,7 @@ fn every_command_reaches_the_smallest_and_the_largest_id() {
     world.once(&["--max-events", "1"], 75);
     world.once(&[], 0);
     assert_eq!(json(&world, &["purge", "--older-than", "0s", "--limit", "1"])["stopped_at"], i64::MIN);
-    world.client.batch_execute("update event_outbox set published_at = '2020-01-01'").unwrap();
+    world.sql("update event_outbox set published_at = '2020-01-01'");
     let _relay = world.start(&["--retention", "1d"]);
     wait_until("retention has purged all", DEADLINE, || contents(&mut world).is_empty().then_some(()));
 }

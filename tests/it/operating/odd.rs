@@ -50,7 +50,7 @@ fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u6
 #[test]
 fn an_event_without_a_status_is_counted_and_shown() {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox alter status drop not null").unwrap();
+    world.sql("alter table event_outbox alter status drop not null");
     let ids = [("status", "null"), DEAD].map(|it| write_keyed(&mut world, "k", it));
     let counts = &json(&world, &["status"])["counts"];
     assert_eq!([&counts["(null)"], &counts["DEAD"]], [1, 1]);
@@ -75,12 +75,9 @@ mod slow {
                  alter table event_outbox {}",
                 columns.collect::<Vec<_>>().join(", ")
             );
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
             let ids = [DEAD, FAILED, WAITING].map(|it| write_keyed(&mut world, "k", it));
-            world
-                .client
-                .batch_execute("update event_outbox set last_error = rpad(last_error, 99, 'x')")
-                .unwrap();
+            world.sql("update event_outbox set last_error = rpad(last_error, 99, 'x')");
             let event_id = world.row(ids[0]).event_id;
             for (filter, count) in [
                 (["--type", "*.type"], 3),
@@ -117,7 +114,7 @@ mod slow {
             for column in TEXTS {
                 let id = write_keyed(&mut world, column, DEAD);
                 let sql = format!(r"update event_outbox set {column} = E'a\x81' where id = {id}");
-                world.client.batch_execute(&sql).unwrap();
+                world.sql(&sql);
             }
             let heads = json(&world, &["status"])["blocked_keys"]["heads"].clone();
             assert_eq!(heads.as_array().map(Vec::len), Some(TEXTS.len()));
@@ -145,19 +142,19 @@ mod slow {
         let columns = [&TEXTS[1..], &["headers"]].concat();
         let sql = "create extension pg_surgery;
         alter table event_outbox drop constraint event_outbox_ordering_key_fits_an_index";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         for column in &columns {
             let id = write_keyed(&mut world, column, DEAD);
             let sql = format!(
                 "alter table event_outbox alter {column} set storage external;
              update event_outbox set {column} = jsonb_build_object('a', repeat('x', 2300)) where id = {id}"
             );
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
         }
         let sql = "select reltoastrelid::regclass::text from pg_class where relname = 'event_outbox'";
         let toast: String = world.client.query_one(sql, &[]).unwrap().get(0);
         let sql = format!("select heap_force_kill('{toast}', array(select ctid from {toast}))");
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         // The row with the damaged key cannot be retried: that key would have to go into an index.
         all_commands_cope(&mut world, &columns, "damaged", 7);
     }

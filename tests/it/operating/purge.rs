@@ -146,7 +146,7 @@ fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retentio
         insert into receipt values (1), (700), (701);
         create function hold() returns trigger language plpgsql as $$ begin raise 'legal hold'; end $$;
         create trigger hold before delete on event_outbox for each row when (old.id = 1400) execute function hold()";
-    world.client.batch_execute(protect).unwrap();
+    world.sql(protect);
     let purge = ["purge", "--older-than", "1d", "--limit", "1"];
     let said = outboxd_on(&world.database.url, &purge);
     assert!(

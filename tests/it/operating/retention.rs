@@ -64,7 +64,7 @@ mod slow {
          create trigger sent after update on event_outbox for each row when (new.status = 'PUBLISHED')
              execute function sent()"
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         let mut relay = world.start(&["--retention", "1d", "--interval", "20ms", "-v"]);
         relay.wait_for_line("so far", DEADLINE);
         relay.wait_for_line("msg=\"retention: purged\" events=5000", DEADLINE);

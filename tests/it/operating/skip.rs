@@ -124,7 +124,7 @@ fn an_event_that_the_table_keeps_as_it_is_is_not_taken_for_one_on_its_way() {
     let id = write(&mut world, DEAD).to_string();
     let sql = "create function keeps() returns trigger language plpgsql as 'begin return null; end';
         create trigger keeps before update or delete on event_outbox for each row execute function keeps()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     for (command, done) in [
         (&["skip", "--id", &id][..], "skipped"),
         (&["retry", "--id", &id], "retried"),

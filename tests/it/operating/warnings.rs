@@ -161,7 +161,7 @@ fn what_a_role_may_not_see_is_not_left_out() {
     assert!(shown.stdout.ends_with("due now: the next poll takes it, if a relay runs\n"), "{shown:?}");
     drop(watcher);
     let sql = format!("drop owned by {0}; drop role {0}", role.name);
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 #[test]

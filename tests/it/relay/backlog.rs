@@ -118,7 +118,7 @@ fn rows_that_are_gone_when_they_are_settled_are_counted_and_no_error() {
          create trigger forget before update on event_outbox for each row \
              when (new.status = 'PUBLISHED' and old.event_type = '{queue}') execute function forget()"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     world.insert_many(&queue, 20);
     world.insert_many(&kept, 30);
     let output = world.once(&[], 0);

@@ -37,7 +37,7 @@ fn a_late_confirm_is_of_the_sending_that_it_came_for() {
     let [sent_again, retried, tried_since, tried_before, waiting] = ids[..] else { panic!("{ids:?}") };
     let mut set = |id: i64, what: &str| {
         let sql = format!("update event_outbox set {what} where id = {id}");
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
     };
     set(sent_again, "status = 'PUBLISHED', published_at = now()");
     set(retried, "status = 'DEAD', fail_count = 3, last_error = 'NO_ROUTE'");
@@ -69,7 +69,7 @@ fn a_row_that_refuses_its_confirm_does_not_keep_others_from_theirs() {
         "alter table event_outbox add constraint odd check (id <> {} or status <> 'PUBLISHED')",
         ids[1]
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     let mut outbox = Outbox::new(config.database, config.claim);
     let confirmed: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
@@ -88,16 +88,13 @@ fn a_row_that_waits_for_someone_keeps_the_others_of_its_kind_waiting_for_a_momen
     let queue = world.queue();
     let ids: Vec<i64> = (0..MANY).map(|_| world.insert(&queue, "{}")).collect();
     let waits = ids[37];
-    world
-        .client
-        .batch_execute(&format!(
-            "create function waits() returns trigger language plpgsql as $$
+    world.sql(&format!(
+        "create function waits() returns trigger language plpgsql as $$
                  begin perform pg_advisory_xact_lock(7); return new; end $$;
              create trigger waits before update on event_outbox for each row when (old.id = {waits})
                  execute function waits();
              select pg_advisory_lock(7)"
-        ))
-        .unwrap();
+    ));
     let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     let mut outbox = Outbox::new(config.database, config.claim);
     let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
@@ -109,7 +106,7 @@ fn a_row_that_waits_for_someone_keeps_the_others_of_its_kind_waiting_for_a_momen
         (open.len() == 1 && late.refused.iter().any(|it| it.row == waits && it.alone)).then_some(())
     });
     assert_eq!((world.published(), open[0].row), (MANY - 1, waits));
-    world.client.batch_execute("select pg_advisory_unlock(7)").unwrap();
+    world.sql("select pg_advisory_unlock(7)");
     assert_eq!(outbox.settle_late(&open).unwrap().written, [waits]);
 }
 
@@ -183,7 +180,7 @@ mod slow {
                  create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return new; end';
                  create trigger slow before update on event_outbox for each row execute function slow()"
             );
-            world.client.batch_execute(&backlog).unwrap();
+            world.sql(&backlog);
             let _relay = world.start(&["--interval", "1h", "--min-age", "10m", "--batch-rows", "10"]);
             world.wait_for_more_published_than(0);
             let [late, plain, first, second] = ["'late'", "null", "'new'", "'new'"].map(|key| {
@@ -195,7 +192,7 @@ mod slow {
                 )
             });
             let young = format!("select outbox_append('{queue}', '{{}}') from generate_series(1, 50)");
-            world.client.batch_execute(&young).unwrap();
+            world.sql(&young);
             wait_until("the new events are PUBLISHED", DEADLINE, || {
                 [plain, first, second].iter().all(|id| world.row(*id).status == "PUBLISHED").then_some(())
             });

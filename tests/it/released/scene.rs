@@ -137,7 +137,7 @@ impl Scene<'_> {
     pub fn relays_as_configured(&mut self) {
         const MESSAGES: &str = "bc84988/configuration/messages.json";
         self.world.configure(&frozen("bc84988/configuration/outboxd.toml"));
-        self.world.client.batch_execute(&frozen("bc84988/configuration/sources.sql")).unwrap();
+        self.world.sql(&frozen("bc84988/configuration/sources.sql"));
         messages::declare_queues(&self.world, MESSAGES);
         self.world.broker.bind("billing", "amq.topic", "order.#");
 

@@ -7,7 +7,7 @@ use crate::world::{World, outboxd_on};
 fn application(sql: &str) -> (World, String) {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     let queue = world.queue();
-    world.client.batch_execute(&sql.replace("QUEUE", &queue)).unwrap();
+    world.sql(&sql.replace("QUEUE", &queue));
     (world, queue)
 }
 
@@ -116,10 +116,7 @@ mod slow {
         let (_, recipes) = include_str!("../../../docs/migrating.md").split_once("| `done` |\n").unwrap();
         for recipe in recipes.lines().skip(1).take_while(|it| !it.is_empty()) {
             let cells = Vec::from_iter(recipe.split('`'));
-            world
-                .client
-                .batch_execute("truncate outbox; insert into outbox values ('new', 'NEW', 0)")
-                .unwrap();
+            world.sql("truncate outbox; insert into outbox values ('new', 'NEW', 0)");
             let filled = format!("{}pending = {:?}\ndone = {:?}", output.stdout, cells[1], cells[3]);
             assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
         }

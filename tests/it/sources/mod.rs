@@ -46,10 +46,6 @@ impl App {
         all.fold("[[source]]\n".into(), |text, (key, sql)| format!("{text}{key} = {sql:?}\n"))
     }
 
-    fn sql(&mut self, sql: &str) {
-        self.client.batch_execute(sql).unwrap();
-    }
-
     fn number(&mut self, sql: &str) -> i64 {
         self.client.query_one(sql, &[]).unwrap().get(0)
     }

@@ -30,7 +30,7 @@ mod slow {
             ("alter table event_outbox drop last_error", "begin; table event_outbox"),
         ] {
             let mut world = World::new();
-            world.client.batch_execute(lack).unwrap();
+            world.sql(lack);
             let mut other = world.database.connect();
             other.batch_execute(report).unwrap();
             let pid: i32 = other.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
@@ -40,10 +40,7 @@ mod slow {
             let first: u32 = world.client.query_one(index, &[]).unwrap().get(0);
             // For longer than init's lock_timeout.
             for _ in 0..15 {
-                world
-                    .client
-                    .batch_execute("begin; lock event_outbox in row exclusive mode nowait; commit")
-                    .unwrap();
+                world.sql("begin; lock event_outbox in row exclusive mode nowait; commit");
                 thread::sleep(Duration::from_millis(100));
             }
             other.batch_execute("commit").unwrap();
@@ -60,7 +57,7 @@ mod slow {
         let sql = world.outboxd(&["init", "--print", "--notify"]).stdout;
         let bare = Vec::from_iter(sql.lines().filter(|it| !it.trim().starts_with("--"))).join("\n");
         for applied in [sql.replace('\n', "\n\t  "), sql.replace('\n', "\r\n"), bare] {
-            world.client.batch_execute(&applied).unwrap();
+            world.sql(&applied);
             assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
             assert_eq!(
                 world.outboxd(&["init", "--notify"]).stdout,

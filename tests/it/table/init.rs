@@ -72,7 +72,7 @@ fn eight_inits_at_once_all_succeed_and_one_of_them_creates() {
 fn a_missing_index_is_built_while_a_relay_runs_and_an_application_writes() {
     let mut world = World::new();
     let queue = world.queue();
-    world.client.batch_execute("drop index event_outbox_unfinished").unwrap();
+    world.sql("drop index event_outbox_unfinished");
     let relay = world.start(&["--interval", "50ms", "--min-age", "0s"]);
     let (mut writer, done) = (world.database.connect(), AtomicBool::new(false));
     let written = thread::scope(|scope| {
@@ -236,12 +236,12 @@ fn the_relay_works_on_a_completed_original_table() {
 #[test]
 fn an_index_whose_build_was_interrupted_is_repaired() {
     let mut world = World::new();
-    world.client.batch_execute("drop index event_outbox_unfinished").unwrap();
+    world.sql("drop index event_outbox_unfinished");
     let mut writer = world.database.connect();
     let mut open = writer.transaction().unwrap();
     let insert = "insert into event_outbox (event_id, event_type, payload) values ('01J', 'x', '{}')";
     open.execute(insert, &[]).unwrap();
-    world.client.batch_execute("set lock_timeout = '100ms'").unwrap();
+    world.sql("set lock_timeout = '100ms'");
     let build = "create index concurrently event_outbox_unfinished on event_outbox (id) \
         where status in ('WAITING', 'FAILED')";
     assert!(world.client.batch_execute(build).is_err());
@@ -411,7 +411,7 @@ mod slow {
             let index = "select format('drop index %I.%I', schemaname, indexname) from pg_indexes \
                 where schemaname = $1 and tablename = $2 and indexname like '%_unfinished'";
             let drop: String = world.client.query_one(index, &[&schema, &name]).unwrap().get(0);
-            world.client.batch_execute(&drop).unwrap();
+            world.sql(&drop);
             let third = init(&world.database, &["--table", &table], 0);
             assert!(third.stdout.contains("has what it lacked"), "{third:?}");
             let event = world.outboxd(&["enqueue", &queue, "--table", &table]);

@@ -11,7 +11,7 @@ fn printed_sql_works_under_any_search_path() {
         r#"create schema "A ""b"; set search_path = "A ""b"; {printed}
         set search_path = ''; select "A ""b"."100%s_append"('t', '')"#
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 #[test]
@@ -22,11 +22,11 @@ fn a_role_that_may_not_read_the_sequence_is_told_and_sees_the_symptom() {
         "create role {name}; grant select, update on event_outbox to {name};
         alter database {name} set role = {name}"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     world.insert_many("t", 2);
     assert!(init(&world, 0).contains("was not looked at"));
     assert!(!complaints(&world).contains("sequence"));
-    world.client.batch_execute("update event_outbox set created_at = 'yesterday' where id = 2").unwrap();
+    world.sql("update event_outbox set created_at = 'yesterday' where id = 2");
     assert!(complaints(&world).contains("may be behind: row 1 "));
 }
 
@@ -55,7 +55,7 @@ mod slow {
                 "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
                 values ({copied}, 'copied', 't', '')"
             );
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
             assert_eq!(complaints(&world).contains("warning sequence"), is_behind, "{sql}");
             assert_eq!(init(&world, 0).contains("what it lacked"), is_behind, "{sql}");
             assert_eq!(world.insert("t", "{}"), next, "{sql}");
@@ -71,7 +71,7 @@ mod slow {
             + &right.replace("public", "old")
             + "; alter schema old rename to public";
         for harm in ["drop function outbox_append", &right.replace("\"public\".", ""), &renamed_schema] {
-            world.client.batch_execute(harm).unwrap();
+            world.sql(harm);
             assert!(complaints(&world).starts_with("warning append function"), "{harm}");
             assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");
             assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0), right);
@@ -88,11 +88,11 @@ mod slow {
             "{setup}; insert into event_outbox (id, event_id, event_type, payload) overriding system value
             values ({id}, 'last', 't', '')"
         );
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
             for said in [init(&world, 0), complaints(&world)] {
                 assert!(said.contains("hardly any ids"), "{id}: {said}");
             }
-            world.client.batch_execute("select outbox_append('t', '')").unwrap();
+            world.sql("select outbox_append('t', '')");
             assert_eq!(world.client.query_one("select lastval()", &[]).unwrap().get::<_, i64>(0), 1);
         }
     }

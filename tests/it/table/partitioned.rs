@@ -30,7 +30,7 @@ fn partitioned_by(rest: &str) -> String {
 
 fn world_of(sql: &str) -> World {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     world
 }
 
@@ -61,7 +61,7 @@ fn init_finishes_half_built_indexes() {
         create index event_outbox_event_id on only event_outbox (event_id);
         create index on a (event_id);
         drop table b";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     assert_eq!(init(&world, 0), COMPLETED);
     assert_complete(&mut world);
 }
@@ -72,9 +72,9 @@ fn init_finds_values_in_partitions_that_are_too_long_for_an_index() {
     let sql = "alter table event_outbox add ordering_key text;
         insert into event_outbox (event_id, event_type, payload, ordering_key)
         select long, 't', '', long from (select string_agg(md5(n::text), '') as long from generate_series(1, 100) as n) as it";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     assert!(init(&world, 78).contains("ordering_key of row 1"));
-    world.client.batch_execute("update event_outbox set ordering_key = null").unwrap();
+    world.sql("update event_outbox set ordering_key = null");
     assert!(init(&world, 0).contains("event_id that is too long"));
     assert_complete(&mut world);
 }
@@ -89,7 +89,7 @@ fn the_commands_and_a_source_work_on_the_layout() {
         select outbox_append('{queue}', '2', event_id => 'skipped');
         create table app as select 'moved' as name, false as sent"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     world.configure(&format!(
         "min_age = '0s'\n[[source]]\ntable = 'app'\nevent_id = 'name'\nevent_type = \"'{queue}'\"\npayload = 'name'\n\
         order_by = 'name'\npending = 'not sent'\ndone = 'sent = true'"
@@ -102,7 +102,7 @@ fn the_commands_and_a_source_work_on_the_layout() {
     run(&world, "skip --id skipped", 0);
     world.once(&[], 0);
     run(&world, "retry --id first --status published", 0);
-    world.client.batch_execute("update app set sent = false").unwrap();
+    world.sql("update app set sent = false");
     world.once(&[], 0);
     let mut arrived = world.arrivals(&queue);
     arrived.sort();
@@ -122,7 +122,7 @@ fn stage_1_answers_for_the_newest_event_of_an_id() {
     let sql = "select outbox_append('t', '1', event_id => 'twice');
         update event_outbox set status = 'PUBLISHED', published_at = now();
         select outbox_append('t', '2', event_id => 'twice', available_in => '1 day')";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
     assert_eq!(stage1.publish_now(&["twice"], DEADLINE), [Answer::NotDue]);
 }
@@ -139,7 +139,7 @@ fn beside_moving_rows(command: impl FnOnce(&str, &str, &[String]) + Send) -> Wor
         create policy locks on event_outbox for update
             using (status = 'PUBLISHED' or pg_advisory_xact_lock_shared(coalesce(id, 0))::text = '');
         select pg_advisory_lock(n) from generate_series(1, 3) as n";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let (amqp_url, event_ids) =
         (world.amqp_url.clone(), Vec::from_iter((1..=5).map(|id| world.row(id).event_id)));
     thread::scope(|scope| {
@@ -153,7 +153,7 @@ fn beside_moving_rows(command: impl FnOnce(&str, &str, &[String]) + Send) -> Wor
                 "begin; update event_outbox set status = 'PUBLISHED', published_at = now() where id = {id}; commit;
                 select pg_advisory_unlock({id})"
             );
-            world.client.batch_execute(&publish).unwrap();
+            world.sql(&publish);
         }
     });
     world
@@ -189,10 +189,7 @@ mod slow {
                 world.insert_many(&queue, 10);
                 if prints {
                     let printed = world.outboxd(&["init", "--print", "--notify"]).stdout;
-                    world
-                        .client
-                        .batch_execute(&(printed + "create index on event_outbox (event_id)"))
-                        .unwrap();
+                    world.sql(&(printed + "create index on event_outbox (event_id)"));
                 } else {
                     let output = world.outboxd(&["init", "--notify"]);
                     assert_eq!(output.stdout, COMPLETED, "{output:?}");
@@ -211,12 +208,12 @@ mod slow {
     fn init_lets_writers_pass_goes_on_after_an_interruption_and_attaches_an_equal_index() {
         let mut world = world_of(&partitioned_by(HASH));
         let own = "create index own on b (id) with (fillfactor = 80) where status in ('WAITING', 'FAILED')";
-        world.client.batch_execute(own).unwrap();
+        world.sql(own);
         let mut report = world.database.connect();
         report.batch_execute("begin isolation level repeatable read; select").unwrap();
         let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
         running.wait_for_line("readers and writers go on", DEADLINE);
-        world.client.batch_execute("set lock_timeout = '5s'").unwrap();
+        world.sql("set lock_timeout = '5s'");
         world.insert_many("t", 10);
         let end = "select count(pg_terminate_backend(pid)) from pg_stat_progress_create_index where datname = current_database()";
         assert_eq!(number(&mut world, end), 1);
@@ -243,7 +240,7 @@ mod slow {
         init(&world, 0);
         let large = "insert into event_outbox (event_id, event_type, payload, status)
             select n, 't', repeat('x', 1500), 'SKIPPED' from generate_series(1, 6000) as n";
-        world.client.batch_execute(large).unwrap();
+        world.sql(large);
         assert_eq!(complaints(&world), "");
         for (change, words) in [
             ("drop index event_outbox_unfinished", "may read all 9 MiB"),
@@ -263,7 +260,7 @@ mod slow {
                 "trigger stamp runs at each settle",
             ),
         ] {
-            world.client.batch_execute(change).unwrap();
+            world.sql(change);
             let said = complaints(&world);
             assert!(said.contains(words), "{change}: {said}");
         }
@@ -289,7 +286,7 @@ mod slow {
         let sql = "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));
         alter table later alter published_at set not null;
         alter table event_outbox_published attach partition later for values from ('2020-01-01') to (maxvalue)";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         let role = world.create_role("select, update");
         assert_eq!(complaints(&world), "");
         let output = outboxd_on(&role.url, &["init"]);

@@ -29,7 +29,7 @@ fn a_uuid_names_an_event_from_the_append_to_the_inbox() {
         assert_eq!(output.code, Some(0), "{output:?}");
     }
     assert_eq!(world.arrivals(&queue), [UUID, UUID]);
-    world.client.batch_execute("update event_outbox set status = 'DEAD', published_at = null").unwrap();
+    world.sql("update event_outbox set status = 'DEAD', published_at = null");
     assert_eq!(world.outboxd(&["retry", "--id", UUID]).code, Some(0));
     assert_eq!(world.count("FAILED"), 1);
     let mut tx = world.client.transaction().unwrap();
@@ -40,21 +40,18 @@ fn a_uuid_names_an_event_from_the_append_to_the_inbox() {
 fn on_a_narrow_column_the_error_gives_the_alter() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.database.connect().batch_execute(include_str!("../../released/0.1.0/table-v1.sql")).unwrap();
-    world
-        .client
-        .batch_execute("truncate event_outbox; alter table event_outbox alter event_type type varchar(9)")
-        .unwrap();
+    world.sql("truncate event_outbox; alter table event_outbox alter event_type type varchar(9)");
     let mut refusal =
         |event| append(&mut world.client.transaction().unwrap(), &event).unwrap_err().to_string();
     assert!(refusal(NewEvent::new("t").event_id(UUID)).ends_with("alter event_id type text"));
     assert!(!refusal(NewEvent::new("a long type").event_id(UUID)).contains("event_id"));
 
-    world.client.batch_execute("drop function outbox_append").unwrap();
+    world.sql("drop function outbox_append");
     init(&world, 0);
     let call = format!("select outbox_append('t', '{{}}', event_id => '{UUID}')");
     let error = world.client.batch_execute(&call).unwrap_err();
     let (_, alter) = error.as_db_error().unwrap().message().split_once("widen it with: ").unwrap();
-    world.client.batch_execute(alter).unwrap();
-    world.client.batch_execute(&call).unwrap();
+    world.sql(alter);
+    world.sql(&call);
     assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
 }

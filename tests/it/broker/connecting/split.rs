@@ -65,7 +65,7 @@ fn no_lock_is_left_in_the_sessions_of_a_pooler() {
 fn a_role_that_may_not_look_for_others_still_relays() {
     let mut world = World::new();
     let role = world.create_role("all");
-    world.client.batch_execute("revoke all on pg_locks from public").unwrap();
+    world.sql("revoke all on pg_locks from public");
     world.insert(&world.queue(), "{}");
     let _relay = resting(&role.url, &world.amqp_url);
     assert_eq!(world.published(), 1);

@@ -153,7 +153,7 @@ fn a_commit_that_waits_for_a_missing_standby_is_not_waited_for_and_counts_in_the
         admin.batch_execute(&format!("alter system set synchronous_standby_names = '{standby}'")).unwrap();
         admin.batch_execute("select pg_reload_conf()").unwrap();
     };
-    batch.world.client.batch_execute("set synchronous_commit = local").unwrap();
+    batch.world.sql("set synchronous_commit = local");
     set(&mut admin, "nobody");
     let shown = "show synchronous_standby_names";
     wait_until("it is in effect", DEADLINE, || {

@@ -13,7 +13,7 @@ const PAYLOAD: &str = "{ \"é\": [1.50, \"\\\\\"] }";
 fn a_column_that_was_changed_since_init_says_what_to_do() {
     let mut world = World::new();
     let sql = "alter table event_outbox alter column payload type jsonb using payload::jsonb";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let mut tx = world.client.transaction().unwrap();
     let refused = append(&mut tx, &NewEvent::new("t")).unwrap_err();
     assert!(refused.to_string().contains("bring the table up to date with: outboxd init"), "{refused}");
@@ -32,7 +32,7 @@ fn enums_times_without_zone_and_json_headers_are_fine() {
             status state default 'WAITING', created_at timestamp, last_retried_at timestamp,
             expired_at timestamp, fail_count smallint, headers json, available_at timestamp
         );";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let made = world.outboxd(&["init"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     let event = NewEvent::new("order.paid").header("a", 1).expires_in(std::time::Duration::from_secs(60));
@@ -48,14 +48,14 @@ fn enums_times_without_zone_and_json_headers_are_fine() {
 fn the_search_path_finds_the_function_and_does_not_mislead_it() {
     let mut world = World::new();
     let sql = "create schema app; create schema decoy; create table decoy.event_outbox (id int)";
-    world.client.batch_execute(sql).unwrap();
-    world.client.batch_execute("drop table event_outbox").unwrap();
+    world.sql(sql);
+    world.sql("drop table event_outbox");
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     // Found in the path, it writes into the table of its own schema.
-    world.client.batch_execute("set search_path = decoy, app").unwrap();
+    world.sql("set search_path = decoy, app");
     append_one(&mut world.client, &NewEvent::new("t"));
-    world.client.batch_execute("set search_path = ''").unwrap();
+    world.sql("set search_path = ''");
     world.client.execute("select app.outbox_append('t', '{}')", &[]).unwrap();
     let count = "select count(*) from app.event_outbox";
     assert_eq!(world.client.query_one(count, &[]).unwrap().get::<_, i64>(0), 2);
@@ -69,14 +69,14 @@ fn insert_and_execute_are_all_that_a_role_needs() {
     let sql = format!(
         "revoke execute on function {signature} from public; create role \"{role}\"; set role \"{role}\""
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let mut refusals = Vec::new();
     for right in [format!("execute on function {signature}"), "insert on event_outbox".into()] {
         let mut tx = world.client.transaction().unwrap();
         refusals.push(append(&mut tx, &NewEvent::new("t")).unwrap_err().to_string());
         drop(tx);
         let sql = format!("reset role; grant {right} to \"{role}\"; set role \"{role}\"");
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
     }
     assert!(refusals[0].contains("permission denied for function outbox_append"), "{refusals:?}");
     assert!(
@@ -87,9 +87,9 @@ fn insert_and_execute_are_all_that_a_role_needs() {
     append_one(&mut world.client, &NewEvent::new("t").ordering_key("k"));
     world.client.execute("select outbox_append('t', '{}')", &[]).unwrap();
     assert!(world.client.execute("select 1 from event_outbox", &[]).is_err());
-    world.client.batch_execute("reset role").unwrap();
+    world.sql("reset role");
     assert_eq!(world.count("WAITING"), 2);
-    world.client.batch_execute(&format!("drop owned by \"{role}\"; drop role \"{role}\"")).unwrap();
+    world.sql(&format!("drop owned by \"{role}\"; drop role \"{role}\""));
 }
 
 /// These tests take several seconds each.
@@ -108,7 +108,7 @@ mod slow {
             let mut world = World::new();
             let queue = world.queue();
             let sql = format!("alter table event_outbox alter column payload type {kind} using {using}");
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
             assert_eq!(world.outboxd(&["init"]).code, Some(0));
             append_one(&mut world.client, &NewEvent::new(&queue).payload(PAYLOAD));
             world.client.execute("select outbox_append($1, $2)", &[&queue, &PAYLOAD]).unwrap();

@@ -19,11 +19,11 @@ fn a_missing_or_older_function_is_replaced_and_one_that_is_right_is_not() {
     let mut world = World::new();
     let right = definition(&mut world.client);
     assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox is complete already\n");
-    world.client.batch_execute(&right.replace("is empty", "has no text")).unwrap();
+    world.sql(&right.replace("is empty", "has no text"));
     assert_ne!(definition(&mut world.client), right);
     assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
     assert_eq!(definition(&mut world.client), right);
-    world.client.batch_execute(&format!("drop function {SIGNATURE}")).unwrap();
+    world.sql(&format!("drop function {SIGNATURE}"));
     assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
     assert_eq!(definition(&mut world.client), right);
     assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox is complete already\n");
@@ -32,9 +32,9 @@ fn a_missing_or_older_function_is_replaced_and_one_that_is_right_is_not() {
 #[test]
 fn the_function_lives_where_the_table_does() {
     let mut world = World::new();
-    world.client.batch_execute("create schema app; alter table event_outbox set schema app").unwrap();
+    world.sql("create schema app; alter table event_outbox set schema app");
     let url = format!("{}?options=-csearch_path%3Dpublic,app", world.database.url);
-    world.client.batch_execute(&format!("drop function {SIGNATURE}")).unwrap();
+    world.sql(&format!("drop function {SIGNATURE}"));
     let made = outboxd_on(&url, &["init"]);
     assert_eq!(made.stdout, "table event_outbox has what it lacked\n", "{made:?}");
     world.client.execute("select app.outbox_append('t', '{}')", &[]).unwrap();
@@ -94,7 +94,7 @@ fn an_earlier_install_works_with_a_warning_until_its_owner_runs_init() {
     assert!(!definition(&mut world.client).contains("x-outboxd-priority"));
     super::append_one(&mut world.client, &event.ordered());
 
-    world.client.batch_execute("drop function outbox_append").unwrap();
+    world.sql("drop function outbox_append");
     init(&world, 0);
     assert!(definition(&mut world.client).contains("x-outboxd-priority"));
 }
@@ -102,22 +102,16 @@ fn an_earlier_install_works_with_a_warning_until_its_owner_runs_init() {
 #[test]
 fn an_upgrade_keeps_a_function_that_was_made_security_definer() {
     let mut world = first_release();
-    world.client.batch_execute("alter function outbox_append security definer").unwrap();
+    world.sql("alter function outbox_append security definer");
     init(&world, 0);
-    world
-        .client
-        .batch_execute("set role pg_read_all_data; select outbox_append_ordered('t', '{}', 'k')")
-        .unwrap();
+    world.sql("set role pg_read_all_data; select outbox_append_ordered('t', '{}', 'k')");
 }
 
 #[test]
 fn every_function_follows_a_renamed_schema() {
     let mut world = World::new();
-    world.client.batch_execute("alter schema public rename to app").unwrap();
+    world.sql("alter schema public rename to app");
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
     assert_eq!((made.code, made.stderr.as_str()), (Some(0), ""));
-    world
-        .client
-        .batch_execute("select app.outbox_lock_keys('{k}'), app.outbox_append_ordered('t', '{}', 'k')")
-        .unwrap();
+    world.sql("select app.outbox_lock_keys('{k}'), app.outbox_append_ordered('t', '{}', 'k')");
 }

@@ -103,7 +103,7 @@ fn a_new_event_with_nothing_set_is_an_empty_object_that_is_due() {
 fn times_are_the_databases_and_a_moment_is_what_it_says() {
     let mut world = World::new();
     let hour = Duration::from_secs(3600);
-    world.client.batch_execute("set time zone 'Europe/Berlin'").unwrap();
+    world.sql("set time zone 'Europe/Berlin'");
     // Long enough to meet a change to or from summer time, when some days have 23 or 25 hours.
     let soon = SystemTime::now() + 24 * 200 * hour;
     append_one(&mut world.client, &NewEvent::new("t").available_in(hour).expires_in(24 * 200 * hour));

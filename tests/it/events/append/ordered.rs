@@ -66,7 +66,7 @@ fn only_ordered_writers_of_the_same_key_and_table_wait() {
     SQL(&mut held, "t", "k");
     held.batch_execute(keyless).unwrap();
 
-    world.client.batch_execute("set lock_timeout = '100ms'").unwrap();
+    world.sql("set lock_timeout = '100ms'");
     let mut tx = world.client.transaction().unwrap();
     tx.batch_execute(keyless).unwrap();
     append_all(&mut tx, &[ordered("K"), NewEvent::new("t").ordering_key("k"), NewEvent::new("t").ordered()])
@@ -111,7 +111,7 @@ fn the_printed_function_passes_on_every_argument() {
             available_in => '1h', exchange => 'x', routing_key => 'r', event_id => 'i'
         )"#
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
     let columns = "event_type, payload, ordering_key, headers, expired_at - created_at, available_at - created_at, \
         exchange, routing_key, event_id";
     assert_eq!(

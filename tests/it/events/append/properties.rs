@@ -95,7 +95,7 @@ fn of_two_rows_with_one_id_only_the_returned_one_fails() {
     let (queue, exchange) = (world.queue(), unique("twins"));
     world.broker.declare_exchange(&exchange, ExchangeType::Direct);
     world.broker.bind(&queue, &exchange, "bound");
-    world.client.batch_execute("alter table event_outbox drop constraint event_outbox_event_id_key").unwrap();
+    world.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
     // A session's first event goes alone.
     world.insert(&queue, "{}");
     let twin = NewEvent::new("t").event_id("twin").exchange(&exchange).priority(1);
@@ -116,10 +116,7 @@ fn only_a_bytea_table_takes_any_bytes() {
         |world: &mut World| append(&mut world.client.transaction().unwrap(), &event).unwrap_err().to_string();
     assert!(refusal(&mut world).contains("needs a payload column of type bytea"));
 
-    world
-        .client
-        .batch_execute("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')")
-        .unwrap();
+    world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
     init(&world, 0);
     assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
     let mut tx = world.client.transaction().unwrap();
@@ -130,6 +127,6 @@ fn only_a_bytea_table_takes_any_bytes() {
     let bodies: Vec<_> = world.broker.drain_ready(&queue).into_iter().map(|it| it.body).collect();
     assert_eq!(bodies, [&bytes, "é\\x00".as_bytes(), &bytes]);
 
-    world.client.batch_execute("alter table event_outbox alter payload type text").unwrap();
+    world.sql("alter table event_outbox alter payload type text");
     assert!(refusal(&mut world).contains("was a column's type changed?"));
 }

@@ -80,7 +80,7 @@ fn the_function_refuses_it_and_names_the_argument() {
 fn what_the_table_does_not_take_says_so_without_the_payload() {
     let mut world = World::new();
     let sql = "alter table event_outbox alter column payload type json using payload::json";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
     let mut tx = world.client.transaction().unwrap();
     let refused = append(&mut tx, &NewEvent::new("t").payload("{secret")).unwrap_err();
@@ -105,7 +105,7 @@ fn what_the_table_does_not_take_says_so_without_the_payload() {
 fn a_missing_function_is_said_with_its_remedy() {
     let mut world = World::new();
     let drop = "drop function outbox_append(text, text, text, jsonb, interval, interval, text, text, text)";
-    world.client.batch_execute(drop).unwrap();
+    world.sql(drop);
     let mut tx = world.client.transaction().unwrap();
     let refused = append(&mut tx, &NewEvent::new("t")).unwrap_err();
     assert_eq!(refused.kind(), Kind::Configuration);
@@ -121,7 +121,7 @@ fn what_fails_inside_a_function_says_what_to_do_and_nothing_of_the_payload() {
     let sql = "create function look() returns trigger language plpgsql as $$
             begin perform to_tsquery(new.payload || ' ' || new.payload); return new; end $$;
         create trigger look before insert on event_outbox for each row execute function look()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let refuses = |client: &mut postgres::Client| {
         let mut tx = client.transaction().unwrap();
         append(&mut tx, &NewEvent::new("t").payload("secret")).unwrap_err().to_string()
@@ -135,9 +135,6 @@ fn what_fails_inside_a_function_says_what_to_do_and_nothing_of_the_payload() {
     };
     assert_eq!(refuses(&mut world.client), expected("42601"));
     // The table's own function may be the one that fails.
-    world
-        .client
-        .batch_execute("drop function look cascade; alter table event_outbox drop column exchange")
-        .unwrap();
+    world.sql("drop function look cascade; alter table event_outbox drop column exchange");
     assert_eq!(refuses(&mut world.client), expected("42703"));
 }

@@ -17,7 +17,7 @@ fn all_arguments_have_names_and_all_but_two_may_be_left_out() {
             routing_key => 'r', event_id => '01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W'
         );
         commit";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let columns = "event_type, payload, status, fail_count, ordering_key, headers, expired_at - created_at = '1 hour', \
         available_at - created_at = '5 minutes', exchange, routing_key";
     let expected = [
@@ -44,6 +44,6 @@ fn times_are_those_of_the_call_and_not_of_the_transaction() {
 #[test]
 fn a_rollback_leaves_nothing() {
     let mut world = World::new();
-    world.client.batch_execute("begin; select outbox_append('t', '{}'); rollback").unwrap();
+    world.sql("begin; select outbox_append('t', '{}'); rollback");
     assert_eq!(rows(&mut world.client, "id").len(), 0);
 }

@@ -33,7 +33,7 @@ fn an_index_finds_an_event_by_its_id_whatever_text_type_that_is() {
         let mut world = World::new();
         world.insert_many("t", 3000);
         let change = format!("alter table event_outbox alter event_id type {kind}; analyze event_outbox");
-        world.client.batch_execute(&change).unwrap();
+        world.sql(&change);
         let id = world.insert("t", "{}");
         let event_id = world.row(id).event_id;
 

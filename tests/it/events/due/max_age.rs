@@ -84,7 +84,7 @@ fn a_preview_counts_the_age_of_a_source_row_from_its_due_time() {
             (1, now() - interval '1 day', now() - interval '1 minute'),
             (2, now() - interval '1 day', now() - interval '2 hours'),
             (3, now() - interval '1 day', now() + interval '1 day')";
-    world.client.batch_execute(table).unwrap();
+    world.sql(table);
     world.configure(
         r#"
         [[source]]

@@ -179,10 +179,7 @@ fn a_failed_event_at_a_limit_lowered_since_is_dead_unsent() {
 #[test]
 fn finished_rows_and_foreign_statuses_are_never_touched() {
     let mut world = World::new();
-    world
-        .client
-        .batch_execute("alter table event_outbox drop constraint event_outbox_status_is_known")
-        .unwrap();
+    world.sql("alter table event_outbox drop constraint event_outbox_status_is_known");
     let queue = world.queue();
     for status in ["PUBLISHED", "DEAD", "EXPIRED", "SKIPPED", "waiting", "Failed", "NEW", "WAITING "] {
         let values = format!("'{status}', 9, '2020-01-01', '2020-01-01', '2020-01-01'");
@@ -220,7 +217,7 @@ fn ids_use_all_their_64_bits() {
     let mut ids = Vec::new();
     for start in [2_147_483_647, 4_294_967_295, i64::MAX - 1] {
         let sql = format!("alter table event_outbox alter column id restart with {start}");
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         ids.extend([world.insert(&queue, "{}"), world.insert(&queue, "{}")]);
     }
     assert_eq!(ids.last(), Some(&i64::MAX));
@@ -258,7 +255,7 @@ fn odd_creation_times_hold_no_event_back_and_are_sent_when_a_message_can_carry_t
 /// What must hold in every time zone: an event of a known moment, one too young, one scheduled, one over.
 fn check_in_time_zone(world: &mut World, zone: &str) {
     let name = world.database.name.clone();
-    world.client.batch_execute(&format!("alter database {name} set timezone = '{zone}'")).unwrap();
+    world.sql(&format!("alter database {name} set timezone = '{zone}'"));
     world.client = world.database.connect();
     let shown: String = world.client.query_one("show timezone", &[]).unwrap().get(0);
     assert_eq!(shown, zone);
@@ -317,14 +314,11 @@ mod slow {
     fn they_hold_for_a_table_whose_times_are_without_time_zone_too() {
         for zone in ["Asia/Kathmandu", "America/St_Johns"] {
             let mut world = World::new();
-            world
-            .client
-            .batch_execute(
+            world.sql(
                 "alter table event_outbox alter created_at type timestamp, alter available_at type timestamp, \
                  alter expired_at type timestamp, alter last_retried_at type timestamp, \
                  alter published_at type timestamp",
-            )
-            .unwrap();
+            );
             check_in_time_zone(&mut world, zone);
         }
     }

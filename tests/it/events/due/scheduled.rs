@@ -13,7 +13,7 @@ pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, val
          select gen_random_uuid(), '{queue}', repeat('x', 1000), now() + interval '7 days' * (1 + random()), {values}
          from generate_series(1, {count}) as n"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 /// Runs `once`, and returns its summary and the share of the table's pages that it read.
@@ -46,7 +46,7 @@ fn analysed() -> (World, String) {
     world.insert_many(&queue, 2000);
     let sql = "alter table event_outbox set (autovacuum_enabled = false);
         update event_outbox set status = 'PUBLISHED'; analyze event_outbox";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     (world, queue)
 }
 
@@ -59,7 +59,7 @@ fn a_scheduled_event_holds_its_key_back_until_it_is_due() {
     world.once(&["--min-age", "0s"], 0);
     let locked = world.client.query("select from event_outbox where xmax::text <> '0'", &[]).unwrap();
     assert_eq!((world.arrivals(&queue).len(), locked.len()), (0, 0));
-    world.client.batch_execute("update event_outbox set available_at = now() where id = 300").unwrap();
+    world.sql("update event_outbox set available_at = now() where id = 300");
     world.once(&["--min-age", "0s"], 0);
     assert_eq!(world.arrivals(&queue), [300, follower].map(|id| world.row(id).event_id));
 }
@@ -75,7 +75,7 @@ fn back_offs_are_void_after_the_clock_was_set_back_and_end_at_a_lower_limit() {
                  available_at = now() + '{tried_in}' + interval '5 minutes' * (1 + random())
              where id % 10 = {rows}"
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         world.once(&[], code);
     }
     assert_eq!(["PUBLISHED", "DEAD", "WAITING"].map(|it| world.count(it)), [100, 100, 800]);
@@ -85,7 +85,7 @@ fn back_offs_are_void_after_the_clock_was_set_back_and_end_at_a_lower_limit() {
 fn a_table_without_the_indexes_works_and_its_owner_adds_them() {
     let mut world = World::new();
     let queue = world.queue();
-    world.client.batch_execute("drop index event_outbox_due, event_outbox_expiring").unwrap();
+    world.sql("drop index event_outbox_due, event_outbox_expiring");
     schedule(&mut world, &queue, 600, "status", "'WAITING'");
     world.insert(&queue, "{}");
     world.once(&[], 0);
@@ -126,7 +126,7 @@ mod slow {
                  update event_outbox set available_at = null where id in (4000 + {round}, 40000 + {round});
                  update event_outbox set expired_at = now() where id in (5000 + {round}, 50000 + {round})"
             );
-            world.client.batch_execute(&changes).unwrap();
+            world.sql(&changes);
             world.insert(&queue, "{}");
             let (summary, share) = once(&mut world, &[], 0);
             assert!(share < 0.2, "{share} {summary}");
@@ -135,7 +135,7 @@ mod slow {
                 (5, 2 * round + 2),
                 "{summary}"
             );
-            world.client.batch_execute("analyze event_outbox").unwrap();
+            world.sql("analyze event_outbox");
         }
         let summary: serde_json::Value = serde_json::from_str(&world.once(&["--json"], 0).stdout).unwrap();
         assert_eq!([&summary["not_due"]["scheduled"], &summary["not_due"]["backing_off"]], [24_994; 2]);
@@ -152,7 +152,7 @@ mod slow {
             let sql =
                 "set track_counts = off; update event_outbox set status = 'WAITING' where status = 'SKIPPED';
                 reset track_counts; select pg_sleep(1)";
-            world.client.batch_execute(sql).unwrap();
+            world.sql(sql);
             assert!(relay.tick(&Stop::new()).trouble.is_none());
         });
         assert!(share < 0.2, "{share}");
@@ -168,7 +168,7 @@ mod slow {
             let sql = format!(
                 "update event_outbox set available_at = {due_at}, expired_at = {ago} where id % 3 = {round} - 1 and id > 900"
             );
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
             world.once(&[], 0);
             assert_eq!(world.count("EXPIRED"), round * 5700, "{due_at}");
         }
@@ -180,8 +180,8 @@ mod slow {
         schedule(&mut world, &queue, 10_000, "status", "'WAITING'");
         world.insert_with(&queue, "{}", "ordering_key, status", "'k', 'DEAD'");
         world.insert_many(&queue, 4000);
-        world.client.batch_execute("update event_outbox set ordering_key = 'k' where id > 12001").unwrap();
-        world.client.batch_execute("vacuum event_outbox").unwrap();
+        world.sql("update event_outbox set ordering_key = 'k' where id > 12001");
+        world.sql("vacuum event_outbox");
         let (summary, share) = once(&mut world, &[], 0);
         assert!(summary.starts_with("0 due; many scheduled") && share < 1.0, "{share} {summary}");
     }

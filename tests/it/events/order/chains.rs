@@ -27,7 +27,7 @@ fn odd_keys_are_keys_of_their_own() {
         super::set(&mut world.client, &held, "available_at = clock_timestamp() + interval '1 hour'");
         let output = world.once(&["--batch-rows", batch], 0);
         assert!(output.stdout.starts_with("claimed 60: published 60\n"), "{batch}: {output:?}");
-        world.client.batch_execute("update event_outbox set available_at = null").unwrap();
+        world.sql("update event_outbox set available_at = null");
         world.once(&["--batch-rows", batch], 0);
         let arrived = world.arrivals(&queue);
         let verdict = Oracle::read(&mut world.client).check(&arrived).unwrap();
@@ -43,7 +43,7 @@ fn keys_that_a_collation_takes_for_equal_are_different_keys() {
     let ignorant =
         "create collation ignorant (provider = icu, locale = 'und-u-ks-level1', deterministic = false);
         alter table event_outbox alter column ordering_key type text collate ignorant";
-    world.client.batch_execute(ignorant).unwrap();
+    world.sql(ignorant);
     let keys: Vec<Option<&str>> = (0..3).flat_map(|_| ["a", "A", "á"].map(Some)).collect();
     let ids = insert_keys(&mut world.client, &queue, &keys);
     super::set(&mut world.client, &ids[..1], "available_at = clock_timestamp() + interval '1 hour'");

@@ -66,7 +66,7 @@ impl Gate {
             create policy gate on event_outbox to {} using (passes(id));",
             role.name
         );
-        world.client.batch_execute(&sql).unwrap();
+        world.sql(&sql);
         lock(&mut other, &[first]);
         Gate { world, url: role.url, ids: [first, second], other }
     }
@@ -149,7 +149,7 @@ fn a_predecessor_that_comes_up_after_the_lock_goes_first() {
         ("status = 'PUBLISHED'", "status = 'FAILED', available_at = clock_timestamp() + interval '1 hour'"),
         ("ordering_key = 'other', status = 'EXPIRED'", "ordering_key = 'k', status = 'WAITING'"),
     ] {
-        gate.world.client.batch_execute("update gate set closed = true").unwrap();
+        gate.world.sql("update gate set closed = true");
         set(&mut gate.other, &[first], before);
         let look = gate.claim(|other, [first, _]| set(other, &[first], comes_up));
         assert!(!ids(&look).contains(&second), "{comes_up}: {look:?}");
@@ -205,7 +205,7 @@ fn a_claim_takes_of_each_key_the_beginning_that_is_free_and_due() {
             (0..24).map(|_| if dice.below(4) > 0 { dice.below(3) } else { dice.below(13) }).collect();
         let keys: Vec<Option<&str>> =
             states.iter().map(|_| [None, Some("a"), Some("b"), Some("")][dice.below(4)]).collect();
-        world.client.batch_execute("delete from event_outbox").unwrap();
+        world.sql("delete from event_outbox");
         let rows = insert_keys(&mut world.client, "t", &keys);
         let locked: Vec<i64> = rows.iter().copied().filter(|_| dice.below(12) == 0).collect();
         for (id, state) in rows.iter().zip(&states) {

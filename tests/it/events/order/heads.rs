@@ -162,7 +162,7 @@ fn an_event_that_can_never_be_sent_blocks_its_key_or_is_passed_over() {
     for (on_dead, sent) in [("block", 2), ("skip", 4)] {
         let mut scene = Scene::simple();
         // The column's own limit is for applications that have it; the relay must cope without.
-        scene.world.client.batch_execute("alter table event_outbox alter event_type type text").unwrap();
+        scene.world.sql("alter table event_outbox alter event_type type text");
         let chain = scene.chain.clone();
         set(&mut scene.world.client, &chain[2..3], &too_long);
         let output = scene.world.once(&["--on-dead", on_dead], 75);

@@ -111,7 +111,7 @@ fn json_holds_the_same_by_flag_variable_and_file() {
         (vec!["--config", &file], vec![]),
     ];
     for (arguments, variables) in ways {
-        world.client.batch_execute("update event_outbox set available_at = null, fail_count = 0").unwrap();
+        world.sql("update event_outbox set available_at = null, fail_count = 0");
         // A warning from before the command begins is in the format, too.
         let lines = once(&world, &arguments, &[&variables[..], &[("PGSERVICE", "x")]].concat());
         let lines: Vec<Value> = lines
@@ -180,7 +180,7 @@ fn the_level_is_that_of_the_flag_then_of_rust_log() {
         (&["-vv"], "off", true),
     ];
     for (arguments, level, expected) in cases {
-        world.client.batch_execute("update event_outbox set available_at = null, fail_count = 0").unwrap();
+        world.sql("update event_outbox set available_at = null, fail_count = 0");
         let lines = once(&world, arguments, &[("RUST_LOG", level)]);
         assert_eq!(refused(&lines), expected, "{arguments:?} {level:?}: {lines:#?}");
     }
@@ -205,7 +205,7 @@ fn the_journal_gets_priorities_and_keeps_the_time_itself() {
         (&wrong, true, 78, "<3>outboxd: --workers"),
         (&wrong, false, 78, "outboxd: --workers"),
     ] {
-        world.client.batch_execute("update event_outbox set available_at = null, fail_count = 0").unwrap();
+        world.sql("update event_outbox set available_at = null, fail_count = 0");
         let (mut journal, stderr) = UnixStream::pair().unwrap();
         let stderr = OwnedFd::from(stderr);
         let file = File::from(stderr.try_clone().unwrap()).metadata().unwrap();

@@ -66,9 +66,9 @@ fn what_is_rolled_back_wakes_nobody_and_min_age_may_be_set_all_the_same() {
     let mut relay = world.start(&[&WOKEN[..], &["--min-age", "1h"]].concat());
     relay.wait_for_line(HEARD, DEADLINE);
     let young = write(&mut world, &queue);
-    world.client.batch_execute("begin").unwrap();
+    world.sql("begin");
     world.insert(&queue, "{}");
-    world.client.batch_execute("rollback").unwrap();
+    world.sql("rollback");
     let old = world.insert(&queue, "{}");
     is_published(&mut world, old, &relay);
     assert_eq!(world.row(young).status, "WAITING");
@@ -84,7 +84,7 @@ fn without_the_trigger_a_notify_of_the_application_will_do_and_the_log_says_what
     relay.wait_for_line("run outboxd init --notify", DEADLINE);
     let id = write(&mut world, &queue);
     let sql = "select pg_notify('outboxd_' || 'event_outbox'::regclass::oid, '')";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     is_published(&mut world, id, &relay);
 }
 
@@ -164,14 +164,14 @@ fn init_notify_may_run_again_is_printed_and_leaves_a_foreign_function_alone() {
     let printed = says(&["init", "--notify", "--print"], 0);
     assert!(!says(&["init", "--print"], 0).contains("pg_notify"));
     // What is printed is what is applied, in another schema too.
-    world.client.batch_execute(&printed).unwrap();
+    world.sql(&printed);
     let output = world.outboxd(&notify);
     assert!(output.stdout.contains("is complete already"), "{output:?}");
     let elsewhere = world.outboxd(&["init", "--notify", "--table", r#"app."My Events""#]);
     assert!(elsewhere.stdout.contains("is created"), "{elsewhere:?}");
     let foreign = "drop trigger event_outbox_notify on event_outbox;
         create or replace function event_outbox_notify() returns trigger language plpgsql as 'begin return null; end'";
-    world.client.batch_execute(foreign).unwrap();
+    world.sql(foreign);
     let refused = world.outboxd(&notify);
     assert_eq!(refused.code, Some(78), "{refused:?}");
     assert!(refused.stderr.contains("event_outbox_notify"), "{refused:?}");

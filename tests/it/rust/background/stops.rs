@@ -46,7 +46,7 @@ fn slow_down(world: &mut World, statement: &str) {
         "create function pause() returns trigger language plpgsql as 'begin perform pg_sleep(0.2); return null; end';
          create trigger pause after {statement} on event_outbox execute function pause()"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 /// A server that accepts connections and says nothing.
@@ -277,7 +277,7 @@ mod slow {
         assert!(tick.more && tick.trouble.is_none(), "{tick:?}");
         let left = world.count("WAITING");
         assert!(left > 0 && world.published() == MANY - left);
-        world.client.batch_execute("drop trigger pause on event_outbox").unwrap();
+        world.sql("drop trigger pause on event_outbox");
         // The limit was that call's.
         assert!(!relay.tick(&stop).more);
         assert_eq!(world.published(), MANY);

@@ -21,13 +21,13 @@ fn a_confirm_that_could_not_be_written_is_written_later_without_another_request(
         create function refuse() returns trigger language plpgsql as
             $$ begin perform nextval('tries'); raise exception 'not now'; end $$;
         create trigger refuse before update on event_outbox for each row execute function refuse()";
-    world.client.batch_execute(refuse).unwrap();
+    world.sql(refuse);
     let id = write(&mut world, &queue);
     assert_eq!(now(&stage1, &id), Answer::Published);
     // The probe twice, the settle, and the last try for the confirms of that drain: all together, and one by one.
     let mut tries = || -> i64 { world.client.query_one("select last_value from tries", &[]).unwrap().get(0) };
     wait_until("it has given up", DEADLINE, || (tries() >= 5).then_some(()));
-    world.client.batch_execute("drop trigger refuse on event_outbox").unwrap();
+    world.sql("drop trigger refuse on event_outbox");
     wait_until("the confirm is written", DEADLINE, || (world.published() == 1).then_some(()));
     world.once(&["--min-age", "0s"], 0);
     assert_eq!(world.arrivals(&queue), [id]);

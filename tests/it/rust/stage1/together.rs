@@ -20,7 +20,7 @@ fn callers_that_come_together_share_claims() {
         create function count_settles() returns trigger language plpgsql as
             $$ begin perform nextval('settles'), pg_sleep(0.2); return null; end $$;
         create trigger settles after update on event_outbox for each statement execute function count_settles()";
-    world.client.batch_execute(count).unwrap();
+    world.sql(count);
     let ids: Vec<String> = (0..CALLERS).map(|_| write(&mut world, &queue)).collect();
     let together = Barrier::new(CALLERS);
     thread::scope(|scope| {

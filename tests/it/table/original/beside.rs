@@ -26,7 +26,7 @@ const THREE: &str = "create type outbox_status as enum ('WAITING', 'PUBLISHED', 
 /// A database with the old application's session in it.
 fn world(sql: &str) -> World {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    world.client.batch_execute(&format!("set timezone = '{ZONE}'; {sql}")).unwrap();
+    world.sql(&format!("set timezone = '{ZONE}'; {sql}"));
     world
 }
 
@@ -66,10 +66,7 @@ mod slow {
         let ids: Vec<i64> = (0..20).map(|_| write(&mut world, &queue, "WAITING", 0)).collect();
         let sql = "update event_outbox set status = 'PUBLISHED', last_retried_at = localtimestamp where id = any($1)";
         world.client.execute(sql, &[&&ids[..10]]).unwrap();
-        world
-            .client
-            .batch_execute("update event_outbox set created_at = created_at - interval '10 min'")
-            .unwrap();
+        world.sql("update event_outbox set created_at = created_at - interval '10 min'");
         world.wait_for_published_by(&relay, 20);
         assert_eq!(world.arrivals(&queue).len(), 10);
     }
@@ -84,9 +81,9 @@ mod slow {
             // The values of an enum cannot be added and used in one transaction.
             let mut world = world("select 1");
             for statement in widened.split("; ") {
-                world.client.batch_execute(statement).unwrap();
+                world.sql(statement);
             }
-            world.client.batch_execute(&table(status, payload)).unwrap();
+            world.sql(&table(status, payload));
             let queue = world.queue();
             let before = write(&mut world, &queue, "WAITING", 0);
             let given_up = write(&mut world, &queue, "FAILED", 3);

@@ -13,7 +13,7 @@ const LOOSE: &str = "create table event_outbox (
 fn world() -> World {
     let database = Servers::shared().database();
     let mut world = World::on(database, Servers::shared().amqp_url());
-    world.client.batch_execute(LOOSE).unwrap();
+    world.sql(LOOSE);
     assert_eq!(world.outboxd(&["init"]).code, Some(0));
     world
 }

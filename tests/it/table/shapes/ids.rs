@@ -12,7 +12,7 @@ fn write(world: &mut World, into: &str, queue: &str, rows: &str) {
         "insert into {into} (id, event_id, status, ordering_key, event_type, payload, created_at)
         select *, '{queue}', '', clock_timestamp() - '1 day'::interval * (1 + random()) from (values {rows}) as it"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 /// Each event id with the first letter of its status.
@@ -38,7 +38,7 @@ fn a_twin_that_comes_after_the_claim_is_not_marked() {
         create function twin() returns trigger language plpgsql as $$ begin
             insert into event_outbox (id, event_id, status) values (1, 'b', 'WAITING'); return null; end $$;
         create trigger twin after update on event_outbox for each row when (new.id = 2) execute function twin()";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     // A further claim would end both as DEAD.
     let output = world.once(&["--max-events", "2"], 75);
     assert_eq!(states(&mut world), "aW bW cP", "{output:?}");
@@ -49,7 +49,7 @@ fn a_late_confirm_marks_no_twin() {
     let (mut world, queue) = world_with(&format!("{NO_KEY}, drop constraint event_outbox_event_id_key"));
     write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
     let sql = "alter table event_outbox add constraint no check (status <> 'PUBLISHED' or event_id > 'c')";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     let _relay = world.start(&["--interval", "100ms"]);
     let noted = "select from event_outbox where last_error like 'unconfirmed%'";
     wait_until("both confirms are refused", DEADLINE, || {
@@ -59,7 +59,7 @@ fn a_late_confirm_marks_no_twin() {
     let sql = "alter table event_outbox drop constraint no;
         insert into event_outbox (id, event_id, event_type, status, created_at, payload)
         select id, event_id, event_type, status, created_at, 'other' from event_outbox where id = 1";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     wait_until("a late confirm is written", DEADLINE, || states(&mut world).find("cP"));
     assert_eq!(states(&mut world), "aW aW cP");
 }
@@ -118,7 +118,7 @@ mod slow {
 
             init(&world, 0);
             let sql = "update event_outbox set id = default where event_id in ('d', 'f', 'i')";
-            world.client.batch_execute(sql).unwrap();
+            world.sql(sql);
             world.outboxd(&["retry", "--all"]);
             world.once(&[], 0);
             assert_eq!(world.arrivals(&queue).len(), 7);

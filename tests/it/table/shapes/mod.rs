@@ -29,7 +29,7 @@ fn table(world: &mut World, change: &str) {
         "drop publication if exists p; drop schema public cascade; create schema public; {TYPES};
         create table event_outbox ({NINE}); alter table event_outbox {change}"
     );
-    world.client.batch_execute(&sql).unwrap();
+    world.sql(&sql);
 }
 
 /// How many columns, index columns and functions the schema has.
@@ -97,12 +97,12 @@ fn what_init_cannot_complete_is_left_untouched() {
 #[test]
 fn a_complete_table_with_a_flaw_is_named_by_check_and_still_relayed() {
     let mut world = World::new();
-    world.client.batch_execute("alter table event_outbox add check (status !~ 'EXP')").unwrap();
+    world.sql("alter table event_outbox add check (status !~ 'EXP')");
     world.insert(&world.queue(), "{}");
     assert!(complaints(&world).contains("error status"));
     assert_eq!(world.once(&[], 0).stdout, "claimed 1: published 1\n");
     let sql = "alter table event_outbox replica identity nothing; create publication p for all tables";
-    world.client.batch_execute(sql).unwrap();
+    world.sql(sql);
     assert!(complaints(&world).contains("error replica_identity"));
 }
 
@@ -213,7 +213,7 @@ mod slow {
                 end loop;
                 execute format('alter database %I set default_transaction_read_only = on', current_database());
             end $$";
-        world.client.batch_execute(sql).unwrap();
+        world.sql(sql);
         init(&world, 0);
     }
 
@@ -234,14 +234,14 @@ mod slow {
             let sql = r"insert into event_outbox (id, event_id, event_type, payload, status) overriding system value values
                 (-1, 'type', E'\x81', '', 'WAITING'), (2000, 'body', 't', E'\x81', 'FAILED'),
                 (2001, E'\x81', 't', '', 'DEAD'), (2002, 'sent', 't', E'\x81', 'PUBLISHED')";
-            world.client.batch_execute(sql).unwrap();
+            world.sql(sql);
             let said = complaints(&world);
             for words in ["row -1 (event \"type\")", "row 2000 (event \"body\")", "row 2001"] {
                 assert!(said.contains(words), "{encoding}, {words}: {said}");
             }
             assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
             // The relay can do without last_error.
-            world.client.batch_execute(r"update event_outbox set last_error = E'\x81' where id = 9").unwrap();
+            world.sql(r"update event_outbox set last_error = E'\x81' where id = 9");
             assert!(!complaints(&world).contains("row 9 "));
         }
     }
@@ -299,11 +299,11 @@ mod slow {
             table(&mut world, change);
             init(&world, 0);
             assert_eq!(init(&world, 0), "table event_outbox is complete already\n");
-            world.client.batch_execute("set enable_seqscan = off").unwrap();
+            world.sql("set enable_seqscan = off");
             let plan =
                 world.client.query("explain select * from event_outbox where event_id = 'a'::text", &[]);
             assert!(plan.unwrap().iter().any(|it| it.get::<_, &str>(0).contains(index)), "{change}");
-            world.client.batch_execute(&format!("drop index {index}")).unwrap();
+            world.sql(&format!("drop index {index}"));
             assert!(complaints(&world).contains(index), "{change}");
         }
     }

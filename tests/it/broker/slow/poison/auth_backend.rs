@@ -53,7 +53,7 @@ fn an_outage_of_the_auth_backend_spends_no_attempt() {
     ];
     for (question, answer, exchange, status) in cases {
         *REFUSED.lock().unwrap() = (question, answer);
-        world.client.batch_execute("delete from event_outbox").unwrap();
+        world.sql("delete from event_outbox");
         world.insert_many("t", 20);
         let is_outage = status == "WAITING";
         let output = world.once(&["--exchange", exchange], if is_outage { 69 } else { 75 });

@@ -69,7 +69,7 @@ fn a_refused_message_costs_no_connection_and_at_most_two_windows_of_duplicates()
             let sql = format!(
                 "update event_outbox set payload = repeat('x', 30000); update event_outbox set {change} where id % 200 = 50"
             );
-            world.client.batch_execute(&sql).unwrap();
+            world.sql(&sql);
             let output = world.once(&["--window", &WINDOW.to_string()], 75);
             assert!(!output.stderr.contains("connection was lost"), "{output:?}");
             assert_eq!(states(&mut world, &queue), [("FAILED".into(), 1, 3), ("PUBLISHED".into(), 0, 597)]);

@@ -23,7 +23,7 @@ fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
     let page = include_str!("../../../../../docs/scaling.md");
     world.configure(page.split_once("```toml").unwrap().1.split_once("```").unwrap().0);
     let append = "select outbox_append('order.' || n % 7, n::text, 'key-' || n % 50) from generate_series(0, 499) as n";
-    world.client.batch_execute(append).unwrap();
+    world.sql(append);
 
     let _relays =
         [(); 2].map(|()| world.start(&["--min-age", "0s", "--interval", "100ms", "--batch-rows", "20"]));

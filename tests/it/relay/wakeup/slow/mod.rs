@@ -11,7 +11,7 @@ fn a_listener_that_has_gone_deaf_is_found_said_and_replaced() {
     let mut relay = world.start(&WOKEN);
     relay.wait_for_line(HEARD, DEADLINE);
     // Another table of that name has another channel.
-    world.client.batch_execute("drop table event_outbox").unwrap();
+    world.sql("drop table event_outbox");
     init_notify(&world.database.url);
     relay.wait_for_line("gets no notifications", DEADLINE);
     // The next two are told on the new channel; the first may still be found by the nudge of the new listener.
