@@ -12,10 +12,10 @@ use std::io;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use outboxd::NewEvent;
 use outboxd::policy::Settlement;
 use outboxd::postgres::{Client, NoTls};
-use outboxd::relay::{Happening, Relay, Stopped};
+use outboxd::relay::{Happening, Stopped};
+use outboxd::{NewEvent, Relay};
 use serde_json::json;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -53,7 +53,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         tx.commit()?;
         // Without a nudge the event would wait for the next poll.
         handle.nudge();
-        // This only keeps each result next to its input. A host need not wait.
+        // Waiting keeps each result next to its input, and lets the last event be published before the stop below.
         while told.recv_timeout(Duration::from_secs(5)).is_ok_and(|it| it != event_id) {}
         if let Some(trouble) = handle.status().trouble {
             println!("not now: {}", trouble.error);

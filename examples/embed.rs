@@ -11,9 +11,9 @@ use std::error::Error;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outboxd::NewEvent;
 use outboxd::postgres::{Client, NoTls, Transaction};
-use outboxd::relay::{Answer, Relay, Stage1, Stopped};
+use outboxd::relay::{Answer, Stopped};
+use outboxd::{NewEvent, Relay, Stage1};
 use serde_json::json;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

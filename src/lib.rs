@@ -5,14 +5,25 @@
 //! to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
 //! the same message id. Events with one ordering key are published in the order of their ids.
 //!
+//! # What an application needs
+//! | item | purpose |
+//! |---|---|
+//! | [`NewEvent`], [`append`], [`append_all`] | write events in the application's own transaction |
+//! | [`Writer`] | writes events to a table of another name |
+//! | [`Config`] | holds the URLs and the common options |
+//! | [`Settings`] | holds every option; [`Config::builder`] makes it, and the functions named `with` or `*_with` take it |
+//! | [`Relay`] | publishes the committed events |
+//! | [`Stage1`] | publishes an event right after its commit; optional |
+//! | [`Outbox`] | lists, retries, skips, purges and audits events |
+//! | [`inbox`] | lets a consumer ignore duplicates |
+//! | [`Error`], [`Result`] | say what failed, and what to do about it |
+//!
 //! # Use
 //! Create the table once, with `outboxd init` or [`outbox::init`]. Then:
 //! ```no_run
 //! use std::time::Duration;
-//! use outboxd::config::Config;
 //! use outboxd::postgres::{Client, NoTls};
-//! use outboxd::relay::{Relay, Stage1};
-//! use outboxd::NewEvent;
+//! use outboxd::{Config, NewEvent, Relay, Stage1};
 //! use serde_json::json;
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -30,7 +41,11 @@
 //!
 //! // Stage 1 publishes right after the commit. The relay sends whatever it leaves.
 //! let answers = stage1.publish_now(&[&event_id], Duration::from_secs(2));
+//! println!("{answers:?}");
+//!
+//! // On shutdown. The relay claims nothing more: an event that is still unsent waits for the next relay.
 //! let stopped = relay.stop(Duration::from_secs(10));
+//! println!("{stopped:?}");
 //! # Ok(())
 //! # }
 //! ```
@@ -39,14 +54,13 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | append many events, or to another table | [`append_all`], [`Writer`] |
-//! | relay on your own thread | [`Relay::run`](relay::Relay::run), [`tick`](relay::Relay::tick) in your loop, or [`drain`](relay::Relay::drain) once |
-//! | have commits wake the relay | [`Config::listening`](config::Config::listening), [`WakeUp`](relay::WakeUp) |
-//! | relay from your own table, or give a route headers and a body | [`Config::builder`](config::Config::builder), [`Relay::with`](relay::Relay::with) |
-//! | collect metrics | [`Relay::observed_by`](relay::Relay::observed_by) |
-//! | list, retry, skip and purge events | [`outbox::Outbox`]; [`outbox::Status`] has their states |
-//! | ignore duplicates in a consumer | [`inbox`] |
-//! | find what a consumer never handled, and send it again | [`Outbox::audit`](outbox::Outbox::audit), [`replay`] |
+//! | relay on your own thread | [`Relay::run`], [`tick`](Relay::tick) in your loop, or [`drain`](Relay::drain) once |
+//! | have commits wake the relay | [`Config::listening`], [`WakeUp`](relay::WakeUp) |
+//! | relay from your own table, or give a route headers and a body | [`Config::builder`], [`Relay::with`] |
+//! | collect metrics | [`Relay::observed_by`] |
+//! | look up the states of an event | [`outbox::Status`] |
+//! | see what a relay would send | [`relay::preview_with`] |
+//! | find what a consumer never handled, and send it again | [`Outbox::audit`], [`replay`] |
 //!
 //! The examples `embed`, `background` and `consumer` are complete programs; `make servers` starts servers for them.
 //!
@@ -60,7 +74,7 @@
 //! * **Watch [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked does not restart itself.
 //! * **Install a `log` backend, and silence the target `amiquip`.** Its lines can hold passwords and payloads; ours never
 //!   do. Each record has a full text, and its parts as `kv`.
-//! * **Stop the relay on shutdown**, allowing it [`grace`](config::Config::grace). Dropping the handle waits two seconds
+//! * **Stop the relay on shutdown**, allowing it [`grace`](Config::grace). Dropping the handle waits two seconds
 //!   at most. Neither that nor a kill loses events, but unconfirmed ones are sent again.
 //!
 //! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
@@ -114,10 +128,21 @@ mod text;
 
 #[doc(hidden)]
 pub use compat::{check, problem};
-pub use event::NewEvent;
-pub use outbox::{Writer, append, append_all, inbox, postgres};
+pub use outbox::postgres;
 #[doc(hidden)]
 pub use shell as remedy;
+#[doc(inline)]
+pub use {
+    config::{Config, Settings},
+    error::Error,
+    event::NewEvent,
+    outbox::{Outbox, Writer, append, append_all, inbox},
+    relay::{Relay, Stage1},
+};
+
+/// The result of an operation that can fail with an [`Error`].
+// `E` is a parameter because `use outboxd::*` hides the prelude's `Result`, and `Result<T, E>` must still compile there.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Has the manual's examples compiled.
 #[cfg(doctest)]

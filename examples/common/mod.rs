@@ -6,8 +6,7 @@ use std::env;
 use std::error::Error;
 
 use amiquip::{Connection, QueueDeclareOptions};
-use outboxd::config::Config;
-use outboxd::{outbox, publisher};
+use outboxd::{Config, outbox, publisher};
 
 /// Where the servers are.
 pub(crate) struct Servers {

@@ -3,11 +3,10 @@
 use std::error::Error;
 use std::time::Duration;
 
-use outboxd::config::Config;
-use outboxd::outbox::{Deadline, Filter, Outbox, Reference, Retry, Status};
+use outboxd::outbox::{Deadline, Filter, Reference, Retry, Status};
 use outboxd::postgres::Client;
-use outboxd::relay::{Answer, Stage1};
-use outboxd::{NewEvent, append_all};
+use outboxd::relay::Answer;
+use outboxd::{Config, NewEvent, Outbox, Settings, Stage1, append_all};
 use serde_json::json;
 
 /// How long the broker may take.
@@ -20,14 +19,15 @@ pub(crate) fn send(client: &mut Client, config: Config, event_type: &str) -> Res
     let ids = append_all(&mut tx, &paid.collect::<Vec<_>>())?;
     tx.commit()?;
 
-    let stage1 = Stage1::start(config.clone())?;
+    let settings = Settings::from(config);
+    let stage1 = Stage1::start_with(settings.clone())?;
     published(&stage1, &ids)?;
     // As `outboxd retry --status published --id ...` does. Stage 1 answers before it settles the row, and retry
     // passes the row over until then.
     let events: Vec<_> = ids.iter().cloned().map(Reference::Event).collect();
     let filter = Filter { events, statuses: vec![Status::Published], ..Filter::default() };
     let again = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };
-    let mut outbox = Outbox::new(config.database, config.claim);
+    let mut outbox = Outbox::with(&settings);
     let mut due_again = 0;
     while due_again < 3 {
         due_again += outbox.retry(&again, |_| true)?.changed;

@@ -5,8 +5,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 
-use outboxd::config::Config;
-use outboxd::{inbox, outbox};
+use outboxd::{Config, inbox, outbox};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 

@@ -37,8 +37,8 @@ pub struct Audit {
     /// The events that are meant for it. Without types, the types of which it has handled some. Statuses are ignored.
     pub filter: Filter,
     /// The routing keys that are meant for it; `*` stands for anything, `#` for any number of words. Without any, those
-    /// of the events that it has handled. If routes use `{ordering_key}`, or with this field, audit through
-    /// [`Relay::outbox`](crate::relay::Relay::outbox), which knows the routes.
+    /// of the events that it has handled. An event's routing key comes from the routes, so audit through [`Outbox::with`]
+    /// or [`Relay::outbox`](crate::relay::Relay::outbox); an outbox from [`Outbox::new`] does not know them.
     pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
     pub inbox: Option<Database>,
@@ -162,7 +162,7 @@ impl Outbox {
     ///
     /// # Errors
     /// A database cannot be reached, refuses, or lacks its table. `Kind::Configuration` if the inbox has no row of the
-    /// consumer, if no types are given and none can be found, or if this is the outbox of a relay whose `retention` is zero.
+    /// consumer, if no types are given and none can be found, or if `retention` is zero in this outbox's settings.
     /// `Kind::Denied` if row security hides all rows.
     pub fn audit(
         &mut self,

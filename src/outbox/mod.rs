@@ -42,7 +42,9 @@ pub use operate::{
     BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, Purge, Reference,
     Retry, Show, Shown, Skip, Standing, Status, Way, When,
 };
-pub use table::schema::{Initialised, init, init_notify, notify_sql, schema_sql};
+pub use table::schema::{
+    Initialised, init, init_notify, init_notify_with, init_with, notify_sql, schema_sql,
+};
 
 // Public for the binary and the benchmark. They are released, and stay.
 #[doc(hidden)]
@@ -97,16 +99,21 @@ impl std::fmt::Debug for Outbox {
 }
 
 impl Outbox {
-    /// An outbox without a session; each is opened when it is needed.
+    /// Makes an outbox from two parts of a [`Config`](config::Config). Every other setting has its default.
+    ///
+    /// This outbox knows neither the routes nor `retention`, so its [`audit`](Self::audit) judges events by the default
+    /// route and may report the wrong ones as missing. Prefer [`Outbox::with`].
     pub fn new(database: Database, claim: config::Claim) -> Self {
         Self::with(&Settings { database, ..claim.over(Settings::defaults()) })
     }
 
-    pub(crate) fn with(config: &Settings) -> Self {
-        let (database, config) = (config.database.clone(), Arc::new(config.clone()));
+    /// Makes an outbox with the settings of a relay, routes included. A session is opened when one is first needed.
+    ///
+    /// [`Settings`] come from [`Config::builder`](config::Config::builder), or from `Settings::from(config)`.
+    pub fn with(settings: &Settings) -> Self {
         Self {
-            database,
-            config,
+            database: settings.database.clone(),
+            config: Arc::new(settings.clone()),
             pool: Pool::default(),
             rows_fitting: usize::MAX,
             few_scheduled_until: Instant::now(),

@@ -1,21 +1,24 @@
 //! Replay: sends PUBLISHED events again, to one queue alone. The outbox's rows stay as they are.
 //!
 //! ```no_run
-//! use outboxd::config::Config;
-//! use outboxd::outbox::{Audit, Outbox};
+//! use outboxd::outbox::Audit;
 //! use outboxd::replay::{Replay, Rows};
+//! use outboxd::{Config, Outbox};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
+//! // Give the audit and the replay the relay's own settings, so that all three go by the same routes.
+//! let settings = config.builder().toml(&std::fs::read_to_string("outboxd.toml")?)?.build()?;
+//!
 //! let (audit, mut rows) = (Audit::new("billing"), Rows::default());
-//! Outbox::new(config.database.clone(), config.claim.clone()).audit(&audit, |missing, _| {
+//! Outbox::with(&settings).audit(&audit, |missing, _| {
 //!     rows.extend(missing.iter().map(|event| event.id));
 //!     true
 //! })?;
 //!
 //! let mut replay = Replay::to("billing");
 //! replay.rows = Some(rows.named(audit.selection()));
-//! let replayed = replay.run(&config, |_| true)?;
+//! let replayed = replay.run_with(&settings, |_| true)?;
 //! println!("sent {}; complete: {}", replayed.sent, replayed.is_complete());
 //! # Ok(())
 //! # }

@@ -14,7 +14,7 @@ use super::index::{self, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
 use super::{Queried, check, ddl, partition, sequence};
-use crate::config::{Database, TableName};
+use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::Opening;
@@ -58,6 +58,14 @@ pub fn init(database: &Database) -> Result<Initialised> {
     apply(database, false)
 }
 
+/// Runs [`init`] on the database and table that `settings` name.
+///
+/// # Errors
+/// As [`init`].
+pub fn init_with(settings: &Settings) -> Result<Initialised> {
+    init(&settings.database)
+}
+
 /// Like [`init`], and adds the trigger that notifies relays of commits. Not for writers that use two-phase
 /// commit: PostgreSQL refuses that after a NOTIFY.
 ///
@@ -65,6 +73,14 @@ pub fn init(database: &Database) -> Result<Initialised> {
 /// As [`init`]; a function of the trigger's name is something else.
 pub fn init_notify(database: &Database) -> Result<Initialised> {
     apply(database, true)
+}
+
+/// Runs [`init_notify`] on the database and table that `settings` name.
+///
+/// # Errors
+/// As [`init_notify`].
+pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
+    init_notify(&settings.database)
 }
 
 fn apply(database: &Database, notifies: bool) -> Result<Initialised> {

@@ -81,8 +81,14 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
     preview_with(&config.clone().into(), limit).map(|(seen, _)| seen)
 }
 
-/// Pending rows of sources follow, with the id 0. Also returns what is wrong with the sources.
-pub(crate) fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
+/// Runs [`preview`] with the options of a [`Builder`](crate::config::Builder).
+///
+/// The pending rows of sources are listed after the outbox's events, with the id 0. The findings say what is wrong with
+/// the sources.
+///
+/// # Errors
+/// As [`preview`].
+pub fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let (mut after, mut blocked_keys) = (START, Vec::new());
