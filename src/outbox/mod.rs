@@ -37,10 +37,10 @@ use crate::config::{self, Database, Fallback, TableName};
 
 pub use crate::audit::{Audit, Audited, Missing};
 pub use append::{Writer, append, append_all};
-pub use operate::backlog::{Backlog, StatusCount, Unfinished};
+pub use operate::backlog::{Backlog, ServerInfo, StatusCount, Unfinished};
 pub use operate::{
-    BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, Purge, Reference,
-    Retry, Show, Shown, Skip, Standing, Status, Way, When,
+    BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, OldSnapshot, Purge,
+    Reference, Retry, Show, Shown, Skip, Standing, Status, Way, When,
 };
 pub use table::schema::{
     Initialised, init, init_notify, init_notify_with, init_with, notify_sql, schema_sql,
@@ -57,11 +57,7 @@ pub use {
     claim::order::Chain,
     inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts},
     listen::Listener,
-    operate::backlog::ServerInfo,
-    operate::{
-        DEPTH_MAX, KEYS_MAX, OldSnapshot, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE,
-        SNAPSHOT_TRANSACTIONS,
-    },
+    operate::{DEPTH_MAX, KEYS_MAX, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
     settle::apart::{Settled, Unsettled},
     settle::late::Late,
     table::advice::advice,

@@ -8,7 +8,6 @@ mod rules;
 use std::time::Duration;
 
 use crate::config::Settings;
-use crate::confirm::Receipt;
 use crate::event::Attempt;
 use crate::event::Outcome;
 use crate::event::Row;
@@ -16,6 +15,8 @@ use crate::event::last_error;
 
 #[doc(hidden)]
 pub use crate::compat::event::{end, goes_alone, is_risky, settlement};
+#[doc(inline)]
+pub use crate::confirm::Receipt;
 #[doc(hidden)]
 pub use crate::event::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,

@@ -59,7 +59,7 @@ use crate::event::Tally;
 use crate::outbox::Outbox;
 use crate::source::Mover;
 
-pub use crate::error::finding::Finding;
+pub use crate::error::finding::{Finding, State};
 pub use crate::event::reason::Reason;
 pub use host::background::{RelayHandle, Status, Stopped};
 pub use host::preview::{Plan, Preview, Previewed, preview, preview_with};
