@@ -2,4 +2,5 @@
 
 mod background;
 mod examples;
+mod manual;
 mod stage1;
