@@ -20,14 +20,14 @@ pub(super) const DESTINATIONS_MAX: usize = 100_000;
 const MANY_KEYS: usize = 20;
 
 /// An exchange and a routing key.
-type Destination = (String, String);
+type ExchangeAndKey = (String, String);
 
 /// Where and when a row was published.
 #[derive(Debug, Default)]
 pub(super) struct Publication {
     pub(super) id: i64,
     pub(super) event_type: String,
-    pub(super) destination: Destination,
+    pub(super) destination: ExchangeAndKey,
     /// Whether its type alone decides the destination.
     pub(super) is_routed_by_type: bool,
     pub(super) created: f64,
@@ -55,8 +55,8 @@ pub(super) struct Evidence {
     /// Inbox rows from before this time were purged.
     pub(super) purged: Option<f64>,
     first: Option<First>,
-    first_of: HashMap<(String, Destination), First>,
-    destinations: HashSet<Destination>,
+    first_of: HashMap<(String, ExchangeAndKey), First>,
+    destinations: HashSet<ExchangeAndKey>,
     keys_of_type: HashMap<String, usize>,
 }
 
@@ -108,7 +108,7 @@ impl Evidence {
     fn key(
         &self,
         Publication { event_type, destination: (exchange, key), .. }: &Publication,
-    ) -> (String, Destination) {
+    ) -> (String, ExchangeAndKey) {
         let key = if self.routing_keys.is_empty() { key.replace(event_type, "\0") } else { String::new() };
         (event_type.clone(), (exchange.clone(), key))
     }

@@ -21,7 +21,7 @@ use super::print;
 const COMMANDS: [&str; 2] = ["audit", "list"];
 
 /// A document that was asked for, and is not complete yet.
-struct Unfinished {
+struct OpenDocument {
     /// `None` if the command's name is mistyped.
     command: Option<&'static str>,
     printed: Printed,
@@ -36,8 +36,8 @@ enum Printed {
     Events,
 }
 
-fn unfinished() -> MutexGuard<'static, Option<Unfinished>> {
-    static UNFINISHED: Mutex<Option<Unfinished>> = Mutex::new(None);
+fn unfinished() -> MutexGuard<'static, Option<OpenDocument>> {
+    static UNFINISHED: Mutex<Option<OpenDocument>> = Mutex::new(None);
     UNFINISHED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -57,7 +57,7 @@ pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
     });
     let command = COMMANDS.into_iter().find(|it| Some(*it) == name);
     if command.is_some() || name.is_none() {
-        *unfinished() = Some(Unfinished { command, printed: Printed::Nothing });
+        *unfinished() = Some(OpenDocument { command, printed: Printed::Nothing });
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) fn finished() {
 
 /// Ends an unfinished document with the command's error.
 pub(super) fn fail(error: impl Display, exit: Exit) {
-    let Some(Unfinished { command, printed }) = unfinished().take() else { return };
+    let Some(OpenDocument { command, printed }) = unfinished().take() else { return };
     let fields = format!(r#""error":{},"exit_code":{}"#, Value::from(error.to_string()), exit.code());
     print::line(match printed {
         Printed::Nothing => format!(r#"{{"command":{},{fields}}}"#, json!(command)),

@@ -17,17 +17,17 @@ use crate::event::NewEvent;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::outbox;
 use crate::route::RouteTable;
-use payload::Payload;
+use payload::PayloadInput;
 
 /// The settings that `enqueue` uses.
-pub(crate) struct Target {
+pub(crate) struct EnqueueSettings {
     database: Database,
     /// Tells the content type. None if it is invalid, which does not keep an event from being written.
     routing: Option<RouteTable>,
     payload_max: usize,
 }
 
-impl Target {
+impl EnqueueSettings {
     pub(super) fn from_given(input: &Input) -> Result<Self, Problems> {
         let reading = input.read();
         let routing = reading.is_valid(part::ROUTING).then(|| reading.settings.routing.clone());
@@ -100,7 +100,7 @@ pub(super) fn command() -> Command {
 }
 
 /// Appends the event and prints its id.
-pub(crate) fn enqueue(target: &Target, asked: &ArgMatches) -> Exit {
+pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
     let (event, warning) = match event(asked, target) {
         Ok(it) => it,
         Err(reason) => {
@@ -119,7 +119,7 @@ pub(crate) fn enqueue(target: &Target, asked: &ArgMatches) -> Exit {
 }
 
 /// The event and a warning about its payload, or why it is refused.
-fn event(asked: &ArgMatches, target: &Target) -> Result<(NewEvent, Option<String>), String> {
+fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Option<String>), String> {
     let text = |id: &str| asked.get_one::<String>(id).cloned();
     let texts =
         [CONTENT_TYPE, CONTENT_ENCODING, CORRELATION_ID, REPLY_TO].map(|it| Some((it, text(it)?.into())));
@@ -133,7 +133,7 @@ fn event(asked: &ArgMatches, target: &Target) -> Result<(NewEvent, Option<String
         }
     }
     let event_type = text("event_type").unwrap_or_default();
-    let payload = Payload::read(text("payload").unwrap_or_default(), target.payload_max)?;
+    let payload = PayloadInput::read(text("payload").unwrap_or_default(), target.payload_max)?;
     let routed = target.routing.as_ref().map(|it| it.route(&event_type).content_type.as_str());
     let warning = if asked.get_flag("raw") { None } else { payload.check(headers.as_ref(), routed)? };
 

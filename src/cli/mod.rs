@@ -98,7 +98,7 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         "adopt" => {
             database().map(|it| matches.get_one("source").map_or(Exit::Usage, |of| adopt::adopt(&it, of)))
         }
-        "enqueue" => settings::read(matches, environment, enqueue::Target::from_given)
+        "enqueue" => settings::read(matches, environment, enqueue::EnqueueSettings::from_given)
             .map(|it| enqueue::enqueue(&it, matches)),
         "run" => config().map(|it| relay::run(it, Manager::of(environment, std::process::id()))),
         "once" if has("dry-run") => config().map(|it| preview::preview(&it)),

@@ -15,7 +15,7 @@ use super::flags::{switch, valued};
 use super::monitoring::{self, LastRun};
 use super::operate::merged;
 use super::print;
-use super::progress::{Progress, Total};
+use super::progress::{Progress, WorkTotal};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
 use crate::config::Settings;
@@ -24,7 +24,7 @@ use crate::event::Tally;
 use crate::outbox::{Backlog, Outbox};
 use crate::relay::Trouble;
 use crate::shell;
-use run::Run;
+use run::RunSummary;
 
 const MAX_DURATION: &str = "max_duration";
 const MAX_EVENTS: &str = "max_events";
@@ -95,7 +95,7 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
 }
 
 /// Returns none if the run could not start or panicked. The reason has been printed then.
-fn relay(config: Settings, asked: &Once) -> Option<Run> {
+fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
     let stop = stop_on_signals(&config, &Manager::default(), Some(over))?;
     let progress = start_progress(&config, asked);
@@ -120,7 +120,7 @@ fn start_progress(config: &Settings, asked: &Once) -> Option<Progress> {
     // If this fails, the line shows no total.
     let _ = thread::Builder::new().name("outboxd-count".into()).spawn(move || {
         if let Ok(backlog) = outbox.backlog() {
-            count.is_of(Total::About(count.done().saturating_add(backlog.due).min(most)));
+            count.is_of(WorkTotal::About(count.done().saturating_add(backlog.due).min(most)));
         }
     });
     Some(progress)
@@ -145,7 +145,7 @@ impl Once {
     }
 }
 
-impl Run {
+impl RunSummary {
     /// Whether events were refused or are still due.
     fn leaves_work(&self) -> bool {
         self.stopped || (self.at_bound && !self.drained) || self.has_stuck_rows || self.tally.leaves_work()

@@ -24,7 +24,7 @@ static SHOWN: AtomicUsize = AtomicUsize::new(0);
 
 /// How much there is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Total {
+pub(crate) enum WorkTotal {
     Exactly(u64),
     /// Other processes may add work or do some of it.
     About(u64),
@@ -44,7 +44,7 @@ pub(crate) struct Progress {
 #[derive(Debug, Default)]
 pub(crate) struct Count {
     done: AtomicU64,
-    total: Mutex<Option<Total>>,
+    total: Mutex<Option<WorkTotal>>,
 }
 
 /// Whether standard error is a terminal that can rewrite a line.
@@ -101,21 +101,21 @@ impl Count {
     }
 
     /// Sets the total.
-    pub(crate) fn is_of(&self, total: Total) {
+    pub(crate) fn is_of(&self, total: WorkTotal) {
         *self.total.lock().unwrap_or_else(PoisonError::into_inner) = Some(total);
     }
 
-    fn total(&self) -> Option<Total> {
+    fn total(&self) -> Option<WorkTotal> {
         *self.total.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// `purged 1200 of 5000, 850/s, 5s left`
-fn line(what: &str, done: u64, total: Option<Total>, since: Duration) -> String {
+fn line(what: &str, done: u64, total: Option<WorkTotal>, since: Duration) -> String {
     let (of, total) = match total {
-        Some(Total::Exactly(total)) => (format!(" of {total}"), Some(total)),
-        Some(Total::About(total)) => (format!(" of about {}", total.max(done)), Some(total)),
-        Some(Total::MoreThan(total)) => (format!(" of more than {}", total.max(done)), None),
+        Some(WorkTotal::Exactly(total)) => (format!(" of {total}"), Some(total)),
+        Some(WorkTotal::About(total)) => (format!(" of about {}", total.max(done)), Some(total)),
+        Some(WorkTotal::MoreThan(total)) => (format!(" of more than {}", total.max(done)), None),
         None => (String::new(), None),
     };
     let rate = if since.is_zero() { 0.0 } else { done as f64 / since.as_secs_f64() };
@@ -165,11 +165,11 @@ mod tests {
         let second = Duration::from_secs(1);
         for (done, total, since, expected) in [
             (0, None, Duration::ZERO, "purged 0, 0/s"),
-            (0, Some(Total::Exactly(9)), second, "purged 0 of 9, 0/s"),
-            (100, Some(Total::Exactly(350)), second, "purged 100 of 350, 100/s, 3s left"),
-            (50, Some(Total::About(6050)), second, "purged 50 of about 6050, 50/s, 2m left"),
-            (70, Some(Total::About(60)), second, "purged 70 of about 70, 70/s, 0s left"),
-            (70, Some(Total::MoreThan(60)), second, "purged 70 of more than 70, 70/s"),
+            (0, Some(WorkTotal::Exactly(9)), second, "purged 0 of 9, 0/s"),
+            (100, Some(WorkTotal::Exactly(350)), second, "purged 100 of 350, 100/s, 3s left"),
+            (50, Some(WorkTotal::About(6050)), second, "purged 50 of about 6050, 50/s, 2m left"),
+            (70, Some(WorkTotal::About(60)), second, "purged 70 of about 70, 70/s, 0s left"),
+            (70, Some(WorkTotal::MoreThan(60)), second, "purged 70 of more than 70, 70/s"),
         ] {
             assert_eq!(line("purged", done, total, since), expected);
         }
@@ -179,7 +179,7 @@ mod tests {
     fn a_total_is_there_once_it_is_told() {
         let count = Count::default();
         assert_eq!(count.total(), None);
-        for total in [Total::Exactly(0), Total::About(3), Total::MoreThan(u64::MAX)] {
+        for total in [WorkTotal::Exactly(0), WorkTotal::About(3), WorkTotal::MoreThan(u64::MAX)] {
             count.is_of(total);
             assert_eq!(count.total(), Some(total));
         }

@@ -37,8 +37,7 @@ use super::bisect::Bisect;
 use super::connect::failure::{failure, is_vetoed};
 use super::connect::session::Opening;
 use super::sql::{self, Run, bigint, schema, values};
-
-type Answer<T> = std::result::Result<T, postgres::Error>;
+use super::table::Queried;
 
 const PURGING: &str = "purging event_inbox";
 const INIT: &str = "create it with: outboxd init --inbox";
@@ -103,7 +102,7 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
     purged.map_err(|error| with_inbox_remedy(failure(PURGING, &error), &error, INIT))
 }
 
-fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Answer<u64> {
+fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
     let (mut purged, consumer, event_ids) = (0, None::<&str>, None::<&[String]>);
     while purged < limit {
         let batch = BATCH.min(limit - purged);
@@ -122,7 +121,7 @@ fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Answer<u64
 }
 
 /// Goes along the primary key, which is slower than a scan but meets each protected row only once.
-fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Answer<u64> {
+fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
     let (mut purged, mut consumer, mut event_id) = (0, String::new(), String::new());
     loop {
         let rows_max = bigint(BATCH.min(limit - purged));
@@ -143,7 +142,7 @@ fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> An
 }
 
 /// Returns the time before which rows go. It is recorded first, because the purge may die at any point.
-fn record_purge(client: &mut Client, older_than: Duration) -> Answer<SystemTime> {
+fn record_purge(client: &mut Client, older_than: Duration) -> Queried<SystemTime> {
     let age = older_than.min(AGE_MAX).as_secs_f64();
     let state = client.row(sql::inbox::STATE, values![age])?;
     let before: SystemTime = state.try_get("moment")?;

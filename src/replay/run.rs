@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::start::Start;
-use super::window::{Fate, Window};
+use super::window::{Fate, ReplayWindow};
 use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::OnDead;
 use crate::config::Settings;
@@ -35,7 +35,7 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 /// Under a rate, windows shrink to about this part of a second, so that there are no bursts.
 const BURST_SECONDS: f64 = 0.1;
 
-struct Run<'a> {
+struct ReplayRun<'a> {
     replay: &'a Replay,
     config: &'a Settings,
     go_on: &'a mut dyn FnMut(&Replayed) -> bool,
@@ -75,7 +75,7 @@ pub(super) fn run(
     let replayed =
         Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
     let (seen, next_window) = ((counts, 0), Instant::now());
-    let mut run = Run {
+    let mut run = ReplayRun {
         replay,
         config,
         go_on,
@@ -145,7 +145,7 @@ fn filters(replay: &Replay) -> impl Iterator<Item = Filter> {
     batches.map(|events| Filter { events, ..replay.filter.clone() }).chain(whole)
 }
 
-impl Run<'_> {
+impl ReplayRun<'_> {
     fn is_stopped(&self) -> bool {
         self.replayed.stopped.is_some_and(|why| why == Stopped::Asked || !self.replay.dry_run)
     }
@@ -219,7 +219,7 @@ impl Run<'_> {
         }
         let events = published::fetch(&mut self.store.outbox, rows)?;
         self.fetched += events.len() as u64;
-        let (mut window, fetched) = (Window::new(events), Instant::now());
+        let (mut window, fetched) = (ReplayWindow::new(events), Instant::now());
         // If the process dies between here and the checkpoint, the next run sends this window again.
         let mut sent = self.send(&mut window, fetched);
         if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
@@ -241,7 +241,7 @@ impl Run<'_> {
     }
 
     /// Sends until each event has its fate, or the queue stays full.
-    fn send(&mut self, window: &mut Window, fetched: Instant) -> Result<()> {
+    fn send(&mut self, window: &mut ReplayWindow, fetched: Instant) -> Result<()> {
         let mut last_progress = Instant::now();
         loop {
             let ready = window.ready(self.replay, self.config, &self.checkpoint.held_keys, fetched.elapsed());
@@ -333,7 +333,7 @@ impl Run<'_> {
     }
 
     /// Moves the checkpoint past the window's finished events.
-    fn count(&mut self, window: Window) -> Result<()> {
+    fn count(&mut self, window: ReplayWindow) -> Result<()> {
         let Self { checkpoint, replayed, config, .. } = self;
         for (event, fate) in window.finished() {
             match fate {

@@ -24,12 +24,12 @@ pub(super) enum Fate {
     HeldBack,
 }
 
-pub(super) struct Window {
+pub(super) struct ReplayWindow {
     /// In id order. An event without a fate is still to be sent.
     slots: Vec<(Row, Option<Fate>)>,
 }
 
-impl Window {
+impl ReplayWindow {
     pub(super) fn new(events: Vec<Row>) -> Self {
         Self { slots: events.into_iter().map(|event| (event, None)).collect() }
     }
@@ -112,11 +112,11 @@ mod tests {
     fn an_event_waits_for_the_confirm_of_the_one_before_it() {
         let config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
-        let mut window = Window::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
+        let mut window = ReplayWindow::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {
             let event = Event { ordering_key: key.map(Into::into), ..Event::new(id, "e", "t") };
             Row { payload: crate::event::Payload::Stored(vec![]), ..event.into() }
         })));
-        let ready = |window: &mut Window| {
+        let ready = |window: &mut ReplayWindow| {
             let ready = window.ready(&Replay::to("q"), &config, &["held".into()].into(), Duration::ZERO);
             Vec::from_iter(ready.iter().map(|it| it.0))
         };

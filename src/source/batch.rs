@@ -6,8 +6,8 @@ use postgres::Client;
 use ulid::Ulid;
 
 use super::fault::{FIX_ROW, Fault, Tried, refusal};
-use super::held::Row;
-use super::table::Table;
+use super::held::PendingRow;
+use super::table::SourceTable;
 use crate::error::Error;
 use crate::event::last_error::RESENT;
 use crate::outbox::sql::{Run, columns, source, values};
@@ -15,7 +15,7 @@ use crate::outbox::table::widen_event_id;
 
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
-pub(super) enum Outcome {
+pub(super) enum RowOutcome {
     /// With its event id, and whether the outbox has had that event before.
     Moved(String, bool),
     /// It is locked, or behind a row of its key that stays.
@@ -27,17 +27,17 @@ pub(super) enum Outcome {
     Stuck(Option<Error>),
 }
 
-pub(super) struct Batch {
+pub(super) struct SourceBatch {
     /// In order, each with its outcome if that is known beforehand.
-    pub(super) rows: Vec<(Row, Option<Outcome>)>,
+    pub(super) rows: Vec<(PendingRow, Option<RowOutcome>)>,
     pub(super) rows_max: usize,
 }
 
 columns!(Examined: state, event_id, bytes);
 
-impl Batch {
+impl SourceBatch {
     /// Returns the outcomes of the first rows, at least of one. The others did not fit.
-    pub(super) fn move_rows(&self, client: &mut Client, table: &Table) -> Tried<Vec<Outcome>> {
+    pub(super) fn move_rows(&self, client: &mut Client, table: &SourceTable) -> Tried<Vec<RowOutcome>> {
         if !client.value::<bool>(source::TAKE_TURN, table.names())? {
             return Err(Fault::Busy);
         }
@@ -45,7 +45,7 @@ impl Batch {
         let outcomes = self.examine(client, table, &format!("for {strength} skip locked"))?;
         let (mut rows, mut event_ids, mut sent_before) = (Vec::new(), Vec::new(), Vec::new());
         for ((row, _), outcome) in self.rows.iter().zip(&outcomes) {
-            let Outcome::Moved(event_id, is_repeat) = outcome else { continue };
+            let RowOutcome::Moved(event_id, is_repeat) = outcome else { continue };
             rows.push(row.version.as_str());
             event_ids.push(event_id);
             sent_before.extend(is_repeat.then_some(event_id));
@@ -63,7 +63,12 @@ impl Batch {
     }
 
     /// Decides the outcomes, and writes nothing.
-    pub(super) fn examine(&self, client: &mut Client, table: &Table, lock: &str) -> Tried<Vec<Outcome>> {
+    pub(super) fn examine(
+        &self,
+        client: &mut Client,
+        table: &SourceTable,
+        lock: &str,
+    ) -> Tried<Vec<RowOutcome>> {
         let rows =
             Vec::from_iter(self.rows.iter().map(|(row, known)| known.is_none().then_some(&row.version)));
         let examined = client.rows(&table.sql_with(source::EXAMINE, &[("row_lock", lock)]), values![rows])?;
@@ -74,9 +79,9 @@ impl Batch {
             let event_id = event_id.unwrap_or_else(|| Ulid(new_id).to_string());
             let mut outcome = known.clone().unwrap_or_else(|| outcome(state, event_id, table));
             if row.key.is_some_and(|key| held.contains(&key)) {
-                outcome = Outcome::Held;
+                outcome = RowOutcome::Held;
             }
-            if let Outcome::Moved(event_id, _) = &outcome {
+            if let RowOutcome::Moved(event_id, _) = &outcome {
                 bytes += found.try_get::<_, i64>(at.bytes)?.unsigned_abs();
                 let is_full = !taken.is_empty()
                     && (taken.len() >= self.rows_max || bytes > table.config.batch_bytes as u64);
@@ -93,12 +98,12 @@ impl Batch {
     }
 }
 
-fn outcome(state: Option<&str>, event_id: String, table: &Table) -> Outcome {
-    let stuck = |what: &str, remedy: &str| Outcome::Stuck(Some(refusal(what, remedy)));
+fn outcome(state: Option<&str>, event_id: String, table: &SourceTable) -> RowOutcome {
+    let stuck = |what: &str, remedy: &str| RowOutcome::Stuck(Some(refusal(what, remedy)));
     match state {
-        None | Some("finished") => Outcome::Moved(event_id, state.is_some()),
-        Some("unfinished") => Outcome::Early,
-        Some("changed") => Outcome::Changed,
+        None | Some("finished") => RowOutcome::Moved(event_id, state.is_some()),
+        Some("unfinished") => RowOutcome::Early,
+        Some("changed") => RowOutcome::Changed,
         Some("no_type") => stuck("event_type is null or empty", FIX_ROW),
         Some("no_payload") => stuck("payload is null", FIX_ROW),
         Some("long_key") => stuck("ordering_key has more than 1024 bytes", FIX_ROW),
@@ -110,12 +115,12 @@ fn outcome(state: Option<&str>, event_id: String, table: &Table) -> Outcome {
             &format!("the outbox has a different event with event_id {event_id:?}"),
             "give the row another id, or leave event_id out of the [[source]]",
         ),
-        Some(_) => Outcome::Held,
+        Some(_) => RowOutcome::Held,
     }
 }
 
 /// Applies `done`, and makes sure that no row is pending afterwards: it would be sent for ever.
-pub(super) fn mark(client: &mut Client, table: &Table, rows: &[&str]) -> Tried<()> {
+pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> Tried<()> {
     let refused = |what| refusal(what, "the move was rolled back; `done` must make `pending` false");
     let changed = client.rows(&table.done(), values![rows])?;
     let mut faults: HashMap<_, _> =

@@ -14,7 +14,7 @@ const NAMED_MAX: usize = 20;
 
 /// A version of a pending row, and the hash of its ordering key.
 #[derive(Clone)]
-pub(super) struct Row {
+pub(super) struct PendingRow {
     pub(super) version: String,
     pub(super) key: Option<i64>,
 }
@@ -38,7 +38,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    pub(super) fn hold(&mut self, row: &Row) {
+    pub(super) fn hold(&mut self, row: &PendingRow) {
         self.skipped += 1;
         match row.key {
             Some(key) => drop(self.keys.insert(key)),
@@ -47,7 +47,7 @@ impl Held {
     }
 
     /// The row stays until someone acts. There is no reason if it was not tried in this pass.
-    pub(super) fn stick(&mut self, row: &Row, why: Option<Error>) {
+    pub(super) fn stick(&mut self, row: &PendingRow, why: Option<Error>) {
         self.hold(row);
         if self.stuck.insert(row.version.clone()) && self.named.len() < NAMED_MAX {
             self.named.extend(why.map(|why| (row.version.clone(), why)));

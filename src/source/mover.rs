@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::fault::Fault;
 use super::held::Held;
-use super::table::{Table, are_idle};
-use super::turn::{Moved, Turn};
+use super::table::{SourceTable, are_idle};
+use super::turn::{Moved, TableTurn};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -32,13 +32,13 @@ type Name = (usize, String);
 
 #[derive(Default)]
 pub(crate) struct Mover {
-    states: BTreeMap<Name, State>,
+    states: BTreeMap<Name, TableState>,
     /// The tables that are still to have their turn in this round.
-    round: VecDeque<(Name, Table)>,
+    round: VecDeque<(Name, SourceTable)>,
 }
 
 #[derive(Default)]
-struct State {
+struct TableState {
     held: Held,
     /// Whether another turn may move more at once.
     has_more: bool,
@@ -72,7 +72,7 @@ impl Mover {
             let (state, began) = (self.states.entry(name).or_default(), Instant::now());
             let taken = table.described(&mut pooled).and_then(|ref table| {
                 let (pooled, held, moved) = (&mut pooled, &mut state.held, &mut moved);
-                let mut turn = Turn { pooled, table, held, moved, dry_run: None };
+                let mut turn = TableTurn { pooled, table, held, moved, dry_run: None };
                 let is_through = turn.take(share, goes_on)?;
                 // Beside an endless backlog, held rows get another try whenever moving has been most of the work.
                 let starts_over = is_through || turn.held.moved > turn.held.skipped;
@@ -100,17 +100,18 @@ impl Mover {
         self.states.values().flat_map(|it| &it.outage).chain(self.states.values().flat_map(|it| &it.stuck))
     }
 
-    fn find(&self, pooled: &mut PooledSession, config: &Arc<Settings>) -> Result<Vec<(Name, Table)>> {
+    fn find(&self, pooled: &mut PooledSession, config: &Arc<Settings>) -> Result<Vec<(Name, SourceTable)>> {
         let mut all = Vec::new();
         for (number, source) in config.sources.iter().enumerate() {
-            let tables =
-                Table::all(pooled, config, source, |it| self.states.contains_key(&(number, it.to_string())))?;
+            let tables = SourceTable::all(pooled, config, source, |it| {
+                self.states.contains_key(&(number, it.to_string()))
+            })?;
             all.extend(tables.into_iter().map(|it| ((number, it.found.name.to_string()), it)));
         }
         Ok(all)
     }
 
-    fn begin_round(&mut self, pooled: &mut PooledSession, tables: Vec<(Name, Table)>) -> Result<()> {
+    fn begin_round(&mut self, pooled: &mut PooledSession, tables: Vec<(Name, SourceTable)>) -> Result<()> {
         let (mut before, mut quiet) = (std::mem::take(&mut self.states), Vec::new());
         for (name, table) in tables {
             let state = self.states.entry(name.clone()).or_insert(before.remove(&name).unwrap_or_default());
@@ -128,8 +129,8 @@ impl Mover {
     }
 }
 
-impl State {
-    fn failed(&mut self, table: &Table, fault: Fault, began: Instant) -> Result<()> {
+impl TableState {
+    fn failed(&mut self, table: &SourceTable, fault: Fault, began: Instant) -> Result<()> {
         self.held.start_over();
         self.locked_since = matches!(fault, Fault::Locked(_)).then(|| self.locked_since.unwrap_or(began));
         self.has_more = self.locked_since.is_some_and(|since| since.elapsed() < LOCKED_MAX);

@@ -5,11 +5,11 @@ use std::time::Duration;
 use postgres::Client;
 use serde_json::Value;
 
-use super::batch::{Batch, Outcome, mark};
+use super::batch::{RowOutcome, SourceBatch, mark};
 use super::fault::{Fault, Tried, refusal};
-use super::held::{Held, Row};
-use super::table::{READ, SCAN, Table, WRITE, are_idle};
-use super::turn::{Moved, Turn};
+use super::held::{Held, PendingRow};
+use super::table::{READ, SCAN, SourceTable, WRITE, are_idle};
+use super::turn::{Moved, TableTurn};
 use crate::config::Source;
 use crate::error::finding::Finding;
 use crate::error::{Kind, Result, Server};
@@ -94,12 +94,12 @@ fn each_table(
     outbox: &mut Outbox,
     sources: &[Source],
     also_idle: bool,
-    mut look: impl FnMut(&mut PooledSession, &Table, &mut Survey) -> Tried<()>,
+    mut look: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> Tried<()>,
 ) -> Result<Vec<Survey>> {
     let (config, mut surveys) = (outbox.config.clone(), Vec::new());
     for source in sources {
         let (mut pooled, tables) =
-            outbox.take_session(|pooled| Table::all(pooled, &config, source, |_| false))?;
+            outbox.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
         let mut survey = Survey { name: source.get("table").unwrap_or_default().into(), ..Survey::default() };
         let idle = are_idle(&mut pooled, &Vec::from_iter(&tables))?;
         for (table, _) in tables.iter().zip(idle).filter(|(_, is_idle)| also_idle || !is_idle) {
@@ -115,10 +115,14 @@ fn each_table(
 
 impl Survey {
     /// Adds a table. Returns it described, and the first rows that would be moved.
-    fn add(&mut self, pooled: &mut PooledSession, table: &Table) -> Tried<(Table, Vec<Row>)> {
+    fn add(
+        &mut self,
+        pooled: &mut PooledSession,
+        table: &SourceTable,
+    ) -> Tried<(SourceTable, Vec<PendingRow>)> {
         let (table, mut held, mut rows) = (table.described(pooled)?, Held::default(), Vec::new());
         let (moved, dry_run) = (&mut Moved::default(), Some(&mut rows));
-        let mut turn = Turn { pooled, table: &table, held: &mut held, moved, dry_run };
+        let mut turn = TableTurn { pooled, table: &table, held: &mut held, moved, dry_run };
         let findings = turn.take(SAMPLE, &|_| true).and_then(|_| turn.findings());
         // Rows are counted also while an expression fails, as they pile up then.
         let mut count = |further: &[(&str, &str)]| {
@@ -134,7 +138,7 @@ impl Survey {
     }
 }
 
-fn privileges(client: &mut Client, table: &Table) -> Tried<()> {
+fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
     let values = values![deletes = table.source.deletes(), has_ids = table.source.get("event_id").is_some()];
     let Some(grants): Option<String> = client.value(source::GRANTS, values.or(&table.names()))? else {
         return Ok(());
@@ -142,20 +146,20 @@ fn privileges(client: &mut Client, table: &Table) -> Tried<()> {
     Err(Fault::Table(refusal("the role lacks privileges", grants).of_kind(DENIED)))
 }
 
-fn plan_done(client: &mut Client, table: &Table) -> Tried<()> {
+fn plan_done(client: &mut Client, table: &SourceTable) -> Tried<()> {
     let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
     Ok(client.rows(&sql, values![rows = Vec::<String>::new()]).map(drop)?)
 }
 
-fn try_done(client: &mut Client, table: &Table, row: Row) -> Tried<()> {
-    let batch = Batch { rows: vec![(row.clone(), None)], rows_max: 1 };
-    if let [Outcome::Moved(..)] = batch.examine(client, table, "for update skip locked")?.as_slice() {
+fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> Tried<()> {
+    let batch = SourceBatch { rows: vec![(row.clone(), None)], rows_max: 1 };
+    if let [RowOutcome::Moved(..)] = batch.examine(client, table, "for update skip locked")?.as_slice() {
         mark(client, table, &[&row.version])?;
     }
     Ok(client.batch_execute("rollback and chain")?)
 }
 
-fn advice(client: &mut Client, table: &Table) -> Tried<Vec<Finding>> {
+fn advice(client: &mut Client, table: &SourceTable) -> Tried<Vec<Finding>> {
     let mut advice = Vec::new();
     let plan: StoredBytes = client.value(&table.sql(source::PENDING_PLAN), values![])?;
     let plan: Value = serde_json::from_slice(&plan.0).unwrap_or_default();

@@ -6,7 +6,7 @@ use postgres::{Client, SimpleQueryMessage};
 use serde_json::json;
 
 use super::fault::{FIX_ROW, Fault, Tried, refusal};
-use super::held::{HELD_MAX, Row};
+use super::held::{HELD_MAX, PendingRow};
 use crate::config::Settings;
 use crate::config::{Source, TableName};
 use crate::error::finding::{Finding, State};
@@ -26,9 +26,9 @@ pub(super) const READ: &[&str] = &[source::READ_ONLY, source::BY_CTID];
 pub(super) const WRITE: &[&str] = &[session::READ_WRITE, source::BY_CTID];
 
 #[derive(Clone)]
-pub(super) struct Table {
+pub(super) struct SourceTable {
     pub(super) source: Arc<Source>,
-    pub(super) found: Found,
+    pub(super) found: FoundTable,
     pub(super) config: Arc<Settings>,
     statements: Arc<Statements>,
     values: Vec<(String, String)>,
@@ -36,7 +36,7 @@ pub(super) struct Table {
 
 /// A table that a name stands for.
 #[derive(Clone)]
-pub(crate) struct Found {
+pub(crate) struct FoundTable {
     pub(crate) name: TableName,
     /// False if only its schema does.
     pub(crate) exists: bool,
@@ -45,9 +45,9 @@ pub(crate) struct Found {
 }
 
 /// The tables of a name that may have `*` in its schema.
-pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<Found>> {
+pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<FoundTable>> {
     let found = |row: &postgres::Row| {
-        Ok(Found {
+        Ok(FoundTable {
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
             exists: row.try_get("is_there")?,
             has_row_security: row.try_get("has_row_security")?,
@@ -59,7 +59,7 @@ pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<Found
 }
 
 /// For each table, whether it certainly has no pending row.
-pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&Table]) -> Result<Vec<bool>> {
+pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
         let questions = tables.iter().map(|it| it.sql(source::HAS_PENDING)).collect::<Vec<_>>().join(";\n");
@@ -75,7 +75,7 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&Table]) -> Result<
     Ok(idle.into_iter().zip(tables).map(|(is_idle, it)| is_idle && !it.found.has_row_security).collect())
 }
 
-impl Table {
+impl SourceTable {
     /// The tables of a source. A schema that lacks its table is left out, as it may just be being set up, unless it `had`
     /// one. If nothing is left, the result is one table that does not exist.
     pub(super) fn all(
@@ -90,9 +90,14 @@ impl Table {
             pooled.session.within_limits("looking for a source", move |client| tables(client, &wanted))?;
         all.retain(|it| it.exists || had(&it.name));
         if all.is_empty() {
-            all.push(Found { name, exists: false, has_row_security: false, schema_literal: String::new() });
+            all.push(FoundTable {
+                name,
+                exists: false,
+                has_row_security: false,
+                schema_literal: String::new(),
+            });
         }
-        let table = |found: Found| {
+        let table = |found: FoundTable| {
             let value = |key: &str| match source.get(key) {
                 // The line break ends a trailing comment.
                 Some(sql) => sql.replace("{schema}", &found.schema_literal) + "\n",
@@ -191,7 +196,7 @@ impl Table {
         &self,
         pooled: &mut PooledSession,
         rows: Option<Vec<String>>,
-    ) -> Tried<Vec<(Row, Error)>> {
+    ) -> Tried<Vec<(PendingRow, Error)>> {
         let expression = |key: &'static str| {
             let sql = match key {
                 "pending" | "ordering_key" => format!("{{{key}}}"),
@@ -217,7 +222,7 @@ impl Table {
             client.batch_execute(&table.sql(source::FAILING))?;
             let read = |row: &postgres::Row| {
                 let why = table.why(row.try_get("setting")?, row.try_get("code")?);
-                Ok((Row { version: row.try_get("version")?, key: row.try_get("key")? }, why))
+                Ok((PendingRow { version: row.try_get("version")?, key: row.try_get("key")? }, why))
             };
             client.rows(source::FAILING_OUTPUT, values![])?.iter().map(read).collect()
         })

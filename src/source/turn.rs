@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use postgres::fallible_iterator::FallibleIterator;
 
-use super::batch::{Batch, Outcome};
+use super::batch::{RowOutcome, SourceBatch};
 use super::fault::{FIX_ROW, Fault, Tried, refusal};
-use super::held::{HELD_MAX, Held, Row};
-use super::table::{READ, SCAN, Table, WRITE};
+use super::held::{HELD_MAX, Held, PendingRow};
+use super::table::{READ, SCAN, SourceTable, WRITE};
 use crate::error::Error;
 use crate::error::finding::Finding;
 use crate::outbox::pool::PooledSession;
@@ -38,18 +38,18 @@ pub(crate) struct Moved {
     pub(crate) listing: Duration,
 }
 
-pub(super) struct Turn<'a> {
+pub(super) struct TableTurn<'a> {
     pub(super) pooled: &'a mut PooledSession,
-    pub(super) table: &'a Table,
+    pub(super) table: &'a SourceTable,
     pub(super) held: &'a mut Held,
     pub(super) moved: &'a mut Moved,
     /// With this, nothing is locked or changed, and it collects the rows that would be moved.
-    pub(super) dry_run: Option<&'a mut Vec<Row>>,
+    pub(super) dry_run: Option<&'a mut Vec<PendingRow>>,
 }
 
 columns!(Listed: version, key);
 
-impl Turn<'_> {
+impl TableTurn<'_> {
     /// Returns whether it has come to the last pending row.
     pub(super) fn take(&mut self, rows: usize, goes_on: &dyn Fn(usize) -> bool) -> Tried<bool> {
         let (began, goal) = (Instant::now(), self.moved.rows + rows);
@@ -58,7 +58,7 @@ impl Turn<'_> {
         self.moved.listing += began.elapsed();
         if listed.is_empty() {
             // Shows a renamed column before any row has to wait for it.
-            self.run(Batch { rows: Vec::new(), rows_max: 0 })?;
+            self.run(SourceBatch { rows: Vec::new(), rows_max: 0 })?;
         }
         let until = Instant::now() + TURN_MAX.max(began.elapsed() * TURN_LISTINGS);
         let batch_time = BATCH_TIME.max(began.elapsed() * 4);
@@ -68,7 +68,7 @@ impl Turn<'_> {
         while !rest.is_empty() && goes_on(self.moved.rows) {
             size = size.min(self.table.config.batch_rows).min(rest.len()).max(1);
             let rows = rest.iter().take(size).map(|row| (row.clone(), self.known(row, &faults))).collect();
-            let batch = Batch { rows, rows_max: goal - self.moved.rows };
+            let batch = SourceBatch { rows, rows_max: goal - self.moved.rows };
             let began = Instant::now();
             let outcomes = match self.run(batch) {
                 Ok(outcomes) => {
@@ -91,7 +91,7 @@ impl Turn<'_> {
                     size /= 2;
                     continue;
                 }
-                Err(Fault::SomeRow(why)) => vec![Outcome::Stuck(Some(why))],
+                Err(Fault::SomeRow(why)) => vec![RowOutcome::Stuck(Some(why))],
                 Err(fault) => return Err(fault),
             };
             let count = outcomes.len();
@@ -107,7 +107,7 @@ impl Turn<'_> {
         Ok(rest.is_empty() && listed.len() < asked)
     }
 
-    fn list(&mut self, rows_max: usize) -> Tried<Vec<Row>> {
+    fn list(&mut self, rows_max: usize) -> Tried<Vec<PendingRow>> {
         match self.try_list(rows_max) {
             Err(Fault::SomeRow(_)) => {}
             listed => return listed,
@@ -120,7 +120,7 @@ impl Turn<'_> {
         self.try_list(rows_max)
     }
 
-    fn try_list(&mut self, rows_max: usize) -> Tried<Vec<Row>> {
+    fn try_list(&mut self, rows_max: usize) -> Tried<Vec<PendingRow>> {
         if self.held.is_full() {
             let what = format!("more than {HELD_MAX} rows are locked or cannot be moved");
             return Err(Fault::Table(refusal(what, "fix the rows or the [[source]]")));
@@ -137,39 +137,39 @@ impl Turn<'_> {
             let mut columns = None;
             let rows = client.query_typed_raw(&text, parameters)?.map(|row| {
                 let at = columns.get_or_insert_with(|| Listed::of(&row));
-                Ok(Row { version: row.try_get(at.version)?, key: row.try_get(at.key)? })
+                Ok(PendingRow { version: row.try_get(at.version)?, key: row.try_get(at.key)? })
             });
             Ok(rows.collect()?)
         })
     }
 
-    fn known(&self, row: &Row, faults: &HashMap<String, Error>) -> Option<Outcome> {
+    fn known(&self, row: &PendingRow, faults: &HashMap<String, Error>) -> Option<RowOutcome> {
         match faults.get(&row.version) {
-            _ if row.key.is_some_and(|key| self.held.keys.contains(&key)) => Some(Outcome::Held),
+            _ if row.key.is_some_and(|key| self.held.keys.contains(&key)) => Some(RowOutcome::Held),
             None if !self.held.known.contains(&row.version) => None,
-            why => Some(Outcome::Stuck(why.cloned())),
+            why => Some(RowOutcome::Stuck(why.cloned())),
         }
     }
 
-    fn run(&mut self, batch: Batch) -> Tried<Vec<Outcome>> {
+    fn run(&mut self, batch: SourceBatch) -> Tried<Vec<RowOutcome>> {
         match self.dry_run {
             None => self.table.transact(self.pooled, WRITE, move |client, it| batch.move_rows(client, it)),
             _ => self.table.transact(self.pooled, READ, move |client, it| batch.examine(client, it, "")),
         }
     }
 
-    fn record(&mut self, row: &Row, outcome: Outcome) {
+    fn record(&mut self, row: &PendingRow, outcome: RowOutcome) {
         self.held.may_clear |=
-            outcome == Outcome::Changed || (outcome == Outcome::Early && self.held.moved > 0);
+            outcome == RowOutcome::Changed || (outcome == RowOutcome::Early && self.held.moved > 0);
         match outcome {
-            Outcome::Moved(event_id, is_repeat) => {
+            RowOutcome::Moved(event_id, is_repeat) => {
                 self.moved.rows += 1;
                 self.held.moved += 1;
                 self.moved.repeats.extend(is_repeat.then_some(event_id));
                 self.dry_run.iter_mut().for_each(|rows| rows.push(row.clone()));
             }
-            Outcome::Stuck(why) => self.held.stick(row, why),
-            Outcome::Held | Outcome::Early | Outcome::Changed => self.held.hold(row),
+            RowOutcome::Stuck(why) => self.held.stick(row, why),
+            RowOutcome::Held | RowOutcome::Early | RowOutcome::Changed => self.held.hold(row),
         }
     }
 

@@ -10,14 +10,14 @@ use serde_json::Value;
 use crate::NewEvent;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE};
 
-pub(super) enum Payload {
+pub(super) enum PayloadInput {
     Argument(String),
     Piped(String),
     /// From standard input, and nothing that a text column could hold.
     Binary(Vec<u8>),
 }
 
-impl Payload {
+impl PayloadInput {
     /// The argument itself, or standard input for `-`.
     pub(super) fn read(argument: String, bytes_max: usize) -> Result<Self, String> {
         let too_large = format!(

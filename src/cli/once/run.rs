@@ -19,7 +19,7 @@ use crate::source::Mover;
 
 /// What is known of a run so far.
 #[derive(Default)]
-pub(super) struct Run {
+pub(super) struct RunSummary {
     /// What has been settled.
     pub(super) tally: Tally,
     /// Whether the tick came to its end.
@@ -54,7 +54,7 @@ pub(super) fn run(
     stop: Stop,
     mut grace_is_over: Receiver<()>,
     count: Option<Arc<Count>>,
-) -> std::io::Result<Option<Run>> {
+) -> std::io::Result<Option<RunSummary>> {
     let began = Instant::now();
     let until = asked.max_duration.and_then(|limit| began.checked_add(limit.saturating_add(config.grace)));
     let shared = Arc::default();
@@ -78,15 +78,21 @@ pub(super) fn run(
     if run.ended {
         return Ok(Some(run));
     }
-    Ok((stopped || at_bound).then(|| Run { stopped, at_bound, took: began.elapsed(), ..run }))
+    Ok((stopped || at_bound).then(|| RunSummary { stopped, at_bound, took: began.elapsed(), ..run }))
 }
 
 /// Never hold it while waiting for a server.
-fn lock(run: &Mutex<Run>) -> MutexGuard<'_, Run> {
+fn lock(run: &Mutex<RunSummary>) -> MutexGuard<'_, RunSummary> {
     run.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Arc<Count>>, run: &Arc<Mutex<Run>>) {
+fn relay(
+    config: Settings,
+    asked: &Once,
+    stop: &Stop,
+    count: Option<Arc<Count>>,
+    run: &Arc<Mutex<RunSummary>>,
+) {
     let (wants_figures, observed) = (config.metrics_file.is_some(), Arc::clone(run));
     let (early, advice) = bounded(1);
     let mut adviser = Some((Outbox::with(&config), early));
@@ -107,7 +113,7 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Arc<Count>>,
     let tick = relay.tick_within(stop, asked.max_duration, asked.max_events);
     let (mut trouble, mut backlog) = (tick.trouble.clone(), None);
     let of_sources = Vec::from_iter(relay.mover().into_iter().flat_map(Mover::findings).cloned());
-    *lock(run) = Run {
+    *lock(run) = RunSummary {
         tally: tick.tally,
         ended: true,
         stopped: tick.stopped,
@@ -116,7 +122,7 @@ fn relay(config: Settings, asked: &Once, stop: &Stop, count: Option<Arc<Count>>,
         trouble: tick.trouble,
         unusable: of_sources.iter().find_map(Finding::to_error),
         has_stuck_rows: of_sources.iter().any(|it| it.item == "source"),
-        ..Run::default()
+        ..RunSummary::default()
     };
     if trouble.is_none() && tick.more {
         match relay.outbox().has_due() {

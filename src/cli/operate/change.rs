@@ -11,7 +11,7 @@ use super::report::{self, events};
 use crate::cli::exit::Exit;
 use crate::cli::flags::switch;
 use crate::cli::print;
-use crate::cli::progress::{self, Progress, Total};
+use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::error::Result;
 use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
 
@@ -82,8 +82,8 @@ fn start_progress(done: &'static str, count: impl FnOnce(GoOn<'_>) -> Result<Cha
     });
     let progress = Progress::start(done)?;
     match counted.map(|it| it.matched.saturating_sub(it.overdue)) {
-        Ok(count) if in_time => progress.count().is_of(Total::Exactly(count)),
-        Ok(count) => progress.count().is_of(Total::MoreThan(count)),
+        Ok(count) if in_time => progress.count().is_of(WorkTotal::Exactly(count)),
+        Ok(count) => progress.count().is_of(WorkTotal::MoreThan(count)),
         // The change itself will say why.
         Err(_) => {}
     }

@@ -15,7 +15,7 @@ use super::report::{self, events, fields};
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
-use crate::cli::progress::{Progress, Total};
+use crate::cli::progress::{Progress, WorkTotal};
 use crate::cli::{print, settings};
 use crate::config::Settings;
 use crate::config::read::Input;
@@ -104,7 +104,7 @@ fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
     let result = replay.run_with(config, |so_far| {
         if let (Some(progress), Some(rows), None) = (&progress, &replay.rows, sent) {
             let left = rows.iter().filter(|row| Some(*row) > so_far.resumed_after).count();
-            progress.count().is_of(Total::About(left as u64));
+            progress.count().is_of(WorkTotal::About(left as u64));
         }
         if sent.is_none() {
             say_if_resumed(so_far);

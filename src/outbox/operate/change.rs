@@ -6,7 +6,7 @@ use super::filter::{Filter, Reference, Status};
 use super::list::{Listed, listed};
 use super::named::rows_of;
 use super::query::{Query, if_denied};
-use super::walk::{Cursor, Selection};
+use super::walk::{FilterCursor, Selection};
 use crate::error::{Error, Result};
 use crate::event::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
@@ -211,7 +211,7 @@ impl Edit {
         let began = outbox.now()?;
         // On no rows first: what fails here is not the fault of a row, and a dry run shows it too.
         self.query(&[], true, began, 0).rows(outbox).map_err(|error| if_denied(error, self.grant))?;
-        let mut cursor = Cursor::open(outbox, self.selection.clone(), began)?;
+        let mut cursor = FilterCursor::open(outbox, self.selection.clone(), began)?;
         while let Some(mut rows) = cursor.next(outbox)? {
             changes.matched += rows.len() as u64;
             changes.overdue += cursor.overdue.len() as u64;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::filter::Filter;
 use super::query::{Fields, Query, read_rows};
-use super::walk::{Cursor, Selection};
+use super::walk::{FilterCursor, Selection};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, filled, values};
@@ -68,7 +68,7 @@ pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
     let (what, limit) = ("listing events", Some(limit));
     let selection = Selection { what, filter, after, limit, newest, ..Selection::default() };
     let now = outbox.now()?;
-    let mut cursor = Cursor::open(outbox, selection, now)?;
+    let mut cursor = FilterCursor::open(outbox, selection, now)?;
     let mut events = Vec::new();
     while let Some(rows) = cursor.next(outbox)? {
         events.extend(listed(outbox, &rows)?);

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use super::filter::{Filter, Reference, Status, When};
 use super::list::listed;
 use super::query::{BadValue, Query, read_rows};
-use super::walk::{Cursor, Selection};
+use super::walk::{FilterCursor, Selection};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
@@ -35,7 +35,7 @@ pub(crate) fn id_range(outbox: &mut Outbox) -> Result<Option<RangeInclusive<i64>
     Ok(Option::zip(row.get("first")?, row.get("last")?).map(|(first, last)| first..=last))
 }
 
-pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<Cursor> {
+pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<FilterCursor> {
     let mut filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
     // The page's own conditions would miss rows without a `published_at`.
     let own = values![
@@ -52,7 +52,7 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<C
         own,
         ..Selection::default()
     };
-    Cursor::open(outbox, selection, span.began)
+    FilterCursor::open(outbox, selection, span.began)
 }
 
 /// Splits rows into runs of at most so many bytes. A larger row goes alone.

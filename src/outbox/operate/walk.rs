@@ -36,7 +36,7 @@ pub(super) struct Selection {
 
 /// How far a search has come.
 #[derive(Default)]
-pub(crate) struct Cursor {
+pub(crate) struct FilterCursor {
     selection: Selection,
     filter: Values<'static>,
     page_rows: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Cursor {
     is_at_end: bool,
 }
 
-impl Cursor {
+impl FilterCursor {
     /// `now` is the database's time, in seconds since 1970.
     pub(super) fn open(outbox: &mut Outbox, selection: Selection, now: f64) -> Result<Self> {
         let rows = rows_of(outbox, &selection.filter.events)?.concat();
@@ -135,7 +135,7 @@ mod tests {
         ];
         for (limit, page_last, page_length, matches, expected) in cases {
             let mut cursor =
-                Cursor { after: Some(0), left: limit, page_rows: PAGE_ROWS, ..Cursor::default() };
+                FilterCursor { after: Some(0), left: limit, page_rows: PAGE_ROWS, ..FilterCursor::default() };
             cursor.advance(&Vec::from_iter(1..=matches), page_last, page_length, false);
             assert_eq!((cursor.is_done(), cursor.after.unwrap(), cursor.left), expected);
         }

@@ -27,7 +27,7 @@ const GIVEN_UP: &str = "failed dead deadletter deadlettered poison poisoned park
 /// These count anywhere in a name.
 const STATUS: [&str; 4] = ["status", "state", "stage", "phase"];
 
-// Lists of `Column::kind`.
+// Lists of `SourceColumn::kind`.
 const WORDS: &str = "text enum";
 const TIMES: &str = "timestamptz timestamp";
 const MARKS: &str = "bool timestamptz timestamp";
@@ -35,7 +35,7 @@ const CODES: &str = "text enum number";
 
 /// A row of `adopt::COLUMNS`.
 #[derive(PartialEq)]
-pub(super) struct Column {
+pub(super) struct SourceColumn {
     /// Quoted if SQL needs it.
     pub(super) name: String,
     /// `text`, `enum`, `number`, or the base type's own name.
@@ -63,8 +63,8 @@ impl Guess {
     }
 }
 
-pub(super) fn guess(columns: &[Column], has_tenants: bool) -> Guess {
-    let named = |names: &str, kinds: &str, fits: &dyn Fn(&Column) -> bool| {
+pub(super) fn guess(columns: &[SourceColumn], has_tenants: bool) -> Guess {
+    let named = |names: &str, kinds: &str, fits: &dyn Fn(&SourceColumn) -> bool| {
         names
             .split(' ')
             .find_map(|name| columns.iter().find(|it| it.is(kinds) && it.is_named(name) && fits(it)))
@@ -96,14 +96,14 @@ pub(super) fn guess(columns: &[Column], has_tenants: bool) -> Guess {
     used.extend(marks);
 
     let mut lines = vec![
-        ("pending", joined(marks, Column::pending, " and ")),
-        ("done", joined(marks, Column::done, ", ")),
-        ("event_type", event_type.map(Column::value)),
-        ("payload", payload.map(Column::value)),
+        ("pending", joined(marks, SourceColumn::pending, " and ")),
+        ("done", joined(marks, SourceColumn::done, ", ")),
+        ("event_type", event_type.map(SourceColumn::value)),
+        ("payload", payload.map(SourceColumn::value)),
     ];
     lines.extend(joined(&order, |it| it.name.clone(), ", ").map(|it| ("order_by", Some(it))));
     for (key, column) in optional {
-        let sql = column.map(Column::value);
+        let sql = column.map(SourceColumn::value);
         lines.extend(if has_tenants { with_tenant(key, sql) } else { sql }.map(|it| (key, Some(it))));
     }
     let states = joined(&states, |it| if it.is(TIMES) { it.pending() } else { it.name.clone() }, ", ");
@@ -123,8 +123,8 @@ fn with_tenant(key: &str, sql: Option<String>) -> Option<String> {
 }
 
 /// The columns whose names speak of a row's progress. If there is none, any flag or enum might.
-fn states(mut columns: Vec<&Column>) -> Vec<&Column> {
-    let is_state = |it: &&Column| {
+fn states(mut columns: Vec<&SourceColumn>) -> Vec<&SourceColumn> {
+    let is_state = |it: &&SourceColumn| {
         let is_status = STATUS.iter().any(|word| it.letters().contains(word)) && !it.is(TIMES);
         (it.is(MARKS) || it.is(CODES)) && (is_status || it.is_named(DONE) || it.is_named(GIVEN_UP))
     };
@@ -134,13 +134,14 @@ fn states(mut columns: Vec<&Column>) -> Vec<&Column> {
 }
 
 /// A flag, a time, or one of each, that a new row does not have set. Two of a kind may be two steps.
-fn have_one_meaning(states: &[&Column]) -> bool {
-    let starts_unset = |it: &Column| !it.starts_set && (it.is("bool") || it.is(TIMES) && !it.is_not_null);
+fn have_one_meaning(states: &[&SourceColumn]) -> bool {
+    let starts_unset =
+        |it: &SourceColumn| !it.starts_set && (it.is("bool") || it.is(TIMES) && !it.is_not_null);
     states.iter().all(|it| it.is_named(DONE) && starts_unset(it))
         && ["bool", TIMES].iter().all(|kinds| states.iter().filter(|it| it.is(kinds)).count() <= 1)
 }
 
-fn joined(columns: &[&Column], sql: fn(&Column) -> String, between: &str) -> Option<String> {
+fn joined(columns: &[&SourceColumn], sql: fn(&SourceColumn) -> String, between: &str) -> Option<String> {
     columns.iter().map(|it| sql(it)).reduce(|all, next| all + between + &next)
 }
 
@@ -148,7 +149,7 @@ fn is_filler(text: &str) -> bool {
     text.is_empty() || FILLERS.split(' ').any(|word| text.strip_prefix(word).is_some_and(is_filler))
 }
 
-impl Column {
+impl SourceColumn {
     fn is(&self, kinds: &str) -> bool {
         kinds.split(' ').any(|it| it == self.kind)
     }
@@ -197,7 +198,7 @@ mod tests {
             let words = Vec::from_iter(text.split(' '));
             let [is_not_null, is_unique, is_serial, starts_set] =
                 ["required", "unique", "serial", "set"].map(|it| words.contains(&it));
-            Column {
+            SourceColumn {
                 name: words[0].into(),
                 kind: words[1].into(),
                 is_not_null,

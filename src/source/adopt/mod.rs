@@ -13,7 +13,7 @@ use crate::outbox::sql::{self, Run, filled, from_row, quoted_table, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::shape::Shape;
 use crate::source;
-use guess::{Column, Guess};
+use guess::{Guess, SourceColumn};
 
 const WHAT: &str = "reading the catalog";
 
@@ -61,8 +61,8 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     })
 }
 
-fn column(row: &Row) -> Queried<Column> {
-    Ok(from_row!(row => Column { name, kind, is_not_null, is_unique, is_serial, starts_set }))
+fn column(row: &Row) -> Queried<SourceColumn> {
+    Ok(from_row!(row => SourceColumn { name, kind, is_not_null, is_unique, is_serial, starts_set }))
 }
 
 fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> {

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::stdin;
 use std::path::Path;
 
-use super::input::{self, Entry, refusal};
+use super::input::{self, InputEvent, refusal};
 use super::lines::SEPARATORS;
 use crate::cli::print;
 use crate::cli::secrets::why;
@@ -23,15 +23,15 @@ const FORMS: &str =
     "give one id a line, or columns under a header with event_id; to audit or list, add --json";
 
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct FoundRows {
     pub(super) rows: Rows,
     pub(super) not_found: u64,
     is_from_file: bool,
 }
 
-pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<Found, Error> {
-    let mut batch = Vec::from_iter(names.iter().map(|it| Entry { name: it.to_string(), row: None }));
-    let mut found = Found { is_from_file: path.is_some(), ..Found::default() };
+pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<FoundRows, Error> {
+    let mut batch = Vec::from_iter(names.iter().map(|it| InputEvent { name: it.to_string(), row: None }));
+    let mut found = FoundRows { is_from_file: path.is_some(), ..FoundRows::default() };
     let each = &mut |entry| {
         batch.push(entry);
         if batch.len() < BATCH { Ok(()) } else { found.add(&mut outbox, std::mem::take(&mut batch)) }
@@ -53,8 +53,8 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
     Ok(found)
 }
 
-impl Found {
-    fn add(&mut self, outbox: &mut Outbox, entries: Vec<Entry>) -> Result<(), Error> {
+impl FoundRows {
+    fn add(&mut self, outbox: &mut Outbox, entries: Vec<InputEvent>) -> Result<(), Error> {
         let names = Vec::from_iter(entries.iter().filter(|it| it.row.is_none()).map(|it| it.name.clone()));
         let mut named = outbox.named(&names)?.into_iter();
         let rows = entries.iter().map(|it| it.row.map(|row| vec![row]).or_else(|| named.next()));
@@ -62,7 +62,7 @@ impl Found {
         let mut published = listed(outbox, &rows.concat())?;
         published.retain(|it| it.status == Status::Published.name());
         let published: HashMap<_, _> = published.into_iter().map(|it| (it.id, it.event_id)).collect();
-        for (Entry { name, row }, mut rows) in entries.into_iter().zip(rows) {
+        for (InputEvent { name, row }, mut rows) in entries.into_iter().zip(rows) {
             // Any text can be an event id, so only the outbox can tell one from a title or from several columns.
             let has_words = name.contains(char::is_whitespace) || name.contains(SEPARATORS);
             if self.is_from_file && rows.is_empty() && has_words {

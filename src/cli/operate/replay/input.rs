@@ -20,7 +20,7 @@ const NAME_MAX: usize = 16 << 10;
 
 /// One event of the input.
 #[derive(Debug, PartialEq)]
-pub(super) struct Entry {
+pub(super) struct InputEvent {
     /// With a row, its event id. Without one, any name that `--id` takes.
     pub(super) name: String,
     pub(super) row: Option<i64>,
@@ -30,7 +30,7 @@ pub(super) fn refusal(why: impl fmt::Display) -> Error {
     Error::new(Kind::Invalid, format!("--ids: {why}; nothing was sent"))
 }
 
-type Each<'a> = &'a mut dyn FnMut(Entry) -> Result<(), Error>;
+type Each<'a> = &'a mut dyn FnMut(InputEvent) -> Result<(), Error>;
 
 /// Gives `each` the entries, and returns the document's `selection`.
 pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
@@ -69,7 +69,7 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
         if let Some(found) = header.is_none().then(|| Header::parse(&line)).flatten() {
             header = Some(found);
         } else if !is_frame(&line) {
-            each(Entry { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
+            each(InputEvent { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
         }
     }
     header.map(drop).ok_or_else(|| refusal("the input is empty, as after a command that failed"))
@@ -157,7 +157,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
             let (Some(name), Some(row)) = (name, event.get("id").and_then(Value::as_i64)) else {
                 return Err(de::Error::custom("an event needs id and event_id"));
             };
-            (self.each)(Entry { name: name.into(), row: Some(row) })
+            (self.each)(InputEvent { name: name.into(), row: Some(row) })
                 .map_err(|error| de::Error::custom(self.failed.insert(error)))?;
         }
         Ok(None)
@@ -168,7 +168,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
 mod tests {
     use super::*;
 
-    fn entries(input: impl Read) -> Result<(Vec<Entry>, Option<String>), String> {
+    fn entries(input: impl Read) -> Result<(Vec<InputEvent>, Option<String>), String> {
         let mut all = Vec::new();
         let selection = read(input, &mut |entry| {
             all.push(entry);
@@ -182,7 +182,7 @@ mod tests {
         let text = "{\"n\": 1, \"events\": [\n {\"id\": 7,\n \"event_id\": \"12\"}],\n\"selection\": \"s\"}";
         assert_eq!(
             entries(text.as_bytes()),
-            Ok((vec![Entry { name: "12".into(), row: Some(7) }], Some("s".into())))
+            Ok((vec![InputEvent { name: "12".into(), row: Some(7) }], Some("s".into())))
         );
         for end in 1..text.len() {
             assert!(entries(&text.as_bytes()[..end]).unwrap_err().contains("cut off"), "{end}");
