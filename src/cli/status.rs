@@ -1,8 +1,5 @@
 //! `outboxd status`: what the table holds, and whether both servers are there.
 
-mod keys;
-mod sources;
-
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
@@ -12,7 +9,10 @@ use crate::config::TableName;
 use crate::diagnosis::{self, events};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
-use crate::outbox::{self, Backlog, BlockedKeys, Outbox, ServerInfo, SnapshotHolder, StatusCount};
+use crate::outbox::{
+    self, Backlog, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, ServerInfo, SnapshotHolder,
+    StatusCount,
+};
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::shell;
 use crate::source::Survey;
@@ -128,8 +128,8 @@ impl Overview {
         }
         print::line("");
         print_backlog(&seen.backlog, min_age);
-        print_part("sources", &seen.sources, |all| all.iter().for_each(sources::print));
-        print_part("blocked keys", &seen.blocked, keys::print);
+        print_part("sources", &seen.sources, |all| all.iter().for_each(print_source));
+        print_part("blocked keys", &seen.blocked, print_blocked_keys);
         print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
         print_part("table", &seen.findings, |all| all.iter().for_each(warn));
     }
@@ -202,8 +202,8 @@ impl Overview {
             "scheduled": backlog.map(|it| it.scheduled),
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
-            "sources": seen.and_then(|it| list(&it.sources, sources::json)),
-            "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(keys::json),
+            "sources": seen.and_then(|it| list(&it.sources, source_json)),
+            "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(blocked_keys_json),
             "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
             "warnings": seen.and_then(|it| list(&it.findings, |it| it.to_string().into())),
         })
@@ -246,5 +246,75 @@ fn snapshot(holder: &SnapshotHolder) -> Value {
         "transactions": it.transactions,
         "state": it.state,
         "certain": holder.is_certain,
+    })
+}
+
+fn print_source(Survey { name, pending, oldest, findings }: &Survey) {
+    let oldest = oldest.map(|age| format!(", the oldest for {}", text::age(age))).unwrap_or_default();
+    print::line(format_args!("\nsource    {}: {pending} pending{oldest}", print::one_line(name)));
+    for finding in findings {
+        let state = if finding.is_error() { "OUTAGE" } else { "warning" };
+        print::line(print::one_line(&format!("  {state}: {finding}")));
+    }
+}
+
+fn source_json(Survey { name, pending, oldest, findings }: &Survey) -> Value {
+    let texts =
+        |is_error| findings.iter().filter(move |it| it.is_error() == is_error).map(ToString::to_string);
+    json!({
+        "table": name,
+        "pending": pending,
+        "oldest_pending_age_seconds": oldest.map(|age| age.as_secs_f64()),
+        "outages": Vec::from_iter(texts(true)),
+        "warnings": Vec::from_iter(texts(false)),
+    })
+}
+
+fn print_blocked_keys(BlockedKeys { count, more, heads }: &BlockedKeys) {
+    if *count > 0 {
+        let more = if *more { "+" } else { "" };
+        print::line(format_args!("\nblocked keys {count}{more}, each with the event that holds it back"));
+        heads.iter().for_each(|head| print::line(blocked_key_line(head)));
+    } else if *more {
+        print::line(format_args!(
+            "\nblocked keys none among the first {KEYS_MAX} that were looked at; there may be more"
+        ));
+    }
+}
+
+fn blocked_keys_json(keys: &BlockedKeys) -> Value {
+    json!({ "count": keys.count, "more": keys.more, "heads": Vec::from_iter(keys.heads.iter().map(blocked_key_json)) })
+}
+
+/// Returns a line such as `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 wait: NO_ROUTE (312): ...`
+fn blocked_key_line(head: &BlockedKey) -> String {
+    let age = head.age.map(|age| format!(" for {}", text::age(age))).unwrap_or_default();
+    let due = head.due_at.as_ref().map(|at| format!(", due at {at}")).unwrap_or_default();
+    let BlockedKey { key, id, event_id, event_type, status, .. } = head;
+    let depth = if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() };
+    let event = format!("event {id} ({event_id}, {event_type})");
+    print::one_line(&format!("  {key}: {event} {status}{age}{due}, {depth} wait: {}", blocking_reason(head)))
+}
+
+fn blocking_reason(head: &BlockedKey) -> &str {
+    head.last_error.as_deref().unwrap_or(if head.status == "WAITING" {
+        "scheduled"
+    } else {
+        "no reason given"
+    })
+}
+
+fn blocked_key_json(head: &BlockedKey) -> Value {
+    json!({
+        "ordering_key": head.key,
+        "id": head.id,
+        "event_id": head.event_id,
+        "event_type": head.event_type,
+        "status": head.status,
+        "reason": blocking_reason(head),
+        "due_at": head.due_at,
+        "age_seconds": head.age.map(|age| age.as_secs_f64()),
+        "depth": head.depth.min(DEPTH_MAX),
+        "deeper": head.depth > DEPTH_MAX,
     })
 }

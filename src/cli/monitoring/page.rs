@@ -2,7 +2,6 @@
 //!
 //! `html!` escapes every value.
 
-mod banners;
 mod plot;
 mod words;
 
@@ -81,7 +80,7 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
             meta http-equiv="refresh" content=(REFRESH_S);
             meta name="robots" content="noindex";
             link rel="icon" href="data:,";
-            title { (banners::title(&findings)) }
+            title { (title(&findings)) }
             style { (PreEscaped(STYLE)) }
         }
         body { (PreEscaped(main)) }
@@ -104,7 +103,7 @@ impl Page<'_> {
                 span { "version " (env!("CARGO_PKG_VERSION")) }
                 span.now { (clock(self.now, self.now)) " UTC, every " (REFRESH_S) "s" }
             }
-            @for finding in findings { (banners::banner(finding)) }
+            @for finding in findings { (banner(finding)) }
             @if findings.iter().any(|it| it.state != State::Ok) { p.faint.note {
                 "If this relay has its URLs from the environment, the commands need the same variables."
             } }
@@ -309,6 +308,36 @@ fn definitions(rows: &[(&str, String, &str)]) -> Markup {
         dt { (name) }
         dd.(if value == "0" { "zero" } else { class }) { (value) }
     } } }
+}
+
+/// Returns the text for the browser's tab, which names the worst state among the findings.
+fn title(findings: &[Finding]) -> &'static str {
+    match findings {
+        [Finding { state: State::Ok, .. }] => "outboxd: healthy",
+        _ if findings.iter().any(Finding::is_error) => "outboxd: error",
+        _ => "outboxd: warning",
+    }
+}
+
+/// Renders a finding for the top of the page. The part of its text before the first colon becomes the headline.
+fn banner(Finding { state, text, remedy, .. }: &Finding) -> Markup {
+    let (headline, cause) = text.split_once(": ").unwrap_or((text, ""));
+    let (first, rest) = headline.split_at_checked(1).unwrap_or(("", headline));
+    let class = match state {
+        State::Ok => "good",
+        State::Warning => "warn",
+        State::Error(_) => "bad",
+    };
+    html! { section.verdict.(class) {
+        b { (first.to_uppercase()) (rest) }
+        @if !cause.is_empty() { p { (cause) } }
+        @for step in remedy.iter().flat_map(|it| it.split_inclusive("; ")) { div.commands {
+            @match step.trim_end_matches("; ").split_once(": outboxd ") {
+                Some((words, arguments)) => { (words) ":" code.command { "outboxd " (arguments) } }
+                None => (step),
+            }
+        } }
+    } }
 }
 
 #[cfg(test)]

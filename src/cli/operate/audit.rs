@@ -1,10 +1,9 @@
 //! `outboxd audit`. Prints the missing events as they are found, so memory does not grow with their number.
 
 mod inbox_url;
-mod metrics;
 
-use std::path::PathBuf;
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
@@ -15,6 +14,7 @@ use crate::cli::document;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, valued};
+use crate::cli::monitoring::file;
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
 use crate::config::Problems;
@@ -74,7 +74,7 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     });
     let audited = result.as_ref().ok().and_then(|it| it.as_ref().ok());
     let written = filter::one::<PathBuf>(asked, METRICS_FILE)
-        .map_or(Ok(()), |path| metrics::write(&path, &audit.consumer, audited));
+        .map_or(Ok(()), |path| write_metrics(&path, &audit.consumer, audited));
     let done = written.map_err(print::error).map_or(Exit::Lost, |()| Exit::Done);
     Ok(super::ended(result?.map(|it| if it.missing + it.new_keys == 0 { done } else { Exit::Incomplete })))
 }
@@ -219,4 +219,31 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
 
 fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_millis(at).to_string()
+}
+
+/// Writes the counts as a file for the node exporter's textfile collector. `audited` is `None` if the audit failed.
+fn write_metrics(path: &Path, consumer: &str, audited: Option<&Audited>) -> std::result::Result<(), String> {
+    let count = |field: fn(&Audited) -> u64| audited.map(field);
+    let gauges = [
+        (
+            "success",
+            "Whether the last audit came to a result.",
+            Some(u64::from(audited.is_some_and(|it| it.new_keys == 0))),
+        ),
+        ("timestamp_seconds", "When the last audit ended.", UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs())),
+        ("missing_events", "Published events that the consumer never handled.", count(|it| it.missing)),
+        ("expired_events", "Missing events that are past their deadline.", count(|it| it.expired)),
+        ("handled_events", "Published events that are in the consumer's inbox.", count(|it| it.handled)),
+        ("on_their_way_events", "Unhandled events within the grace.", count(|it| it.on_their_way)),
+        ("not_known_events", "Unhandled events older than the evidence.", count(|it| it.not_known)),
+        ("other_events", "Unhandled events of another type or destination.", count(|it| it.other)),
+    ];
+    let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    let families = gauges.into_iter().filter_map(|(name, help, value)| {
+        let (name, value) = (format!("outboxd_audit_{name}"), value?);
+        Some(format!(
+            "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{consumer=\"{consumer}\"}} {value}\n"
+        ))
+    });
+    file::write(path, &families.collect::<String>())
 }
