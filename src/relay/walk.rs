@@ -3,18 +3,15 @@
 //! A key whose events just went through is continued by name, since the pass may be far beyond its next event. Keys that
 //! are held back are left out. The walk is over when a whole pass has found nothing.
 
-mod newest;
-
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
 
-use crate::clock;
+use crate::clock::{self, Throttle};
 use crate::event::Tally;
 use crate::outbox::{BLOCKED_KEYS_MAX, Batch, ClaimScope};
 
 use super::cursor::Cursor;
 use super::key_queues::{KeyState, KeysLeft};
-use newest::Newest;
 
 /// Before the first row. Ids may be negative.
 pub(super) const START: i64 = i64::MIN;
@@ -26,13 +23,20 @@ const RESUMED_MAX: usize = 5000;
 const CHEAP: Duration = Duration::from_millis(20);
 
 /// A slower one is repeated only after so many times its duration.
-const REST: u32 = 10;
+const SEARCH_THROTTLE: Throttle = Throttle::new(10, Duration::ZERO);
 
 /// A claim by keys that brings fewer events is not worth its round trips. Most such keys were only cut by a claim's end.
 const FEW: usize = 64;
 
 /// After such a claim, a few keys wait for so many times its duration, or for the pass to end.
-const FEW_REST: u32 = 20;
+const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
+
+/// Claims from the table's newest end are at least a second apart, and a slow one is followed by a pause of twenty times
+/// its duration.
+const NEWEST_THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(1));
+
+/// The backlog gets at least this many claims between two claims from the newest end, however slow its claims are.
+const BACKLOG_CLAIMS_MIN: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Walk {
@@ -42,8 +46,8 @@ pub(super) struct Walk {
     resumed: VecDeque<String>,
     turn: Turn,
     /// Fewer than [`FEW`] keys get no turn before this.
-    few_keys_at: Instant,
-    newest: Newest,
+    few_keys: Throttle,
+    newest: NewestClaims,
 }
 
 /// Once along the table.
@@ -107,6 +111,37 @@ enum Scan {
     },
 }
 
+/// Decides when a busy relay claims from the table's newest end, so that new events need not wait for an old backlog.
+#[derive(Debug)]
+struct NewestClaims {
+    throttle: Throttle,
+    /// The number of backlog claims since the last claim from the newest end. This is `None` until the relay is busy.
+    backlog_claims: Option<u32>,
+}
+
+impl NewestClaims {
+    fn new() -> Self {
+        Self { throttle: NEWEST_THROTTLE, backlog_claims: None }
+    }
+
+    fn is_due(&self) -> bool {
+        self.backlog_claims.is_some_and(|claims| claims >= BACKLOG_CLAIMS_MIN) && self.throttle.is_due()
+    }
+
+    fn claimed_backlog(&mut self) {
+        if self.backlog_claims.is_none() {
+            // The relay has just become busy. Start the shortest pause, so that a brief drain needs no extra claim.
+            self.throttle.ran(Duration::ZERO);
+        }
+        self.backlog_claims = Some(self.backlog_claims.unwrap_or(0).saturating_add(1));
+    }
+
+    fn claimed_newest(&mut self, took: Duration) {
+        self.throttle.ran(took);
+        self.backlog_claims = Some(0);
+    }
+}
+
 impl Pass {
     fn after(start: i64) -> Self {
         let (position, repeat) = (Position::Start, Repeat::IfItClaimed);
@@ -129,8 +164,8 @@ impl Walk {
             shortcut,
             resumed: VecDeque::new(),
             turn: Turn::Keys,
-            few_keys_at: clock::now(),
-            newest: Newest::default(),
+            few_keys: FEW_KEYS_THROTTLE,
+            newest: NewestClaims::new(),
         }
     }
 
@@ -138,7 +173,7 @@ impl Walk {
     /// never get past a long stretch of held events.
     fn start_over(&mut self) {
         if let Scan::Done { began, took } = self.shortcut.search {
-            let is_due = took < CHEAP || clock::since(began) > took * REST;
+            let is_due = took < CHEAP || clock::since(began) > SEARCH_THROTTLE.pause_after(took);
             self.pass = Pass::after(if is_due { START } else { self.shortcut.last });
         }
     }
@@ -162,7 +197,7 @@ impl Walk {
 impl Cursor for Walk {
     fn begin(&mut self) {
         if self.is_over() {
-            self.newest = Newest::default();
+            self.newest = NewestClaims::new();
         }
         self.turn = Turn::Keys;
         self.resumed.clear();
@@ -185,7 +220,7 @@ impl Cursor for Walk {
                 blocked_keys: self.resumed.iter().cloned().chain(busy).collect(),
             });
         }
-        let is_worth_it = self.resumed.len() >= FEW || clock::now() >= self.few_keys_at;
+        let is_worth_it = self.resumed.len() >= FEW || self.few_keys.is_due();
         let is_turn = self.turn == Turn::Keys && is_worth_it;
         if !self.resumed.is_empty() && (is_turn || self.pass.position == Position::End) {
             self.turn = Turn::Pass;
@@ -220,13 +255,13 @@ impl Cursor for Walk {
         batch.blocked_keys.iter().for_each(|key| self.pass.bar(key.clone()));
         if !matches!(scope, ClaimScope::Walk { .. }) {
             if batch.events.len() < FEW {
-                self.few_keys_at = clock::after(took * FEW_REST);
+                self.few_keys.ran(took);
             }
             return self.resumed.extend(batch.overflow.iter().cloned());
         }
         if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
             // The pass's next claim takes a key that this one has only cut, if this one is settled by then.
-            self.few_keys_at = self.few_keys_at.max(clock::after(took));
+            self.few_keys.pause_at_least(took);
         }
         let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();
         self.time_search(took, first.is_some() || batch.more_after.is_none());
@@ -247,7 +282,7 @@ impl Cursor for Walk {
     fn claim_failed(&mut self, scope: ClaimScope) {
         match scope {
             ClaimScope::Keys(keys) => self.resumed.extend(keys),
-            ClaimScope::Newest { .. } => self.newest = Newest::default(),
+            ClaimScope::Newest { .. } => self.newest = NewestClaims::new(),
             ClaimScope::Walk { .. } | ClaimScope::Events(_) => {}
         }
     }

@@ -6,17 +6,15 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
+use crate::clock::Throttle;
 use crate::config::Settings;
 use crate::diagnosis::sources;
 use crate::error::Result;
 use crate::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished};
 use crate::source::Survey;
 
-/// The least time between two looks at the table.
-const GATHER_EVERY: Duration = Duration::from_secs(30);
-
-/// The pause is at least this many times as long as the last look took.
-const REST_FACTOR: u32 = 20;
+/// The table is read at most every 30 s. A slow read is followed by a pause of twenty times its duration.
+const THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(30));
 
 /// Older figures are not shown.
 const STALE: Duration = Duration::from_secs(10 * 60);
@@ -115,7 +113,7 @@ fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
 
 /// How many samples are taken until the next look, after one that took so long.
 fn samples_between(took: Duration) -> u128 {
-    GATHER_EVERY.max(took * REST_FACTOR).as_millis().div_ceil(SAMPLE_EVERY.as_millis())
+    THROTTLE.pause_after(took).as_millis().div_ceil(SAMPLE_EVERY.as_millis())
 }
 
 #[cfg(test)]

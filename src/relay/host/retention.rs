@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
+use crate::clock::Throttle;
 use crate::error::Error;
 use crate::outbox::{self, Changes, Filter, Outbox, Purge};
 
@@ -17,7 +18,7 @@ const BUDGET_MIN: Duration = Duration::from_millis(50);
 const REST: Duration = Duration::from_secs(60);
 
 /// A walk that purged nothing may have read many scheduled events. The rest is then at least so many times its duration.
-const REST_FACTOR: u32 = 500;
+const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, REST);
 
 /// The longest rest.
 const REST_MAX: Duration = Duration::from_secs(3600);
@@ -90,7 +91,8 @@ impl Retention {
                 self.kept += changes.kept;
                 self.after = changes.stopped_at;
                 if self.after.is_none() {
-                    let rest = if self.purged == 0 { REST.max(self.took * REST_FACTOR) } else { REST };
+                    let rest =
+                        if self.purged == 0 { EMPTY_SCAN_THROTTLE.pause_after(self.took) } else { REST };
                     // Each protected row costs failed statements in the server's log.
                     self.rests_until = Some(now + (rest + Duration::from_secs(self.kept)).min(REST_MAX));
                     if self.purged > 0 {
