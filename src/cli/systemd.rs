@@ -94,7 +94,6 @@ pub(crate) struct Notifier {
     every: Option<Duration>,
     alive: Instant,
     published: u64,
-    in_trouble: bool,
     /// The last status, and when it was told.
     status: String,
     status_at: Instant,
@@ -104,14 +103,13 @@ impl Notifier {
     fn new(socket: UnixDatagram, every: Option<Duration>) -> Self {
         let now = Instant::now();
         let (alive, status_at) = (now, now);
-        Self { socket, every, alive, published: 0, in_trouble: false, status: String::new(), status_at }
+        Self { socket, every, alive, published: 0, status: String::new(), status_at }
     }
 
     /// Updates the status and feeds the watchdog.
     pub(crate) fn observe(&mut self, happening: Happening<'_>) {
         match happening {
             Happening::TroubleBegan(error) => self.trouble(error),
-            Happening::TroubleEnded => self.in_trouble = false,
             Happening::Ticked { tally, trouble, .. } => {
                 self.published += tally.published;
                 match trouble {
@@ -127,13 +125,11 @@ impl Notifier {
     }
 
     fn trouble(&mut self, error: &Error) {
-        self.in_trouble = true;
         self.tell(format!("outage: {error}"));
     }
 
     fn ticked(&mut self, tally: &Tally) {
-        let was_in_trouble = std::mem::take(&mut self.in_trouble);
-        if was_in_trouble || self.status_at.elapsed() >= STATUS_EVERY {
+        if self.status_at.elapsed() >= STATUS_EVERY {
             self.tell(format!("{} published since the start; last poll: {tally}", self.published));
         }
     }

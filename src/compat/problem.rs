@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub use crate::diagnosis::Condition;
+pub use crate::diagnosis::ServerState as Condition;
 use crate::diagnosis::events::AGE_MAX;
 use crate::error::{Result, Server};
 use crate::outbox::Backlog;

@@ -4,11 +4,11 @@
 //! `status`, the log, `/readyz` and the status page take those that they have the facts for. Changes nothing.
 
 pub(crate) mod broker;
-mod condition;
 mod database;
 pub(crate) mod events;
 mod listen;
 mod routing;
+mod server_state;
 pub(crate) mod sources;
 pub(crate) mod split;
 mod table;
@@ -18,8 +18,8 @@ use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::outbox::Inspector;
 
-pub use condition::Condition;
 pub use routing::{Routed, Seen};
+pub use server_state::ServerState;
 
 /// The settings to check, and which of them are valid. An invalid part does not hide the others.
 pub(crate) struct Subject {

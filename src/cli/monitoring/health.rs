@@ -39,8 +39,8 @@ pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String
 
 /// A server that is not usable explains a failed poll.
 fn outages(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
-    let mut all = Vec::from_iter(numbers.broker.condition.finding(Server::Broker, table));
-    all.extend(numbers.database.condition.finding(Server::Database, table));
+    let mut all = Vec::from_iter(numbers.broker.state.finding(Server::Broker, table));
+    all.extend(numbers.database.state.finding(Server::Database, table));
     let failed = numbers.trouble.as_ref().filter(|_| all.is_empty());
     all.extend(
         failed.map(|why| events::see(format!("the last poll failed: {why}"), "check", table).fatal_if(true)),
@@ -80,7 +80,7 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
 mod tests {
     use std::time::SystemTime;
 
-    use crate::diagnosis::Condition;
+    use crate::diagnosis::ServerState;
 
     use super::*;
 
@@ -107,9 +107,9 @@ mod tests {
         assert_eq!(unreadiness(&numbers), None);
         numbers.trouble = Some("the table is missing".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the last poll failed: the table is missing"));
-        numbers.database.condition = Condition::Unusable("no database".into());
+        numbers.database.state = ServerState::Unusable("no database".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the database is not usable: no database"));
-        numbers.broker.condition = Condition::Blocked("low on memory".into());
+        numbers.broker.state = ServerState::Blocked("low on memory".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the broker blocks publishers (low on memory)"));
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::gather::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
-use crate::diagnosis::Condition;
+use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
@@ -27,7 +27,7 @@ pub(super) type ByReason = BTreeMap<Reason, u64>;
 /// What is known of a server.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServerRecord {
-    pub(super) condition: Condition,
+    pub(super) state: ServerState,
     /// When that condition began.
     pub(super) since: Option<SystemTime>,
     /// How often it was usable again after it had not been.
@@ -252,21 +252,17 @@ impl Numbers {
 
 impl ServerRecord {
     fn update(&mut self, contact: Contact<'_>) {
-        let condition = match contact {
-            Contact::Connected | Contact::Unblocked => Condition::Usable,
-            Contact::Blocked(reason) => Condition::Blocked(reason.into()),
-            Contact::Lost(reason) => Condition::Unusable(reason.into()),
-        };
-        self.reconnects += u64::from(self.is_down() && condition == Condition::Usable);
+        let state = contact.state();
+        self.reconnects += u64::from(self.is_down() && state == ServerState::Usable);
         // A new reason for the same condition does not restart its time.
-        if discriminant(&condition) != discriminant(&self.condition) {
+        if discriminant(&state) != discriminant(&self.state) {
             self.since = Some(SystemTime::now());
         }
-        self.condition = condition;
+        self.state = state;
     }
 
     pub(super) fn is_down(&self) -> bool {
-        matches!(self.condition, Condition::Unusable(_))
+        matches!(self.state, ServerState::Unusable(_))
     }
 }
 
@@ -278,20 +274,20 @@ mod tests {
     fn a_server_that_comes_and_goes_is_followed() {
         let mut standing = ServerRecord::default();
         let (blocked, down) =
-            (|it: &str| Condition::Blocked(it.into()), |it: &str| Condition::Unusable(it.into()));
-        for (contact, condition, is_new, reconnects) in [
-            (Contact::Connected, Condition::Usable, true, 0),
+            (|it: &str| ServerState::Blocked(it.into()), |it: &str| ServerState::Unusable(it.into()));
+        for (contact, state, is_new, reconnects) in [
+            (Contact::Connected, ServerState::Usable, true, 0),
             (Contact::Blocked("memory"), blocked("memory"), true, 0),
-            (Contact::Unblocked, Condition::Usable, true, 0),
+            (Contact::Unblocked, ServerState::Usable, true, 0),
             (Contact::Lost("gone"), down("gone"), true, 0),
-            (Contact::Connected, Condition::Usable, true, 1),
+            (Contact::Connected, ServerState::Usable, true, 1),
             (Contact::Blocked("memory"), blocked("memory"), true, 1),
             (Contact::Lost("gone"), down("gone"), true, 1),
             (Contact::Lost("refused"), down("refused"), false, 1),
-            (Contact::Connected, Condition::Usable, true, 2),
+            (Contact::Connected, ServerState::Usable, true, 2),
         ] {
             standing.update(contact);
-            assert_eq!((&standing.condition, standing.reconnects), (&condition, reconnects));
+            assert_eq!((&standing.state, standing.reconnects), (&state, reconnects));
             assert_eq!(standing.since.take().is_some(), is_new, "{contact:?}");
         }
     }

@@ -14,7 +14,7 @@ use super::numbers::{Became, FailureGroup, Numbers, ServerRecord};
 use crate::cli::print;
 use crate::config::Settings;
 use crate::config::TableName;
-use crate::diagnosis::Condition;
+use crate::diagnosis::ServerState;
 use crate::error::finding::{Finding, State};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
 use crate::publisher;
@@ -133,11 +133,11 @@ impl Page<'_> {
     }
 
     fn server(&self, name: &str, place: &str, node: Option<&str>, record: &ServerRecord) -> Markup {
-        let (class, state) = match record.condition {
-            Condition::Blocked(_) => ("bad", "blocked"),
-            Condition::Usable => ("good", "usable"),
-            Condition::Unusable(_) => ("bad", "not usable"),
-            Condition::Unknown => ("none", "not used yet"),
+        let (class, state) = match record.state {
+            ServerState::Blocked(_) => ("bad", "blocked"),
+            ServerState::Usable => ("good", "usable"),
+            ServerState::Unusable(_) => ("bad", "not usable"),
+            ServerState::Unknown => ("none", "not used yet"),
         };
         html! { section.card {
             h3 { (name) span.pill.(class) { (state) } }

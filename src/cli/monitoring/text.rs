@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use super::gather::Figures;
 use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
-use crate::diagnosis::Condition;
+use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
@@ -58,14 +58,14 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
     out.histogram("outboxd_confirm_duration_seconds", &numbers.confirm);
 
     let servers = [("database", &numbers.database), ("broker", &numbers.broker)];
-    let is_up = |it: &Condition| matches!(it, Condition::Usable | Condition::Blocked(_));
-    let database = is_up(&numbers.database.condition) && numbers.errors("table").next().is_none();
+    let is_up = |it: &ServerState| matches!(it, ServerState::Usable | ServerState::Blocked(_));
+    let database = is_up(&numbers.database.state) && numbers.errors("table").next().is_none();
     out.labelled(
         "outboxd_up",
         "server",
-        [("database", database.into()), ("broker", is_up(&numbers.broker.condition).into())],
+        [("database", database.into()), ("broker", is_up(&numbers.broker.state).into())],
     );
-    out.single("outboxd_broker_blocked", matches!(numbers.broker.condition, Condition::Blocked(_)).into());
+    out.single("outboxd_broker_blocked", matches!(numbers.broker.state, ServerState::Blocked(_)).into());
     out.labelled("outboxd_reconnects_total", "server", servers.map(|(name, it)| (name, it.reconnects)));
     out.single("outboxd_wakeups_total", numbers.wakeups as f64);
     out.figures(numbers.figures.as_ref());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::diagnosis::Condition;
+use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::Reason;
@@ -122,21 +122,30 @@ pub enum Contact<'a> {
 
 impl<'a> Contact<'a> {
     /// What to tell of a server whose condition goes from `before` to `now`.
-    pub(super) fn between(before: &Condition, now: &'a Condition) -> Option<Self> {
+    pub(super) fn between(before: &ServerState, now: &'a ServerState) -> Option<Self> {
         match now {
             _ if before == now => None,
-            Condition::Unknown => None,
-            Condition::Usable if matches!(before, Condition::Blocked(_)) => Some(Self::Unblocked),
-            Condition::Usable => Some(Self::Connected),
-            Condition::Blocked(reason) => Some(Self::Blocked(reason)),
-            Condition::Unusable(reason) => Some(Self::Lost(reason)),
+            ServerState::Unknown => None,
+            ServerState::Usable if matches!(before, ServerState::Blocked(_)) => Some(Self::Unblocked),
+            ServerState::Usable => Some(Self::Connected),
+            ServerState::Blocked(reason) => Some(Self::Blocked(reason)),
+            ServerState::Unusable(reason) => Some(Self::Lost(reason)),
+        }
+    }
+
+    /// Returns the state that the server is in after this change.
+    pub(crate) fn state(self) -> ServerState {
+        match self {
+            Self::Connected | Self::Unblocked => ServerState::Usable,
+            Self::Blocked(reason) => ServerState::Blocked(reason.into()),
+            Self::Lost(reason) => ServerState::Unusable(reason.into()),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Condition::{Blocked, Unknown, Unusable, Usable};
+    use super::ServerState::{Blocked, Unknown, Unusable, Usable};
     use super::*;
 
     #[test]

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::clock;
+use crate::diagnosis::ServerState;
 use crate::error::{Error, Kind, Server};
 
 use super::line::Line;
@@ -37,13 +38,23 @@ pub(crate) struct Health {
 /// The trouble with one server, and what the log says of it.
 #[derive(Debug, Default)]
 struct Record {
+    state: ServerState,
     trouble: Option<Trouble>,
     log: OutageLog,
 }
 
 impl Health {
+    /// Records the server's current state, and returns its previous state.
+    pub(super) fn replace_state(&mut self, server: Server, state: ServerState) -> ServerState {
+        let known = match server {
+            Server::Broker => &mut self.broker.state,
+            Server::Database => &mut self.database.state,
+        };
+        std::mem::replace(known, state)
+    }
+
     /// Takes in how a try went, and returns the lines for the log.
-    pub(super) fn update(&mut self, error: Option<Error>, broker_is_well: bool) -> Vec<Line> {
+    pub(super) fn update(&mut self, error: Option<Error>) -> Vec<Line> {
         let now = clock::now();
         self.in_trouble = error.as_ref().map(|it| it.kind().server());
         self.failures_in_a_row = if error.is_some() { self.failures_in_a_row.saturating_add(1) } else { 0 };
@@ -51,7 +62,9 @@ impl Health {
         let lines = match error {
             None => [broker.ended(now), database.ended(now)],
             Some(error) if error.kind().server() == Server::Broker => [Some(broker.met(error, now)), None],
-            Some(error) if broker_is_well => [broker.ended(now), Some(database.met(error, now))],
+            Some(error) if broker.state == ServerState::Usable => {
+                [broker.ended(now), Some(database.met(error, now))]
+            }
             Some(error) => [None, Some(database.met(error, now))],
         };
         lines.into_iter().flatten().collect()
@@ -108,11 +121,11 @@ mod tests {
         let mut health = Health::default();
         let minute = Duration::from_secs(60);
         assert_eq!(health.retry_after(minute), None);
-        health.update(broker(), false);
+        health.update(broker());
         let since = health.trouble().map(|it| it.since);
         let mut waits = vec![health.retry_after(minute).unwrap()];
         for _ in 0..6 {
-            health.update(broker(), false);
+            health.update(broker());
             assert_eq!(health.trouble().map(|it| it.since), since, "the first time counts");
             waits.push(health.retry_after(minute).unwrap());
         }
@@ -120,7 +133,7 @@ mod tests {
             waits.iter().map(Duration::as_millis).collect::<Vec<_>>(),
             [200, 400, 800, 1600, 3200, 5000, 5000]
         );
-        health.update(None, true);
+        health.update(None);
         assert!(health.trouble().is_none());
         assert_eq!(health.retry_after(minute), None);
     }
@@ -128,7 +141,7 @@ mod tests {
     #[test]
     fn what_does_not_pass_waits_for_the_beat() {
         let mut health = Health::default();
-        health.update(Some(Error::new(Kind::Configuration, "no table")), true);
+        health.update(Some(Error::new(Kind::Configuration, "no table")));
         assert_eq!(health.retry_after(Duration::from_secs(30)), Some(Duration::from_secs(30)));
     }
 
@@ -137,8 +150,11 @@ mod tests {
     fn each_server_has_its_own_trouble_and_its_own_end() {
         let database = || Some(Error::new(Kind::Unavailable(Server::Database), "refused"));
         let mut health = Health::default();
-        let mut words = |result: Option<Error>, broker_is_well: bool| -> Vec<String> {
-            let lines = health.update(result, broker_is_well);
+        let mut words = |result: Option<Error>, broker_is_usable: bool| -> Vec<String> {
+            let state =
+                if broker_is_usable { ServerState::Usable } else { ServerState::Unusable("gone".into()) };
+            health.replace_state(Server::Broker, state);
+            let lines = health.update(result);
             lines.iter().map(|line| line.to_string().split(" lasted=").next().unwrap().to_owned()).collect()
         };
         let began = |error: &str| format!("{BEGAN} error={error}");

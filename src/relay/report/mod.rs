@@ -17,7 +17,7 @@ use log::Level;
 
 use crate::clock;
 use crate::config::TableName;
-use crate::diagnosis::Condition;
+use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::Reason;
@@ -40,8 +40,6 @@ pub(super) struct Report {
     pub(super) health: Health,
     pub(super) logs: Logs,
     digest: Digest,
-    broker: Condition,
-    database: Condition,
     site: Option<ConnectedNode>,
     split: Option<peers::Sighting>,
     /// The latest, by their subject.
@@ -143,9 +141,9 @@ impl Report {
         self.server_is(Server::Broker, state.into())
     }
 
-    fn server_is(&mut self, server: Server, now: Condition) -> bool {
-        let known = if server == Server::Broker { &mut self.broker } else { &mut self.database };
-        let Some(contact) = Contact::between(&std::mem::replace(known, now.clone()), &now) else {
+    fn server_is(&mut self, server: Server, now: ServerState) -> bool {
+        let before = self.health.replace_state(server, now.clone());
+        let Some(contact) = Contact::between(&before, &now) else {
             return false;
         };
         if let Contact::Blocked(reason) = contact {
@@ -183,7 +181,7 @@ impl Report {
 
     /// A try to use the servers has ended, with this error or without one.
     pub(super) fn tried(&mut self, error: Option<Error>) {
-        let lines = self.health.update(error, self.broker == Condition::Usable);
+        let lines = self.health.update(error);
         if self.logs >= Logs::Trouble {
             lines.iter().for_each(Line::log);
         }
@@ -204,7 +202,7 @@ impl Report {
         if server == Server::Database || !has_connection {
             self.server_is(
                 server,
-                error.as_ref().map_or(Condition::Usable, |it| Condition::Unusable(it.to_string())),
+                error.as_ref().map_or(ServerState::Usable, |it| ServerState::Unusable(it.to_string())),
             );
         }
         if self.health.trouble().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {

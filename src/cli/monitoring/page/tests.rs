@@ -91,9 +91,8 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
     let mut numbers = numbers();
     numbers.figures = Some(figures());
     let since = Some(SystemTime::now());
-    numbers.database =
-        ServerRecord { condition: Condition::Unusable("refused".into()), since, reconnects: 0 };
-    numbers.broker = ServerRecord { condition: Condition::Blocked("memory".into()), since, reconnects: 2 };
+    numbers.database = ServerRecord { state: ServerState::Unusable("refused".into()), since, reconnects: 0 };
+    numbers.broker = ServerRecord { state: ServerState::Blocked("memory".into()), since, reconnects: 2 };
     (numbers.unmarked, numbers.not_marked) = (2, Some("a trigger refuses".into()));
     let page = html(&deployment(), &numbers);
     for text in [
@@ -130,7 +129,7 @@ fn texts_of_rows_and_servers_are_only_text() {
     (numbers.node, numbers.dead_cause) = (Some(EVIL.into()), Some(EVIL.into()));
     numbers.record(Happening::OtherBroker { is_certain: true, reason: EVIL });
     numbers.trouble = Some(EVIL.into());
-    numbers.broker.condition = Condition::Blocked(EVIL.into());
+    numbers.broker.state = ServerState::Blocked(EVIL.into());
     numbers.failures.push_front(FailureGroup {
         at: SystemTime::now(),
         id: 1,

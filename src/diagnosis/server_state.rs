@@ -1,4 +1,8 @@
-//! What a running relay knows of a server. Pure.
+//! The state of a server as a running relay knows it. This file does no I/O.
+//!
+//! The log, the metrics, `/readyz` and the status page all read [`ServerState`]. Two released types convert to it:
+//! `publisher::State` describes one connection to the broker, and `relay::Contact` describes a change of the state to
+//! an observer. `problem::Condition` is the released name of the type itself.
 
 use crate::config::TableName;
 use crate::error::finding::Finding;
@@ -8,7 +12,7 @@ use crate::shell;
 
 /// Whether a server can be used.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Condition {
+pub enum ServerState {
     /// Nobody has tried.
     #[default]
     Unknown,
@@ -20,7 +24,7 @@ pub enum Condition {
     Unusable(String),
 }
 
-impl From<&State> for Condition {
+impl From<&State> for ServerState {
     fn from(state: &State) -> Self {
         match state {
             State::Open => Self::Usable,
@@ -30,7 +34,7 @@ impl From<&State> for Condition {
     }
 }
 
-impl Condition {
+impl ServerState {
     /// The outage, if it is one.
     pub(crate) fn finding(&self, server: Server, table: &TableName) -> Option<Finding> {
         let (text, see) = match self {
