@@ -53,7 +53,7 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
         "config/",
         "message/",
         "policy/",
-        "relay/report/fold.rs",
+        "relay/report/dedup.rs",
         "relay/report/line.rs",
         "relay/report/summary.rs",
         "cli/logging/format.rs",

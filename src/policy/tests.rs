@@ -118,7 +118,7 @@ fn an_event_is_a_suspect_after_a_missing_confirm_or_three_lost_connections() {
 }
 
 #[test]
-fn what_is_over_is_ended_unsent() {
+fn an_expired_or_exhausted_event_ends_without_being_sent() {
     let sendable = event(2, Some("NO_ROUTE"));
     assert_eq!(end(&sendable, &RETRY), None);
     let alive = Event { expires_in: Some(Duration::from_millis(1)), ..sendable.clone() };
@@ -134,7 +134,7 @@ fn what_is_over_is_ended_unsent() {
 }
 
 #[test]
-fn followers_go_only_behind_what_is_over() {
+fn only_a_finished_event_frees_its_key() {
     let mut ledger = Ledger::default();
     ledger.sent(());
     let (_, verdict) = ledger.ack(1, false).remove(0);
@@ -167,7 +167,7 @@ fn backoff_never_overflows() {
 }
 
 #[test]
-fn what_is_sent_again_by_hand_may_be_a_duplicate_and_does_not_go_alone() {
+fn an_event_resent_by_hand_may_be_a_duplicate_but_is_no_suspect() {
     for (last_error, duplicate, alone) in [
         (None, false, false),
         (Some("312 NO_ROUTE"), false, false),
@@ -185,7 +185,7 @@ fn what_is_sent_again_by_hand_may_be_a_duplicate_and_does_not_go_alone() {
 }
 
 #[test]
-fn only_a_confirm_ends_the_doubt() {
+fn last_error_keeps_the_duplicate_mark_until_a_confirm() {
     let why = || "why".to_string();
     let reason = |settlement: Settlement| match settlement {
         Settlement::Failed { reason, .. }

@@ -6,11 +6,11 @@ use std::time::Instant;
 /// A shared request to stop, which any thread makes on a clone. Once made, it stays made.
 #[derive(Debug, Clone, Default)]
 pub struct Stop {
-    shared: Arc<(Mutex<Wishes>, Condvar)>,
+    shared: Arc<(Mutex<StopFlags>, Condvar)>,
 }
 
 #[derive(Debug, Default)]
-struct Wishes {
+struct StopFlags {
     stop: bool,
     /// Forgotten once it was heard.
     nudge: bool,
@@ -24,13 +24,13 @@ impl Stop {
 
     /// Makes the request.
     pub fn request(&self) {
-        self.wishes().stop = true;
+        self.flags().stop = true;
         self.shared.1.notify_all();
     }
 
     /// Whether it was made.
     pub fn requested(&self) -> bool {
-        self.wishes().stop
+        self.flags().stop
     }
 
     /// Waits until it is made, at most until `deadline`; whether it was made.
@@ -41,13 +41,13 @@ impl Stop {
 
     /// Makes the relay that waits on this look at the table now, or as soon as it has done with what it is doing.
     pub fn nudge(&self) {
-        self.wishes().nudge = true;
+        self.flags().nudge = true;
         self.shared.1.notify_all();
     }
 
     /// Whether there was a nudge that nobody has waited for yet.
     pub(super) fn nudged(&self) -> bool {
-        self.wishes().nudge
+        self.flags().nudge
     }
 
     /// Waits for either, at most until `deadline`; whether there was a nudge, which is forgotten then.
@@ -55,15 +55,15 @@ impl Stop {
         self.wait(deadline, true)
     }
 
-    fn wait(&self, deadline: Instant, heeds_nudges: bool) -> bool {
+    fn wait(&self, deadline: Instant, ends_on_nudge: bool) -> bool {
         let left = deadline.saturating_duration_since(Instant::now());
-        let waits = |it: &mut Wishes| !(it.stop || heeds_nudges && it.nudge);
-        let waited = self.shared.1.wait_timeout_while(self.wishes(), left, waits);
-        let (mut wishes, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        heeds_nudges && std::mem::take(&mut wishes.nudge)
+        let waits = |flags: &mut StopFlags| !(flags.stop || ends_on_nudge && flags.nudge);
+        let waited = self.shared.1.wait_timeout_while(self.flags(), left, waits);
+        let (mut flags, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        ends_on_nudge && std::mem::take(&mut flags.nudge)
     }
 
-    fn wishes(&self) -> MutexGuard<'_, Wishes> {
+    fn flags(&self) -> MutexGuard<'_, StopFlags> {
         self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -74,7 +74,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_nudge_is_heard_once_and_a_stop_for_ever() {
+    fn a_nudge_ends_one_wait_and_a_stop_ends_every_wait() {
         let stop = Stop::new();
         let soon = || Instant::now() + Duration::from_millis(1);
         assert!(!stop.wait_for_nudge(soon()));

@@ -17,16 +17,16 @@ use super::key_queues::{KeyState, KeysLeft};
 pub(super) const START: i64 = i64::MIN;
 
 /// Most keys that wait to be continued. The next pass finds the others.
-const RESUMED_MAX: usize = 5000;
+const RESUMED_KEYS_MAX: usize = 5000;
 
 /// A search from the table's start that takes less than this is made at every poll.
-const CHEAP: Duration = Duration::from_millis(20);
+const CHEAP_SEARCH: Duration = Duration::from_millis(20);
 
 /// A slower one is repeated only after so many times its duration.
 const SEARCH_THROTTLE: Throttle = Throttle::new(10, Duration::ZERO);
 
 /// A claim by keys that brings fewer events is not worth its round trips. Most such keys were only cut by a claim's end.
-const FEW: usize = 64;
+const FEW_EVENTS: usize = 64;
 
 /// After such a claim, a few keys wait for so many times its duration, or for the pass to end.
 const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
@@ -41,11 +41,11 @@ const BACKLOG_CLAIMS_MIN: u32 = 3;
 #[derive(Debug)]
 pub(super) struct Walk {
     pass: Pass,
-    shortcut: Shortcut,
+    pass_start: PassStart,
     /// Keys whose next events may be claimed.
-    resumed: VecDeque<String>,
-    turn: Turn,
-    /// Fewer than [`FEW`] keys get no turn before this.
+    resumed_keys: VecDeque<String>,
+    next_scope: NextScope,
+    /// Fewer than [`FEW_EVENTS`] keys get no turn before this.
     few_keys: Throttle,
     newest: NewestClaims,
 }
@@ -84,7 +84,7 @@ enum Repeat {
 
 /// The pass and the resumed keys take turns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum NextScope {
     Keys,
     Pass,
 }
@@ -92,17 +92,17 @@ enum Turn {
 /// While an old snapshot holds up vacuum, the index begins with many finished rows, and a search from the table's start is
 /// slow. Most passes then begin where the last drain found its first event.
 #[derive(Debug)]
-struct Shortcut {
+struct PassStart {
     /// The row before the first event of the last drain that found any.
-    last: i64,
+    previous_drain: i64,
     /// The same for this drain.
-    next: Option<i64>,
-    search: Scan,
+    this_drain: Option<i64>,
+    search: StartSearch,
 }
 
 /// The latest search for the table's first due event.
 #[derive(Debug, Clone, Copy)]
-enum Scan {
+enum StartSearch {
     /// It has taken so long, and has not found one yet.
     Running(Duration),
     Done {
@@ -144,11 +144,16 @@ impl NewestClaims {
 
 impl Pass {
     fn after(start: i64) -> Self {
-        let (position, repeat) = (Position::Start, Repeat::IfItClaimed);
-        Self { start, began: clock::now(), position, blocked_keys: HashSet::new(), repeat }
+        Self {
+            start,
+            began: clock::now(),
+            position: Position::Start,
+            blocked_keys: HashSet::new(),
+            repeat: Repeat::IfItClaimed,
+        }
     }
 
-    fn bar(&mut self, key: String) {
+    fn block_key(&mut self, key: String) {
         if self.blocked_keys.len() < BLOCKED_KEYS_MAX {
             self.blocked_keys.insert(key);
         }
@@ -157,13 +162,13 @@ impl Pass {
 
 impl Walk {
     pub(super) fn new() -> Self {
-        let search = Scan::Done { began: clock::now(), took: Duration::ZERO };
-        let shortcut = Shortcut { last: START, next: None, search };
+        let search = StartSearch::Done { began: clock::now(), took: Duration::ZERO };
+        let pass_start = PassStart { previous_drain: START, this_drain: None, search };
         Self {
             pass: Pass::after(START),
-            shortcut,
-            resumed: VecDeque::new(),
-            turn: Turn::Keys,
+            pass_start,
+            resumed_keys: VecDeque::new(),
+            next_scope: NextScope::Keys,
             few_keys: FEW_KEYS_THROTTLE,
             newest: NewestClaims::new(),
         }
@@ -172,25 +177,28 @@ impl Walk {
     /// Starts over for what has become due meanwhile. A running search goes on instead, or a relay with a short interval would
     /// never get past a long stretch of held events.
     fn start_over(&mut self) {
-        if let Scan::Done { began, took } = self.shortcut.search {
-            let is_due = took < CHEAP || clock::since(began) > SEARCH_THROTTLE.pause_after(took);
-            self.pass = Pass::after(if is_due { START } else { self.shortcut.last });
+        if let StartSearch::Done { began, took } = self.pass_start.search {
+            let is_due = took < CHEAP_SEARCH || clock::since(began) > SEARCH_THROTTLE.pause_after(took);
+            self.pass = Pass::after(if is_due { START } else { self.pass_start.previous_drain });
         }
     }
 
     /// Another pass, from this drain's first event on.
     fn repeat(&mut self) {
-        self.pass = Pass::after(self.shortcut.next.unwrap_or(self.pass.start));
+        self.pass = Pass::after(self.pass_start.this_drain.unwrap_or(self.pass.start));
     }
 
     fn time_search(&mut self, took: Duration, has_ended: bool) {
-        let took = match self.shortcut.search {
+        let took = match self.pass_start.search {
             _ if self.pass.position == Position::Start && self.pass.start == START => took,
-            Scan::Running(before) => before + took,
-            Scan::Done { .. } => return,
+            StartSearch::Running(before) => before + took,
+            StartSearch::Done { .. } => return,
         };
-        self.shortcut.search =
-            if has_ended { Scan::Done { began: self.pass.began, took } } else { Scan::Running(took) };
+        self.pass_start.search = if has_ended {
+            StartSearch::Done { began: self.pass.began, took }
+        } else {
+            StartSearch::Running(took)
+        };
     }
 }
 
@@ -199,9 +207,10 @@ impl Cursor for Walk {
         if self.is_over() {
             self.newest = NewestClaims::new();
         }
-        self.turn = Turn::Keys;
-        self.resumed.clear();
-        self.shortcut.last = self.shortcut.next.take().unwrap_or(self.shortcut.last);
+        self.next_scope = NextScope::Keys;
+        self.resumed_keys.clear();
+        self.pass_start.previous_drain =
+            self.pass_start.this_drain.take().unwrap_or(self.pass_start.previous_drain);
         if self.pass.repeat == Repeat::Never {
             self.pass.repeat = Repeat::Yes;
         }
@@ -210,27 +219,29 @@ impl Cursor for Walk {
 
     fn next(
         &mut self,
-        beat: Duration,
+        interval: Duration,
         rows_max: usize,
         in_flight: bool,
-        busy: Vec<String>,
+        busy_keys: Vec<String>,
     ) -> Option<ClaimScope> {
         if self.newest.is_due() && !self.is_over() && self.pass.repeat != Repeat::Never {
             return Some(ClaimScope::Newest {
-                blocked_keys: self.resumed.iter().cloned().chain(busy).collect(),
+                blocked_keys: self.resumed_keys.iter().cloned().chain(busy_keys).collect(),
             });
         }
-        let is_worth_it = self.resumed.len() >= FEW || self.few_keys.is_due();
-        let is_turn = self.turn == Turn::Keys && is_worth_it;
-        if !self.resumed.is_empty() && (is_turn || self.pass.position == Position::End) {
-            self.turn = Turn::Pass;
-            return Some(ClaimScope::Keys(self.resumed.drain(..rows_max.min(self.resumed.len())).collect()));
+        let may_claim_keys = self.resumed_keys.len() >= FEW_EVENTS || self.few_keys.is_due();
+        let keys_are_next = self.next_scope == NextScope::Keys && may_claim_keys;
+        if !self.resumed_keys.is_empty() && (keys_are_next || self.pass.position == Position::End) {
+            self.next_scope = NextScope::Pass;
+            return Some(ClaimScope::Keys(
+                self.resumed_keys.drain(..rows_max.min(self.resumed_keys.len())).collect(),
+            ));
         }
-        self.turn = Turn::Keys;
+        self.next_scope = NextScope::Keys;
         match (self.pass.position, self.pass.repeat) {
             (Position::End, Repeat::Yes) if !in_flight => self.repeat(),
             (Position::End, _) | (_, Repeat::Never) => {}
-            _ if clock::since(self.pass.began) > beat => self.start_over(),
+            _ if clock::since(self.pass.began) > interval => self.start_over(),
             _ => {}
         }
         let (after, fresh) = match self.pass.position {
@@ -241,23 +252,25 @@ impl Cursor for Walk {
         Some(ClaimScope::Walk {
             after,
             fresh,
-            blocked_keys: self.pass.blocked_keys.iter().cloned().chain(busy).collect(),
+            blocked_keys: self.pass.blocked_keys.iter().cloned().chain(busy_keys).collect(),
         })
     }
 
     fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration) {
         if matches!(scope, ClaimScope::Newest { .. }) {
-            return self.newest.claimed_newest(took);
+            self.newest.claimed_newest(took);
+            return;
         }
         if !batch.events.is_empty() {
             self.newest.claimed_backlog();
         }
-        batch.blocked_keys.iter().for_each(|key| self.pass.bar(key.clone()));
+        batch.blocked_keys.iter().for_each(|key| self.pass.block_key(key.clone()));
         if !matches!(scope, ClaimScope::Walk { .. }) {
-            if batch.events.len() < FEW {
+            if batch.events.len() < FEW_EVENTS {
                 self.few_keys.ran(took);
             }
-            return self.resumed.extend(batch.overflow.iter().cloned());
+            self.resumed_keys.extend(batch.overflow.iter().cloned());
+            return;
         }
         if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
             // The pass's next claim takes a key that this one has only cut, if this one is settled by then.
@@ -265,10 +278,10 @@ impl Cursor for Walk {
         }
         let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();
         self.time_search(took, first.is_some() || batch.more_after.is_none());
-        self.shortcut.next =
-            self.shortcut.next.into_iter().chain(first.map(|row| row.saturating_sub(1))).min();
+        self.pass_start.this_drain =
+            self.pass_start.this_drain.into_iter().chain(first.map(|row| row.saturating_sub(1))).min();
         let taken: HashSet<&String> = batch.chains.iter().map(|chain| &chain.key).collect();
-        self.resumed.retain(|key| !taken.contains(key));
+        self.resumed_keys.retain(|key| !taken.contains(key));
 
         let has_claimed = first.is_some() || matches!(self.pass.position, Position::Claiming(_));
         match batch.more_after {
@@ -281,7 +294,7 @@ impl Cursor for Walk {
 
     fn claim_failed(&mut self, scope: ClaimScope) {
         match scope {
-            ClaimScope::Keys(keys) => self.resumed.extend(keys),
+            ClaimScope::Keys(keys) => self.resumed_keys.extend(keys),
             ClaimScope::Newest { .. } => self.newest = NewestClaims::new(),
             ClaimScope::Walk { .. } | ClaimScope::Events(_) => {}
         }
@@ -290,27 +303,27 @@ impl Cursor for Walk {
     fn settled(&mut self, left: KeysLeft, tally: &Tally) {
         if tally.gone > 0 {
             self.pass.repeat = Repeat::Never;
-            self.resumed.clear();
+            self.resumed_keys.clear();
         }
         if self.pass.repeat == Repeat::IfItClaimed && (left.withheld || !left.keys.is_empty()) {
             self.pass.repeat = Repeat::Yes;
         }
-        for (key, rest) in left.keys {
-            match rest {
+        for (key, key_state) in left.keys {
+            match key_state {
                 KeyState::Next if self.pass.repeat != Repeat::Never => {
                     self.pass.blocked_keys.remove(&key);
-                    if self.resumed.len() < RESUMED_MAX {
-                        self.resumed.push_back(key);
+                    if self.resumed_keys.len() < RESUMED_KEYS_MAX {
+                        self.resumed_keys.push_back(key);
                     }
                 }
-                KeyState::Held => self.pass.bar(key),
+                KeyState::Held => self.pass.block_key(key),
                 KeyState::Next | KeyState::Nothing => {}
             }
         }
     }
 
     fn is_over(&self) -> bool {
-        self.pass.position == Position::End && self.pass.repeat != Repeat::Yes && self.resumed.is_empty()
+        self.pass.position == Position::End && self.pass.repeat != Repeat::Yes && self.resumed_keys.is_empty()
     }
 }
 

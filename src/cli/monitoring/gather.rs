@@ -67,9 +67,9 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
     let mut outbox = Outbox::with(config);
     let path = config.metrics_file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
-        let (mut next_look, mut is_failing) = (0, false);
+        let (mut next_read, mut is_failing) = (0, false);
         for sample in 0.. {
-            if sample >= next_look {
+            if sample >= next_read {
                 // A database that does not answer is asked again at the next sample.
                 let gathered = outbox.server().and_then(|_| {
                     let began = Instant::now();
@@ -77,7 +77,7 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
                     let cause =
                         gathered.iter().find_map(|(it, _)| dead_cause(&mut outbox, it.unfinished.dead));
                     shared.lock().dead_cause = cause;
-                    next_look = sample + samples_between(began.elapsed());
+                    next_read = sample + samples_between(began.elapsed());
                     gathered
                 });
                 let mut numbers = shared.lock();

@@ -203,13 +203,13 @@ impl Numbers {
         let now = SystemTime::now();
         self.tick.observe(took.as_secs_f64());
         self.last_tick = Some(now);
-        let [fine, in_trouble] = &mut self.ticks;
+        let [succeeded, failed] = &mut self.ticks;
         match trouble {
             None => {
-                *fine += 1;
+                *succeeded += 1;
                 self.last_success = Some(now);
             }
-            Some(_) => *in_trouble += 1,
+            Some(_) => *failed += 1,
         }
         self.trouble = trouble.map(ToString::to_string);
     }
@@ -271,8 +271,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_comes_and_goes_is_followed() {
-        let mut standing = ServerRecord::default();
+    fn each_change_of_a_servers_state_is_recorded() {
+        let mut server = ServerRecord::default();
         let (blocked, down) =
             (|it: &str| ServerState::Blocked(it.into()), |it: &str| ServerState::Unusable(it.into()));
         for (contact, state, is_new, reconnects) in [
@@ -286,14 +286,14 @@ mod tests {
             (Contact::Lost("refused"), down("refused"), false, 1),
             (Contact::Connected, ServerState::Usable, true, 2),
         ] {
-            standing.update(contact);
-            assert_eq!((&standing.state, standing.reconnects), (&state, reconnects));
-            assert_eq!(standing.since.take().is_some(), is_new, "{contact:?}");
+            server.update(contact);
+            assert_eq!((&server.state, server.reconnects), (&state, reconnects));
+            assert_eq!(server.since.take().is_some(), is_new, "{contact:?}");
         }
     }
 
     #[test]
-    fn what_is_kept_of_failures_is_bounded() {
+    fn the_list_of_failures_is_bounded() {
         let mut numbers = Numbers::new();
         let event = Event::new(1, "01", "t");
         for id in 0..100 {

@@ -50,7 +50,7 @@ pub struct RelayHandle {
     status: Arc<Mutex<Status>>,
     /// None once it was stopped: nothing is left for the drop to wait for.
     thread: Option<Thread>,
-    patience: Duration,
+    drop_timeout: Duration,
 }
 
 impl Relay {
@@ -68,30 +68,33 @@ impl Relay {
     /// # Errors
     /// As [`Relay::start`].
     pub fn spawn(self) -> Result<RelayHandle> {
-        let patience = DROP_MAX.min(self.engine.config.grace);
-        let (stop, status) = (Stop::new(), Arc::new(Mutex::new(Status::default())));
-        let (stopped, shared, told) = (stop.clone(), Arc::clone(&status), Arc::clone(&status));
+        let drop_timeout = DROP_MAX.min(self.engine.config.grace);
+        let stop = Stop::new();
+        let status = Arc::new(Mutex::new(Status::default()));
+        let thread_stop = stop.clone();
+        let thread_status = Arc::clone(&status);
+        let panic_status = Arc::clone(&status);
         let thread = Thread::start(
             "outboxd-relay",
-            move || work(self, &stopped, &shared),
+            move || work(self, &thread_stop, &thread_status),
             move |reason| {
                 // First, because the host's log may be what panicked.
-                lock(&told).panicked = Some(reason.clone());
+                lock(&panic_status).panicked = Some(reason.clone());
                 log::error!("the relay in the background ended by a panic: {reason}");
             },
         )?;
-        Ok(RelayHandle { stop, status, thread: Some(thread), patience })
+        Ok(RelayHandle { stop, status, thread: Some(thread), drop_timeout })
     }
 }
 
 fn work(mut relay: Relay, stop: &Stop, status: &Mutex<Status>) {
-    let told = |tick: &Tick| {
+    let on_tick = |tick: &Tick| {
         let mut status = lock(status);
         status.total += tick.tally;
         status.last_tick = Some(SystemTime::now());
         status.trouble.clone_from(&tick.trouble);
     };
-    relay.run_reporting(stop, told);
+    relay.run_reporting(stop, on_tick);
     relay.close();
 }
 
@@ -130,7 +133,7 @@ impl Drop for RelayHandle {
     fn drop(&mut self) {
         self.stop.request();
         if let Some(thread) = &self.thread {
-            thread.ends_within(self.patience);
+            thread.ends_within(self.drop_timeout);
         }
     }
 }

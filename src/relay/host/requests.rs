@@ -29,12 +29,12 @@ pub(crate) struct Request {
 type Caller = (Sender<(usize, Answer)>, usize);
 
 /// An event that somebody waits for.
-struct Open {
+struct AwaitedEvent {
     /// Its place among all that were asked for.
     number: u64,
     callers: Vec<Caller>,
     /// Its ordering key, once it is claimed.
-    claimed: Option<String>,
+    claimed_key: Option<String>,
 }
 
 /// The requests that were made and are not answered.
@@ -43,14 +43,14 @@ pub(crate) struct Requests {
     /// The answer for an event that has no row.
     absent: Answer,
     /// By event id.
-    open: HashMap<String, Open>,
+    awaited: HashMap<String, AwaitedEvent>,
     /// The events to be looked for, in the order in which they were asked for: the first of a key comes first.
-    waiting: BTreeMap<u64, String>,
-    asked: u64,
+    to_claim: BTreeMap<u64, String>,
+    last_number: u64,
     /// The keys that are on their way, as of the last look.
-    busy: HashSet<String>,
+    busy_keys: HashSet<String>,
     /// Events whose key was among those: they are looked for again when a claim is settled.
-    behind: Vec<String>,
+    waiting_for_key: Vec<String>,
     began: Instant,
 }
 
@@ -59,64 +59,65 @@ impl Requests {
         Self {
             inbox,
             absent,
-            open: HashMap::new(),
-            waiting: BTreeMap::new(),
-            asked: 0,
-            busy: HashSet::new(),
-            behind: Vec::new(),
+            awaited: HashMap::new(),
+            to_claim: BTreeMap::new(),
+            last_number: 0,
+            busy_keys: HashSet::new(),
+            waiting_for_key: Vec::new(),
             began: Instant::now(),
         }
     }
 
     /// Waits for a request; whether there is one.
     pub(crate) fn wait(&mut self, limit: Duration) -> bool {
-        if self.waiting.is_empty() {
-            self.inbox.recv_timeout(limit).into_iter().for_each(|request| self.take_in(request));
+        if self.to_claim.is_empty() {
+            self.inbox.recv_timeout(limit).into_iter().for_each(|request| self.accept(request));
         }
-        !self.waiting.is_empty()
+        !self.to_claim.is_empty()
     }
 
     /// A caller that has gone on leaves its events to the relay.
-    fn take_in(&mut self, request: Request) {
+    fn accept(&mut self, request: Request) {
         if Instant::now() >= request.until {
             return;
         }
-        for (place, event_id) in request.event_ids.into_iter().enumerate() {
-            let caller = (request.answers.clone(), place);
+        for (index, event_id) in request.event_ids.into_iter().enumerate() {
+            let caller = (request.answers.clone(), index);
             if event_id.contains('\0') {
                 // PostgreSQL stores no NUL, and would refuse the whole claim over it.
-                let _ = caller.0.send((place, Answer::NotFound));
-            } else if let Some(open) = self.open.get_mut(&event_id) {
-                open.callers.push(caller);
+                let _ = caller.0.send((index, Answer::NotFound));
+            } else if let Some(awaited) = self.awaited.get_mut(&event_id) {
+                awaited.callers.push(caller);
             } else {
-                self.asked += 1;
-                self.waiting.insert(self.asked, event_id.clone());
-                let open = Open { number: self.asked, callers: vec![caller], claimed: None };
-                self.open.insert(event_id, open);
+                self.last_number += 1;
+                self.to_claim.insert(self.last_number, event_id.clone());
+                let awaited =
+                    AwaitedEvent { number: self.last_number, callers: vec![caller], claimed_key: None };
+                self.awaited.insert(event_id, awaited);
             }
         }
     }
 
     /// Queues these again, if somebody still waits for them.
-    fn look_again(&mut self, event_ids: impl IntoIterator<Item = String>) {
-        let open = &self.open;
-        let numbered = event_ids.into_iter().filter_map(|id| Some((open.get(&id)?.number, id)));
-        self.waiting.extend(numbered);
+    fn queue_again(&mut self, event_ids: impl IntoIterator<Item = String>) {
+        let awaited = &self.awaited;
+        let numbered = event_ids.into_iter().filter_map(|id| Some((awaited.get(&id)?.number, id)));
+        self.to_claim.extend(numbered);
     }
 
     fn answer(&mut self, event_id: &str, answer: &Answer) {
-        for (caller, place) in self.open.remove(event_id).map(|it| it.callers).unwrap_or_default() {
+        for (caller, index) in self.awaited.remove(event_id).map(|it| it.callers).unwrap_or_default() {
             // Whoever asked may have gone on.
-            let _ = caller.send((place, answer.clone()));
+            let _ = caller.send((index, answer.clone()));
         }
     }
 
     /// Answers whatever is open: the drain has ended without it.
     pub(crate) fn finish(&mut self, answer: &Answer) {
-        self.waiting.clear();
-        self.behind.clear();
-        for (caller, place) in self.open.drain().flat_map(|(_, open)| open.callers) {
-            let _ = caller.send((place, answer.clone()));
+        self.to_claim.clear();
+        self.waiting_for_key.clear();
+        for (caller, index) in self.awaited.drain().flat_map(|(_, awaited)| awaited.callers) {
+            let _ = caller.send((index, answer.clone()));
         }
     }
 }
@@ -124,40 +125,40 @@ impl Requests {
 impl Cursor for Requests {
     fn begin(&mut self) {
         // What an earlier try did not come to is looked for again.
-        let again = |(event_id, open): (&String, &mut Open)| {
-            open.claimed = None;
-            (open.number, event_id.clone())
+        let again = |(event_id, awaited): (&String, &mut AwaitedEvent)| {
+            awaited.claimed_key = None;
+            (awaited.number, event_id.clone())
         };
-        self.waiting = self.open.iter_mut().map(again).collect();
-        self.behind.clear();
+        self.to_claim = self.awaited.iter_mut().map(again).collect();
+        self.waiting_for_key.clear();
         self.began = Instant::now();
     }
 
-    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy: Vec<String>) -> Option<ClaimScope> {
-        while self.waiting.len() < rows_max && self.began.elapsed() < DRAIN_MAX {
+    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy_keys: Vec<String>) -> Option<ClaimScope> {
+        while self.to_claim.len() < rows_max && self.began.elapsed() < DRAIN_MAX {
             match self.inbox.try_recv() {
-                Ok(request) => self.take_in(request),
+                Ok(request) => self.accept(request),
                 Err(_) => break,
             }
         }
-        self.busy = busy.into_iter().collect();
-        let firsts = std::iter::from_fn(|| self.waiting.pop_first());
+        self.busy_keys = busy_keys.into_iter().collect();
+        let firsts = std::iter::from_fn(|| self.to_claim.pop_first());
         let event_ids: Vec<String> = firsts.map(|(_, event_id)| event_id).take(rows_max).collect();
         (!event_ids.is_empty()).then_some(ClaimScope::Events(event_ids))
     }
 
     fn claimed(&mut self, _: &ClaimScope, batch: &Batch, _: Duration) {
-        self.look_again(batch.overflow.iter().cloned());
+        self.queue_again(batch.overflow.iter().cloned());
         for event in &batch.events {
-            if let Some(open) = self.open.get_mut(&event.event_id) {
-                open.claimed.clone_from(&event.ordering_key);
+            if let Some(awaited) = self.awaited.get_mut(&event.event_id) {
+                awaited.claimed_key.clone_from(&event.ordering_key);
             }
         }
         for (event_id, left) in &batch.left {
             let answer = match left {
                 // An event of this key that is ours, and maybe only not settled yet.
-                Left::Held(key) | Left::Locked(Some(key)) if self.busy.contains(key) => {
-                    self.behind.push(event_id.clone());
+                Left::Held(key) | Left::Locked(Some(key)) if self.busy_keys.contains(key) => {
+                    self.waiting_for_key.push(event_id.clone());
                     continue;
                 }
                 Left::NotFound => self.absent.clone(),
@@ -173,7 +174,7 @@ impl Cursor for Requests {
 
     fn claim_failed(&mut self, scope: ClaimScope) {
         if let ClaimScope::Events(event_ids) = scope {
-            self.look_again(event_ids);
+            self.queue_again(event_ids);
         }
     }
 
@@ -192,17 +193,17 @@ impl Cursor for Requests {
     }
 
     fn settled(&mut self, left: KeysLeft, _: &Tally) {
-        let behind = std::mem::take(&mut self.behind);
-        self.look_again(behind);
-        let rests: HashMap<String, KeyState> = left.keys.into_iter().collect();
+        let waiting_for_key = std::mem::take(&mut self.waiting_for_key);
+        self.queue_again(waiting_for_key);
+        let key_states: HashMap<String, KeyState> = left.keys.into_iter().collect();
         let mut held_back = Vec::new();
-        for (event_id, open) in &mut self.open {
-            match open.claimed.as_ref().and_then(|key| rests.get(key)) {
+        for (event_id, awaited) in &mut self.awaited {
+            match awaited.claimed_key.as_ref().and_then(|key| key_states.get(key)) {
                 Some(KeyState::Held) => held_back.push(event_id.clone()),
                 // The rest of a long chain goes on with another claim.
                 Some(KeyState::Next) => {
-                    open.claimed = None;
-                    self.waiting.insert(open.number, event_id.clone());
+                    awaited.claimed_key = None;
+                    self.to_claim.insert(awaited.number, event_id.clone());
                 }
                 Some(KeyState::Nothing) | None => {}
             }
@@ -211,6 +212,6 @@ impl Cursor for Requests {
     }
 
     fn is_over(&self) -> bool {
-        self.waiting.is_empty() && (self.inbox.is_empty() || self.began.elapsed() >= DRAIN_MAX)
+        self.to_claim.is_empty() && (self.inbox.is_empty() || self.began.elapsed() >= DRAIN_MAX)
     }
 }

@@ -15,13 +15,13 @@ use crate::relay::report::line::Line;
 const BUDGET_MIN: Duration = Duration::from_millis(50);
 
 /// Between the end of one walk through the table and the start of the next.
-const REST: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_secs(60);
 
 /// A walk that purged nothing may have read many scheduled events. The rest is then at least so many times its duration.
-const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, REST);
+const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, PAUSE);
 
 /// The longest rest.
-const REST_MAX: Duration = Duration::from_secs(3600);
+const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// Where the purge is.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Retention {
     /// The last row that was looked at, in mid-walk.
     after: Option<i64>,
     /// The next walk begins then at the earliest.
-    rests_until: Option<Instant>,
+    paused_until: Option<Instant>,
     /// Purged in this walk.
     purged: u64,
     kept: u64,
@@ -50,7 +50,7 @@ impl Retention {
         mut alive: impl FnMut(),
     ) {
         let now = Instant::now();
-        if stop.requested() || self.rests_until.is_some_and(|until| now < until) {
+        if stop.requested() || self.paused_until.is_some_and(|until| now < until) {
             return;
         }
         let budget = (next.saturating_duration_since(now) / 2).max(BUDGET_MIN);
@@ -61,11 +61,11 @@ impl Retention {
             after: self.after,
             dry_run: false,
         };
-        let theirs = stop.clone();
+        let purge_stop = stop.clone();
         let goes_on = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
             // A nudge means that there is something to send.
-            !theirs.requested() && !theirs.nudged() && now.elapsed() < budget
+            !purge_stop.requested() && !purge_stop.nudged() && now.elapsed() < budget
         };
         let gives_up = || {
             alive();
@@ -91,14 +91,16 @@ impl Retention {
                 self.kept += changes.kept;
                 self.after = changes.stopped_at;
                 if self.after.is_none() {
-                    let rest =
-                        if self.purged == 0 { EMPTY_SCAN_THROTTLE.pause_after(self.took) } else { REST };
+                    let pause =
+                        if self.purged == 0 { EMPTY_SCAN_THROTTLE.pause_after(self.took) } else { PAUSE };
                     // Each protected row costs failed statements in the server's log.
-                    self.rests_until = Some(now + (rest + Duration::from_secs(self.kept)).min(REST_MAX));
+                    self.paused_until = Some(now + (pause + Duration::from_secs(self.kept)).min(PAUSE_MAX));
                     if self.purged > 0 {
                         Line::new(Level::Info, "retention: purged").with("events", self.purged).log();
                     }
-                    (self.purged, self.kept, self.took) = (0, 0, Duration::ZERO);
+                    self.purged = 0;
+                    self.kept = 0;
+                    self.took = Duration::ZERO;
                 }
             }
             Err(error) => {
@@ -107,7 +109,7 @@ impl Retention {
                     Line::new(Level::Warn, "retention failed").with("error", error.to_string()).log();
                 }
                 self.failed = true;
-                self.rests_until = Some(now + REST);
+                self.paused_until = Some(now + PAUSE);
             }
         }
     }
@@ -119,18 +121,18 @@ mod tests {
     use crate::error::Kind;
 
     #[test]
-    fn a_walk_goes_on_where_it_was_and_then_rests() {
+    fn a_scan_continues_where_it_stopped_and_is_followed_by_a_pause() {
         let mut retention = Retention::default();
         let now = Instant::now();
         let stopped = Changes { changed: 5, stopped_at: Some(70), ..Changes::default() };
         retention.record(Ok(stopped), now);
-        assert_eq!((retention.after, retention.purged, retention.rests_until), (Some(70), 5, None));
+        assert_eq!((retention.after, retention.purged, retention.paused_until), (Some(70), 5, None));
         retention.record(Ok(Changes { changed: 2, ..Changes::default() }), now);
-        assert_eq!((retention.after, retention.purged, retention.rests_until), (None, 0, Some(now + REST)));
-        for (changed, took, rest) in [(0, 1, 500), (1, 1, 60), (0, 60, 3600)] {
+        assert_eq!((retention.after, retention.purged, retention.paused_until), (None, 0, Some(now + PAUSE)));
+        for (changed, took, pause) in [(0, 1, 500), (1, 1, 60), (0, 60, 3600)] {
             retention.took += Duration::from_secs(took);
             retention.record(Ok(Changes { changed, ..Changes::default() }), now);
-            assert_eq!(retention.rests_until, Some(now + Duration::from_secs(rest)));
+            assert_eq!(retention.paused_until, Some(now + Duration::from_secs(pause)));
         }
         retention.record(Err(Error::new(Kind::Internal, "no")), now);
         assert!(retention.failed);

@@ -9,7 +9,7 @@ use crate::clock;
 use crate::error::{Error, Kind, Result};
 
 /// How often a thread that is to end is looked at.
-const PATROL: Duration = Duration::from_millis(5);
+const CHECK_EVERY: Duration = Duration::from_millis(5);
 
 /// A thread. Dropped, it goes on by itself.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl Thread {
     pub(crate) fn ends_within(&self, limit: Duration) -> bool {
         let until = clock::after(limit);
         while !self.0.is_finished() && Instant::now() < until {
-            thread::sleep(PATROL);
+            thread::sleep(CHECK_EVERY);
         }
         self.0.is_finished()
     }

@@ -18,7 +18,7 @@ use super::thread::Thread;
 use crate::relay::Stop;
 
 /// How often the listening thread looks whether it is to end.
-const PATROL: Duration = Duration::from_millis(250);
+const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// How often the listener is tested. The test opens a session, so a server that is asked to shut down, which takes no
 /// new ones, loses the listener too instead of waiting for it.
@@ -31,8 +31,8 @@ const TEST_MAX: Duration = Duration::from_secs(5);
 const TEST: &str = "test ";
 
 /// The pause after a try that failed, and after one that had worked.
-const PAUSE: Duration = Duration::from_secs(5);
-const PAUSE_HEARD: Duration = Duration::from_millis(500);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
+const PAUSE_AFTER_WORKING: Duration = Duration::from_millis(500);
 
 /// How long the drop waits for the thread; less when `grace` is short, which a frozen server must not use up.
 const DROP_MAX: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 pub struct WakeUp {
     ended: Stop,
     thread: Thread,
-    patience: Duration,
+    drop_timeout: Duration,
 }
 
 impl WakeUp {
@@ -64,7 +64,7 @@ impl WakeUp {
             interval: config.interval,
             stop: stop.clone(),
             ended: ended.clone(),
-            said: None,
+            logged: None,
             trigger_checked: false,
         };
         let thread = Thread::start(
@@ -72,14 +72,14 @@ impl WakeUp {
             move || listening.run(),
             |_| log::error!("listening for commits ended by a panic; the relay polls"),
         )?;
-        Ok(Self { ended, thread, patience: DROP_MAX.min(config.grace / 5) })
+        Ok(Self { ended, thread, drop_timeout: DROP_MAX.min(config.grace / 5) })
     }
 }
 
 impl Drop for WakeUp {
     fn drop(&mut self) {
         self.ended.request();
-        self.thread.ends_within(self.patience);
+        self.thread.ends_within(self.drop_timeout);
     }
 }
 
@@ -89,15 +89,15 @@ struct ListenLoop {
     stop: Stop,
     ended: Stop,
     /// What was said last, so that it is said once.
-    said: Option<Said>,
+    logged: Option<ListenState>,
     /// The trigger was looked for. A missing one is warned of once.
     trigger_checked: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Said {
-    Hears,
-    Deaf,
+enum ListenState {
+    Working,
+    Silent,
     /// Another kind of it is worth another word: it is fixed elsewhere.
     Failed(Kind),
 }
@@ -105,31 +105,34 @@ enum Said {
 impl ListenLoop {
     fn run(&mut self) {
         while !self.is_over() {
-            let mut heard = false;
-            let lost = self.listen(&mut heard);
+            let mut has_worked = false;
+            let result = self.listen(&mut has_worked);
             self.listener.close();
-            let pause = match lost {
+            let pause = match result {
                 _ if self.is_over() => return,
                 Ok(()) => {
-                    self.say(Said::Deaf, &self.deafness(heard));
-                    if heard { PAUSE_HEARD } else { TEST_EVERY }
+                    self.warn_once(ListenState::Silent, &self.silence_warning(has_worked));
+                    if has_worked { PAUSE_AFTER_WORKING } else { TEST_EVERY }
                 }
                 // A connection that was lost is worth no word when the next one works.
-                Err(error) if heard => {
+                Err(error) if has_worked => {
                     log::debug!("commits are not heard: {error}; trying again");
-                    PAUSE_HEARD
+                    PAUSE_AFTER_WORKING
                 }
                 Err(error) => {
-                    self.say(Said::Failed(error.kind()), &format!("commits are not heard: {error}"));
-                    PAUSE
+                    self.warn_once(
+                        ListenState::Failed(error.kind()),
+                        &format!("commits are not heard: {error}"),
+                    );
+                    PAUSE_AFTER_FAILURE
                 }
             };
             self.ended.wait_until(Instant::now() + pause);
         }
     }
 
-    /// Listens until it is to end, or a test does not arrive. `heard` says then whether any did.
-    fn listen(&mut self, heard: &mut bool) -> Result<()> {
+    /// Listens until it is to end, or a test does not arrive. `has_worked` says then whether any did.
+    fn listen(&mut self, has_worked: &mut bool) -> Result<()> {
         let has_trigger = self.listener.open()?;
         if !std::mem::replace(&mut self.trigger_checked, true) && !has_trigger {
             let (channel, table) = (self.listener.channel(), self.listener.table());
@@ -144,14 +147,15 @@ impl ListenLoop {
             if Instant::now() >= test_at {
                 let message = format!("{TEST}{}", Ulid::generate());
                 self.listener.tell(&message)?;
-                (test, test_at) = (Some((message, Instant::now())), Instant::now() + TEST_EVERY);
+                test = Some((message, Instant::now()));
+                test_at = Instant::now() + TEST_EVERY;
             }
-            let messages = self.listener.wait(PATROL)?;
+            let messages = self.listener.wait(STOP_CHECK_EVERY)?;
             if messages.iter().any(|it| !it.starts_with(TEST)) {
                 self.stop.nudge();
             }
-            *heard |= test.take_if(|(message, _)| messages.contains(message)).is_some();
-            if *heard && self.said.replace(Said::Hears) != Some(Said::Hears) {
+            *has_worked |= test.take_if(|(message, _)| messages.contains(message)).is_some();
+            if *has_worked && self.logged.replace(ListenState::Working) != Some(ListenState::Working) {
                 log::info!("commits are heard on {}", self.listener.channel());
             }
         }
@@ -162,9 +166,9 @@ impl ListenLoop {
         self.ended.requested() || self.stop.requested()
     }
 
-    fn deafness(&self, heard: bool) -> String {
+    fn silence_warning(&self, has_worked: bool) -> String {
         let channel = self.listener.channel();
-        if heard {
+        if has_worked {
             return format!(
                 "the session that listens on {channel} gets no notifications: a NOTIFY from another session did not arrive within \
                  {TEST_MAX:?}; listening on a new one"
@@ -181,11 +185,11 @@ impl ListenLoop {
         )
     }
 
-    fn say(&mut self, trouble: Said, what: &str) {
-        if self.said.replace(trouble) != Some(trouble) {
-            log::warn!("{what}; polling every {} meanwhile", humantime::format_duration(self.interval));
+    fn warn_once(&mut self, state: ListenState, warning: &str) {
+        if self.logged.replace(state) != Some(state) {
+            log::warn!("{warning}; polling every {} meanwhile", humantime::format_duration(self.interval));
         } else {
-            log::debug!("still: {what}");
+            log::debug!("still: {warning}");
         }
     }
 }

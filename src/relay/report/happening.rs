@@ -12,6 +12,7 @@ use crate::policy::Settlement;
 /// Something that a host may want to count or to log. It holds no payload, no URL and no password.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
+#[doc(alias = "event")]
 pub enum Happening<'a> {
     /// What becomes of an event. It is not written yet: if that fails, the event is decided again later.
     Decided {
@@ -109,6 +110,7 @@ pub enum Happening<'a> {
 /// What became of the connection to a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "server state change")]
 pub enum Contact<'a> {
     /// The server is usable: for the first time, or again.
     Connected,
@@ -149,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_changes_are_told() {
+    fn only_a_change_of_state_is_a_contact() {
         let mut before = Unknown;
         for (now, expected) in [
             (Unusable("refused".into()), Some(Contact::Lost("refused"))),

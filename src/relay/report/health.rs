@@ -12,13 +12,14 @@ use super::outage_log::OutageLog;
 /// What keeps a server from being used, or the relay from using it. While it lasts nothing is claimed and no attempt is
 /// spent.
 #[derive(Debug, Clone)]
+#[doc(alias = "outage")]
 pub struct Trouble {
     /// The last error: what failed, and what to do about it where something can be done. Its
     /// [kind](Error::kind) says which server.
     pub error: Error,
     /// When this relay first met trouble with this server, by this machine's clock.
     pub since: SystemTime,
-    first: Instant,
+    began: Instant,
 }
 
 /// Between two tries while a server is in trouble that may pass.
@@ -28,18 +29,18 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 /// What is known of both servers.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    broker: Record,
-    database: Record,
+    broker: ServerHealth,
+    database: ServerHealth,
     /// Whose trouble the last tick met.
-    in_trouble: Option<Server>,
+    failing_server: Option<Server>,
     failures_in_a_row: u32,
 }
 
 /// The trouble with one server, and what the log says of it.
 #[derive(Debug, Default)]
-struct Record {
+struct ServerHealth {
     state: ServerState,
-    trouble: Option<Trouble>,
+    outage: Option<Trouble>,
     log: OutageLog,
 }
 
@@ -56,25 +57,25 @@ impl Health {
     /// Takes in how a try went, and returns the lines for the log.
     pub(super) fn update(&mut self, error: Option<Error>) -> Vec<Line> {
         let now = clock::now();
-        self.in_trouble = error.as_ref().map(|it| it.kind().server());
+        self.failing_server = error.as_ref().map(|it| it.kind().server());
         self.failures_in_a_row = if error.is_some() { self.failures_in_a_row.saturating_add(1) } else { 0 };
         let (broker, database) = (&mut self.broker, &mut self.database);
         let lines = match error {
             None => [broker.ended(now), database.ended(now)],
-            Some(error) if error.kind().server() == Server::Broker => [Some(broker.met(error, now)), None],
+            Some(error) if error.kind().server() == Server::Broker => [Some(broker.failed(error, now)), None],
             Some(error) if broker.state == ServerState::Usable => {
-                [broker.ended(now), Some(database.met(error, now))]
+                [broker.ended(now), Some(database.failed(error, now))]
             }
-            Some(error) => [None, Some(database.met(error, now))],
+            Some(error) => [None, Some(database.failed(error, now))],
         };
         lines.into_iter().flatten().collect()
     }
 
     /// The trouble that the last tick met, if it met any.
     pub(crate) fn trouble(&self) -> Option<&Trouble> {
-        match self.in_trouble? {
-            Server::Broker => self.broker.trouble.as_ref(),
-            Server::Database => self.database.trouble.as_ref(),
+        match self.failing_server? {
+            Server::Broker => self.broker.outage.as_ref(),
+            Server::Database => self.database.outage.as_ref(),
         }
     }
 
@@ -82,8 +83,9 @@ impl Health {
     pub(crate) fn retry_after(&self, interval: Duration) -> Option<Duration> {
         let trouble = self.trouble()?;
         // The broker's client cannot tell a refused login from one that a restart cut short.
-        let may_pass = trouble.error.is_transient() || trouble.error.kind() == Kind::Denied(Server::Broker);
-        if !may_pass {
+        let may_be_transient =
+            trouble.error.is_transient() || trouble.error.kind() == Kind::Denied(Server::Broker);
+        if !may_be_transient {
             return Some(interval);
         }
         let doublings = self.failures_in_a_row.saturating_sub(1).min(10);
@@ -91,19 +93,19 @@ impl Health {
     }
 }
 
-impl Record {
-    fn met(&mut self, error: Error, now: Instant) -> Line {
-        let line = self.log.met(&error, now);
-        match &mut self.trouble {
+impl ServerHealth {
+    fn failed(&mut self, error: Error, now: Instant) -> Line {
+        let line = self.log.failed(&error, now);
+        match &mut self.outage {
             Some(trouble) => trouble.error = error,
-            None => self.trouble = Some(Trouble { error, since: SystemTime::now(), first: now }),
+            None => self.outage = Some(Trouble { error, since: SystemTime::now(), began: now }),
         }
         line
     }
 
     fn ended(&mut self, now: Instant) -> Option<Line> {
-        let trouble = self.trouble.take()?;
-        self.log.ended(&trouble.error, now.saturating_duration_since(trouble.first))
+        let trouble = self.outage.take()?;
+        self.log.ended(&trouble.error, now.saturating_duration_since(trouble.began))
     }
 }
 
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn tries_slow_down_and_start_over() {
+    fn the_retry_pause_doubles_up_to_its_limit_and_ends_with_the_outage() {
         let mut health = Health::default();
         let minute = Duration::from_secs(60);
         assert_eq!(health.retry_after(minute), None);
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_pass_waits_for_the_beat() {
+    fn a_permanent_error_is_retried_at_the_next_poll() {
         let mut health = Health::default();
         health.update(Some(Error::new(Kind::Configuration, "no table")));
         assert_eq!(health.retry_after(Duration::from_secs(30)), Some(Duration::from_secs(30)));
@@ -147,10 +149,10 @@ mod tests {
 
     /// One server's trouble neither ends another's nor hides it.
     #[test]
-    fn each_server_has_its_own_trouble_and_its_own_end() {
+    fn each_servers_outage_begins_and_ends_on_its_own() {
         let database = || Some(Error::new(Kind::Unavailable(Server::Database), "refused"));
         let mut health = Health::default();
-        let mut words = |result: Option<Error>, broker_is_usable: bool| -> Vec<String> {
+        let mut lines_after = |result: Option<Error>, broker_is_usable: bool| -> Vec<String> {
             let state =
                 if broker_is_usable { ServerState::Usable } else { ServerState::Unusable("gone".into()) };
             health.replace_state(Server::Broker, state);
@@ -158,12 +160,12 @@ mod tests {
             lines.iter().map(|line| line.to_string().split(" lasted=").next().unwrap().to_owned()).collect()
         };
         let began = |error: &str| format!("{BEGAN} error={error}");
-        assert_eq!(words(database(), false), [began("refused")]);
-        assert_eq!(words(broker(), false), [began("gone")]);
-        assert_eq!(words(database(), false), ["outage continues error=refused"]);
+        assert_eq!(lines_after(database(), false), [began("refused")]);
+        assert_eq!(lines_after(broker(), false), [began("gone")]);
+        assert_eq!(lines_after(database(), false), ["outage continues error=refused"]);
         let back = "the broker is usable again after an outage";
-        assert_eq!(words(database(), true), [back, "outage continues error=refused"]);
-        assert_eq!(words(None, true), ["the database is usable again after an outage"]);
-        assert_eq!(words(None, true), Vec::<String>::new());
+        assert_eq!(lines_after(database(), true), [back, "outage continues error=refused"]);
+        assert_eq!(lines_after(None, true), ["the database is usable again after an outage"]);
+        assert_eq!(lines_after(None, true), Vec::<String>::new());
     }
 }

@@ -21,13 +21,13 @@ const TEXT_MAX: usize = 1000;
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Line {
     level: Level,
-    words: &'static str,
+    message: &'static str,
     pairs: Vec<(&'static str, Value)>,
 }
 
 impl Line {
-    pub(crate) fn new(level: Level, words: &'static str) -> Self {
-        Self { level, words, pairs: Vec::new() }
+    pub(crate) fn new(level: Level, message: &'static str) -> Self {
+        Self { level, message, pairs: Vec::new() }
     }
 
     /// Adds a text or a number, a fraction to one digit. `None` adds nothing.
@@ -66,7 +66,7 @@ impl Line {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.words)?;
+        f.write_str(self.message)?;
         for (key, value) in &self.pairs {
             match value {
                 Value::String(text) if is_plain(text) => write!(f, " {key}={text}")?,
@@ -84,7 +84,7 @@ fn is_plain(text: &str) -> bool {
 
 impl Source for Line {
     fn visit<'kvs>(&'kvs self, visitor: &mut dyn VisitSource<'kvs>) -> Result<(), kv::Error> {
-        visitor.visit_pair(Key::from_str("msg"), kv::Value::from(self.words))?;
+        visitor.visit_pair(Key::from_str("msg"), kv::Value::from(self.message))?;
         for (key, value) in &self.pairs {
             let number = value.as_i64().map(kv::Value::from).or(value.as_f64().map(kv::Value::from));
             let value = number.unwrap_or_else(|| value.as_str().unwrap_or_default().into());
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_text_holds_all_of_it_in_one_line() {
+    fn the_text_holds_the_message_and_all_pairs_on_one_line() {
         let line = Line::new(Level::Warn, "events refused")
             .with("type", "order.paid")
             .with("reason", "312 NO_ROUTE: \"x\"\nlevel=error")
@@ -123,10 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn its_pairs_hold_the_words_too() {
+    fn the_key_values_include_the_message() {
         let line = Line::new(Level::Info, "relayed").with("published", 7_u64).with("type", "t");
-        let words = line.get(Key::from_str("msg")).unwrap().to_borrowed_str().map(str::to_owned);
-        assert_eq!(words.as_deref(), Some("relayed"));
+        let message = line.get(Key::from_str("msg")).unwrap().to_borrowed_str().map(str::to_owned);
+        assert_eq!(message.as_deref(), Some("relayed"));
         assert_eq!(line.get(Key::from_str("published")).unwrap().to_u64(), Some(7));
         assert_eq!(line.count(), 3);
     }

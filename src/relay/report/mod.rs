@@ -1,8 +1,8 @@
 //! The one object that is told what happens. It keeps the tally and the health, writes the log, and calls the host's
 //! observers; the binary's metrics are such an observer. It changes nothing that the relay does.
 
-mod digest;
-mod fold;
+mod dedup;
+mod event_log;
 pub(super) mod happening;
 pub(super) mod health;
 pub(super) mod line;
@@ -25,17 +25,17 @@ use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 use crate::publisher::{ConnectedNode, State};
 
-use digest::Digest;
-use fold::Sort;
+use dedup::FailureKind;
+use event_log::EventLog;
 use happening::{Contact, Happening};
 use health::Health;
 use line::Line;
 
 /// A relay counts as gone when it was not seen for this long. One look can fall between two of its sessions.
-const GONE_AFTER: Duration = Duration::from_secs(45);
+const SPLIT_GONE_AFTER: Duration = Duration::from_secs(45);
 
 /// How often the log repeats it.
-const REPEAT: Duration = Duration::from_secs(600);
+const SPLIT_LOG_EVERY: Duration = Duration::from_secs(600);
 
 type Observer = dyn FnMut(Happening<'_>) + Send;
 
@@ -44,9 +44,9 @@ pub(super) struct Report {
     pub(super) observers: Vec<Box<Observer>>,
     pub(super) health: Health,
     pub(super) logs: Logs,
-    digest: Digest,
-    site: Option<ConnectedNode>,
-    split: Option<Sighting>,
+    event_log: EventLog,
+    node: Option<ConnectedNode>,
+    split: Option<SplitSighting>,
     /// The latest, by their subject.
     findings: BTreeMap<&'static str, Vec<Finding>>,
     /// Of the present tick.
@@ -65,7 +65,7 @@ pub(super) enum Logs {
 }
 
 #[derive(Clone, Copy)]
-struct Sighting {
+struct SplitSighting {
     is_certain: bool,
     seen: Instant,
     logged: Instant,
@@ -74,7 +74,7 @@ struct Sighting {
 impl Report {
     pub(super) fn of(table: &TableName) -> Self {
         let mut report = Self::default();
-        report.digest.folds.table = Some(table.clone());
+        report.event_log.dedup.table = Some(table.clone());
         report
     }
 
@@ -105,16 +105,16 @@ impl Report {
         if let Some(reason) = reason {
             self.emit(Happening::Unpublished { event, reason });
         }
-        self.digest.decided(event, settlement);
+        self.event_log.decided(event, settlement);
     }
 
     pub(super) fn completed(&mut self, events: usize, departed: Instant) {
         self.emit(Happening::Completed { events: events as u64, took: clock::since(departed) });
     }
 
-    pub(super) fn settled(&mut self, tally: &Tally, refused: &[Unsettled], took: Duration) {
+    pub(super) fn settled(&mut self, tally: &Tally, rejected: &[Unsettled], took: Duration) {
         self.tally += *tally;
-        self.digest.unwritable(refused);
+        self.event_log.writes_rejected(rejected);
         self.emit(Happening::Settled { tally, took });
     }
 
@@ -127,37 +127,40 @@ impl Report {
     /// The relay waits for work.
     pub(super) fn idle(&mut self) {
         self.emit(Happening::Alive);
-        self.digest.tell_due();
+        self.event_log.log_due();
     }
 
     /// Tells which of several nodes the broker's session is on, when that changes.
-    pub(super) fn session_is_at(&mut self, site: Option<&ConnectedNode>) {
-        if self.site.as_ref() == site {
+    pub(super) fn session_is_at(&mut self, node: Option<&ConnectedNode>) {
+        if self.node.as_ref() == node {
             return;
         }
-        let before = std::mem::replace(&mut self.site, site.cloned()).and_then(|it| it.choice());
+        let before = std::mem::replace(&mut self.node, node.cloned()).and_then(|old| old.choice());
         // A URL that is read anew may have only one host now.
-        let Some(site) = site.filter(|it| it.choice() != before) else { return };
-        let node = site.node.to_string();
-        self.emit(Happening::BrokerNode(&node));
+        let Some(node) = node.filter(|it| it.choice() != before) else { return };
+        let address = node.node.to_string();
+        self.emit(Happening::BrokerNode(&address));
         // A cron job that succeeds stays quiet.
         let level = if self.logs >= Logs::Trouble { Level::Info } else { Level::Debug };
         Line::new(level, "connected to the broker")
-            .with("node", node)
-            .with("cluster", site.cluster.as_str())
+            .with("node", address)
+            .with("cluster", node.cluster.as_str())
             .log();
     }
 
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
-        let Some(split) = self.site.as_ref().and_then(|site| split::find(site, peers)) else {
-            if self.split.take_if(|it| clock::since(it.seen) > GONE_AFTER).is_some() {
+        let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
+            if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
                 Line::new(Level::Info, "no relay with another broker is seen any more").log();
                 self.emit(Happening::OtherBrokerGone);
             }
             return;
         };
-        let (is_certain, reason, seen) = (split.is_error(), split.to_string(), clock::now());
-        let known = self.split.filter(|it| it.is_certain == is_certain && clock::since(it.logged) < REPEAT);
+        let is_certain = split.is_error();
+        let reason = split.to_string();
+        let seen = clock::now();
+        let known =
+            self.split.filter(|it| it.is_certain == is_certain && clock::since(it.logged) < SPLIT_LOG_EVERY);
         if known.is_none() {
             let line = match is_certain {
                 true => Line::new(Level::Error, "events are split between two brokers"),
@@ -165,7 +168,7 @@ impl Report {
             };
             line.with("reason", reason.as_str()).log();
         }
-        self.split = Some(Sighting { is_certain, seen, logged: known.map_or(seen, |it| it.logged) });
+        self.split = Some(SplitSighting { is_certain, seen, logged: known.map_or(seen, |it| it.logged) });
         self.emit(Happening::OtherBroker { is_certain, reason: &reason });
     }
 
@@ -188,7 +191,7 @@ impl Report {
 
     /// There was no session for a second claim.
     pub(super) fn narrowed(&mut self, error: &Error) {
-        self.digest.server_failed(Sort::Narrowed, &error.to_string());
+        self.event_log.server_failed(FailureKind::NoSecondSession, &error.to_string());
     }
 
     /// Whether this tick has handed events back, or left them unconfirmed.
@@ -199,7 +202,7 @@ impl Report {
     /// The tick goes on with a new connection. Takes the events that it will claim again out of the tally, and returns
     /// their number.
     pub(super) fn reconnecting(&mut self, reason: &str) -> u64 {
-        self.digest.server_failed(Sort::Lost, reason);
+        self.event_log.server_failed(FailureKind::ConnectionLost, reason);
         let unconfirmed = self.tally.unconfirmed.saturating_sub(self.backing_off);
         let again = unconfirmed + std::mem::take(&mut self.tally.released);
         self.tally.unconfirmed -= unconfirmed;
@@ -233,10 +236,11 @@ impl Report {
         let server = error.as_ref().map_or(Server::Database, |it| it.kind().server());
         // A connection to the broker tells its own state.
         if server == Server::Database || !has_connection {
-            self.server_is(
-                server,
-                error.as_ref().map_or(ServerState::Usable, |it| ServerState::Unusable(it.to_string())),
-            );
+            let state = match &error {
+                None => ServerState::Usable,
+                Some(error) => ServerState::Unusable(error.to_string()),
+            };
+            self.server_is(server, state);
         }
         if self.health.trouble().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
             self.emit(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
@@ -244,14 +248,14 @@ impl Report {
         self.emit(Happening::Unmarked { events: unmarked.0, reason: unmarked.1 });
         self.emit(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
         if self.logs >= Logs::Summaries {
-            self.digest.ticked(&tally, began);
+            self.event_log.ticked(&tally, began);
         }
         self.tried(error);
         tally
     }
 
     pub(super) fn close(&mut self) {
-        self.digest.tell_rest();
+        self.event_log.log_remaining();
     }
 }
 
@@ -260,11 +264,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_look_that_misses_the_other_relay_does_not_end_the_alarm() {
-        let mut report = Report { site: Some(ConnectedNode::of("amqp://a", "shop")), ..Report::default() };
+    fn one_check_that_misses_the_other_relay_does_not_end_the_warning() {
+        let mut report = Report { node: Some(ConnectedNode::of("amqp://a", "shop")), ..Report::default() };
         report.saw_peers(&[("other".into(), vec![false; 5])]);
         report.saw_peers(&[]);
-        report.split.as_mut().unwrap().seen -= 2 * GONE_AFTER;
+        report.split.as_mut().unwrap().seen -= 2 * SPLIT_GONE_AFTER;
         report.saw_peers(&[]);
         assert!(report.split.is_none());
     }

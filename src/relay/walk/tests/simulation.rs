@@ -5,7 +5,7 @@ use super::*;
 use crate::testing::simulated::Chance;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Status {
+enum WalkedStatus {
     Waiting,
     /// Tried, and not due again within the drains; or dead.
     Held,
@@ -13,63 +13,69 @@ enum Status {
 }
 
 #[derive(Debug)]
-struct Row {
+struct WalkedRow {
     id: i64,
     key: Option<&'static str>,
-    status: Status,
+    status: WalkedStatus,
     /// The flight that has it locked.
     lock: Option<u64>,
 }
 
 /// A claim on its way.
 #[derive(Debug)]
-struct Flight {
+struct WalkedClaim {
     number: u64,
-    loose: Vec<i64>,
-    chains: Vec<Line>,
+    keyless: Vec<i64>,
+    chains: Vec<WalkedChain>,
     withheld: bool,
-    settled: Vec<(i64, Status)>,
+    settled: Vec<(i64, WalkedStatus)>,
 }
 
 #[derive(Debug)]
-struct Line {
+struct WalkedChain {
     key: &'static str,
     ids: VecDeque<i64>,
     more: bool,
     stopped: bool,
 }
 
-struct Relay {
+struct Walker {
     walk: Walk,
-    flights: Vec<Flight>,
+    claims: Vec<WalkedClaim>,
     over: bool,
     batch: usize,
     /// How many rows there were when it last looked from the start.
     seen: usize,
 }
 
-struct Simulation {
+struct WalkSimulation {
     chance: Chance,
-    rows: Vec<Row>,
-    relays: Vec<Relay>,
-    flights: u64,
+    rows: Vec<WalkedRow>,
+    relays: Vec<Walker>,
+    claims_taken: u64,
     sent: Vec<i64>,
-    beat: Duration,
+    interval: Duration,
 }
 
 const KEYS: [Option<&str>; 5] = [None, Some("a"), Some("b"), Some("c"), None];
 
-impl Simulation {
+impl WalkSimulation {
     fn new(seed: u64) -> Self {
-        let beat = if seed % 3 == 0 { Duration::ZERO } else { BEAT };
-        let mut simulation =
-            Self { chance: Chance::new(seed), rows: vec![], relays: vec![], flights: 0, sent: vec![], beat };
+        let interval = if seed % 3 == 0 { Duration::ZERO } else { INTERVAL };
+        let mut simulation = Self {
+            chance: Chance::new(seed),
+            rows: vec![],
+            relays: vec![],
+            claims_taken: 0,
+            sent: vec![],
+            interval,
+        };
         for _ in 0..4 + simulation.below(30) {
             simulation.insert();
         }
         for _ in 0..1 + simulation.below(3) {
             let batch = 1 + simulation.below(8);
-            let relay = Relay { walk: Walk::new(), flights: vec![], over: false, batch, seen: 0 };
+            let relay = Walker { walk: Walk::new(), claims: vec![], over: false, batch, seen: 0 };
             simulation.relays.push(relay);
         }
         simulation
@@ -82,11 +88,11 @@ impl Simulation {
     fn insert(&mut self) {
         let id = self.rows.len() as i64 + 1;
         let key = KEYS[self.below(KEYS.len())];
-        let status = if self.below(40) == 0 { Status::Held } else { Status::Waiting };
-        self.rows.push(Row { id, key, status, lock: None });
+        let status = if self.below(40) == 0 { WalkedStatus::Held } else { WalkedStatus::Waiting };
+        self.rows.push(WalkedRow { id, key, status, lock: None });
     }
 
-    fn row(&mut self, id: i64) -> &mut Row {
+    fn row(&mut self, id: i64) -> &mut WalkedRow {
         &mut self.rows[id as usize - 1]
     }
 
@@ -106,7 +112,7 @@ impl Simulation {
             if self.below(3) == 0 {
                 self.claim(relay);
             } else {
-                self.hear(relay);
+                self.receive_outcome(relay);
             }
         }
         false
@@ -114,12 +120,12 @@ impl Simulation {
 
     fn claim(&mut self, number: usize) {
         let relay = &mut self.relays[number];
-        if relay.flights.len() >= 3 {
+        if relay.claims.len() >= 3 {
             return;
         }
-        let busy = relay.flights.iter().flat_map(|it| &it.chains).map(|it| it.key.to_owned()).collect();
-        let (batch, in_flight) = (relay.batch, !relay.flights.is_empty());
-        let Some(scope) = relay.walk.next(self.beat, batch, in_flight, busy) else {
+        let busy_keys = relay.claims.iter().flat_map(|it| &it.chains).map(|it| it.key.to_owned()).collect();
+        let (batch, in_flight) = (relay.batch, !relay.claims.is_empty());
+        let Some(scope) = relay.walk.next(self.interval, batch, in_flight, busy_keys) else {
             relay.over = !in_flight && relay.walk.is_over();
             return;
         };
@@ -134,19 +140,19 @@ impl Simulation {
             relay.seen = self.rows.len();
         }
         let mut found = Vec::new();
-        let (flight, first, more_after) = loop {
+        let (claim, first, more_after) = loop {
             let locked = if walked {
                 self.lock_walk(batch, after, &blocked_keys)
             } else {
                 self.lock_keys(batch, &asked)
             };
             let more_after = locked.last().copied().filter(|_| walked && locked.len() >= batch);
-            let flight = self.sort_out(&locked, &mut found);
-            if let Some(flight) = &flight {
-                locked.iter().for_each(|id| self.row(*id).lock = Some(flight.number));
+            let claim = self.sendable_claim(&locked, &mut found);
+            if let Some(claim) = &claim {
+                locked.iter().for_each(|id| self.row(*id).lock = Some(claim.number));
             }
-            if flight.is_some() || more_after.is_none() {
-                break (flight, locked.iter().min().copied(), more_after);
+            if claim.is_some() || more_after.is_none() {
+                break (claim, locked.iter().min().copied(), more_after);
             }
             blocked_keys.extend(found.iter().cloned());
             if self.below(2) == 0 {
@@ -154,20 +160,21 @@ impl Simulation {
             }
         };
         let relay = &mut self.relays[number];
-        let keys: Option<Vec<&str>> = flight.as_ref().map(|it| it.chains.iter().map(|it| it.key).collect());
-        let batch = Batch { blocked_keys: found, ..sight(first.zip(keys.as_deref()), more_after) };
-        let took = if self.flights % 4 == 0 { BEAT } else { Duration::ZERO };
+        let keys: Option<Vec<&str>> =
+            claim.as_ref().map(|claim| claim.chains.iter().map(|chain| chain.key).collect());
+        let batch = Batch { blocked_keys: found, ..batch_of(first.zip(keys.as_deref()), more_after) };
+        let took = if self.claims_taken % 4 == 0 { INTERVAL } else { Duration::ZERO };
         relay.walk.claimed(&scope, &batch, took);
-        relay.flights.extend(flight);
+        relay.claims.extend(claim);
     }
 
-    fn free(&self) -> impl Iterator<Item = &Row> {
-        self.rows.iter().filter(|it| it.status == Status::Waiting && it.lock.is_none())
+    fn free(&self) -> impl Iterator<Item = &WalkedRow> {
+        self.rows.iter().filter(|it| it.status == WalkedStatus::Waiting && it.lock.is_none())
     }
 
     fn lock_walk(&self, batch: usize, after: i64, blocked_keys: &[String]) -> Vec<i64> {
-        let is_barred = |row: &Row| row.key.is_some_and(|key| blocked_keys.iter().any(|it| it == key));
-        let rows = self.free().filter(|it| it.id > after && !is_barred(it));
+        let is_blocked = |row: &WalkedRow| row.key.is_some_and(|key| blocked_keys.iter().any(|it| it == key));
+        let rows = self.free().filter(|it| it.id > after && !is_blocked(it));
         rows.take(batch).map(|it| it.id).collect()
     }
 
@@ -182,80 +189,80 @@ impl Simulation {
     }
 
     /// The rule: of each key the beginning of what is unfinished.
-    fn sort_out(&mut self, locked: &[i64], blocked_keys: &mut Vec<String>) -> Option<Flight> {
-        let is_mine = |row: &&Row| locked.contains(&row.id);
+    fn sendable_claim(&mut self, locked: &[i64], blocked_keys: &mut Vec<String>) -> Option<WalkedClaim> {
+        let is_mine = |row: &&WalkedRow| locked.contains(&row.id);
         let mut chains = Vec::new();
         for key in KEYS.into_iter().flatten() {
             if !self.rows.iter().filter(is_mine).any(|it| it.key == Some(key)) {
                 continue;
             }
             let unfinished =
-                || self.rows.iter().filter(|it| it.key == Some(key) && it.status != Status::Done);
+                || self.rows.iter().filter(|it| it.key == Some(key) && it.status != WalkedStatus::Done);
             let ids: VecDeque<i64> = unfinished().take_while(is_mine).map(|it| it.id).collect();
             if ids.is_empty() {
                 blocked_keys.push(key.into());
             } else {
                 let more = unfinished().count() > ids.len();
-                chains.push(Line { key, ids, more, stopped: false });
+                chains.push(WalkedChain { key, ids, more, stopped: false });
             }
         }
-        let loose = self.rows.iter().filter(is_mine).filter(|it| it.key.is_none());
-        let loose: Vec<i64> = loose.map(|it| it.id).collect();
-        let ours = loose.len() + chains.iter().map(|it| it.ids.len()).sum::<usize>();
-        self.flights += 1;
-        let (number, withheld) = (self.flights, ours < locked.len());
-        (ours > 0).then_some(Flight { number, loose, chains, withheld, settled: vec![] })
+        let keyless = self.rows.iter().filter(is_mine).filter(|it| it.key.is_none());
+        let keyless: Vec<i64> = keyless.map(|it| it.id).collect();
+        let ours = keyless.len() + chains.iter().map(|it| it.ids.len()).sum::<usize>();
+        self.claims_taken += 1;
+        let (number, withheld) = (self.claims_taken, ours < locked.len());
+        (ours > 0).then_some(WalkedClaim { number, keyless, chains, withheld, settled: vec![] })
     }
 
     /// One event has its outcome, or a flight lands.
-    fn hear(&mut self, number: usize) {
-        if self.relays[number].flights.is_empty() {
+    fn receive_outcome(&mut self, number: usize) {
+        if self.relays[number].claims.is_empty() {
             return;
         }
-        let which = self.below(self.relays[number].flights.len());
-        let (goes_through, hands_back) = (self.below(25) > 0, self.below(40) == 0);
-        let flight = &mut self.relays[number].flights[which];
-        let status = if goes_through { Status::Done } else { Status::Held };
+        let which = self.below(self.relays[number].claims.len());
+        let (is_published, hands_back) = (self.below(25) > 0, self.below(40) == 0);
+        let claim = &mut self.relays[number].claims[which];
+        let status = if is_published { WalkedStatus::Done } else { WalkedStatus::Held };
         if hands_back {
-            for line in &mut flight.chains {
-                line.more |= line.ids.len() > 1;
-                line.ids.truncate(1);
+            for chain in &mut claim.chains {
+                chain.more |= chain.ids.len() > 1;
+                chain.ids.truncate(1);
             }
         }
-        let id = if let Some(id) = flight.loose.pop() {
+        let id = if let Some(id) = claim.keyless.pop() {
             id
-        } else if let Some(line) = flight.chains.iter_mut().find(|it| !it.ids.is_empty()) {
-            let id = line.ids.pop_front().unwrap();
-            if !goes_through {
-                line.stopped = true;
-                line.ids.clear();
+        } else if let Some(chain) = claim.chains.iter_mut().find(|it| !it.ids.is_empty()) {
+            let id = chain.ids.pop_front().unwrap();
+            if !is_published {
+                chain.stopped = true;
+                chain.ids.clear();
             }
             id
         } else {
-            return self.land(number, which);
+            return self.settle(number, which);
         };
-        flight.settled.push((id, status));
-        if goes_through {
+        claim.settled.push((id, status));
+        if is_published {
             assert!(!self.sent.contains(&id), "{id} was sent twice");
             self.sent.push(id);
         }
     }
 
-    fn land(&mut self, number: usize, which: usize) {
-        let flight = self.relays[number].flights.swap_remove(which);
-        for (id, status) in flight.settled {
+    fn settle(&mut self, number: usize, which: usize) {
+        let claim = self.relays[number].claims.swap_remove(which);
+        for (id, status) in claim.settled {
             self.row(id).status = status;
         }
-        self.rows.iter_mut().filter(|it| it.lock == Some(flight.number)).for_each(|it| it.lock = None);
-        let rest = |line: Line| match (line.stopped, line.more) {
-            (true, _) => (line.key.into(), KeyState::Held),
-            (false, true) => (line.key.into(), KeyState::Next),
-            (false, false) => (line.key.into(), KeyState::Nothing),
+        self.rows.iter_mut().filter(|it| it.lock == Some(claim.number)).for_each(|it| it.lock = None);
+        let key_state = |chain: WalkedChain| match (chain.stopped, chain.more) {
+            (true, _) => (chain.key.into(), KeyState::Held),
+            (false, true) => (chain.key.into(), KeyState::Next),
+            (false, false) => (chain.key.into(), KeyState::Nothing),
         };
-        let rests = flight.chains.into_iter().map(rest).collect();
+        let key_states = claim.chains.into_iter().map(key_state).collect();
         self.relays[number]
             .walk
-            .settled(KeysLeft { keys: rests, withheld: flight.withheld }, &Tally::default());
+            .settled(KeysLeft { keys: key_states, withheld: claim.withheld }, &Tally::default());
     }
 
     /// What every relay has seen, and could be sent.
@@ -265,8 +272,10 @@ impl Simulation {
         let mut left = Vec::new();
         for row in &self.rows[..seen] {
             match (row.status, row.key) {
-                (Status::Waiting, key) if !key.is_some_and(|key| held.contains(key)) => left.push(row.id),
-                (Status::Held, Some(key)) => {
+                (WalkedStatus::Waiting, key) if !key.is_some_and(|key| held.contains(key)) => {
+                    left.push(row.id)
+                }
+                (WalkedStatus::Held, Some(key)) => {
                     held.insert(key);
                 }
                 _ => {}
@@ -288,7 +297,7 @@ impl Simulation {
 fn walks_come_to_their_end_and_leave_nothing_behind_that_could_be_sent() {
     let mut sent = 0;
     for seed in 0..4000 {
-        let mut simulation = Simulation::new(seed);
+        let mut simulation = WalkSimulation::new(seed);
         assert!(simulation.run(), "seed {seed}: for ever");
         let left = simulation.left_behind();
         assert!(left.is_empty(), "seed {seed}: {left:?} are left behind");

@@ -10,43 +10,49 @@ use crate::event::{Event, Tally};
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 
-use super::fold::{Failure, Folds, Sort};
+use super::dedup::{FailureKind, LogDedup, LoggedFailure};
 use super::line::{Line, rounded};
 use super::summary::Summary;
 
 #[derive(Debug, Default)]
-pub(crate) struct Digest {
-    pub(super) folds: Folds,
+pub(crate) struct EventLog {
+    pub(super) dedup: LogDedup,
     summary: Summary,
 }
 
-impl Digest {
+impl EventLog {
     /// Logs an event that was refused or ended, or counts it if its reason repeats.
     pub(crate) fn decided(&mut self, event: &Event, settlement: &Settlement) {
         let Event { id, event_id, event_type, .. } = event;
-        let named = |it: Line| it.with("id", *id).with("event_id", &**event_id).with("type", &**event_type);
-        let (sort, fail_count, backoff, reason) = match settlement {
+        let named =
+            |line: Line| line.with("id", *id).with("event_id", &**event_id).with("type", &**event_type);
+        let (kind, fail_count, backoff, reason) = match settlement {
             Settlement::Failed { fail_count, backoff, reason } => {
-                (Sort::Refused, Some(*fail_count), Some(*backoff), reason)
+                (FailureKind::Failed, Some(*fail_count), Some(*backoff), reason)
             }
-            Settlement::Dead { fail_count, reason } => (Sort::Dead, Some(*fail_count), None, reason),
-            Settlement::Expired { reason } => (Sort::Expired, None, None, reason),
+            Settlement::Dead { fail_count, reason } => (FailureKind::Dead, Some(*fail_count), None, reason),
+            Settlement::Expired { reason } => (FailureKind::Expired, None, None, reason),
             Settlement::Unconfirmed { reason, .. } => {
                 return named(Line::new(Level::Debug, "event not confirmed")).with("reason", &**reason).log();
             }
             Settlement::Published(_) | Settlement::Released => return,
         };
-        self.failed(Failure { sort, event_type: Some(event_type), reason, row: Some(*id) }, |line| {
+        self.failed(LoggedFailure { kind, event_type: Some(event_type), reason, row: Some(*id) }, |line| {
             named(line).with("fail_count", fail_count).with("due_within", backoff.map(rounded))
         });
     }
 
     /// Logs rows whose settlement the table refused. Those among which the bad one was not found share a line.
-    pub(crate) fn unwritable(&mut self, refused: &[Unsettled]) {
+    pub(crate) fn writes_rejected(&mut self, rejected: &[Unsettled]) {
         let mut together = BTreeMap::<String, Vec<i64>>::new();
-        for Unsettled { row, settlement, error, alone } in refused {
-            let sort = if settlement.receipt().is_some() { Sort::Unwritable } else { Sort::Unsettled };
-            let failure = Failure { sort, event_type: None, reason: &error.to_string(), row: Some(*row) };
+        for Unsettled { row, settlement, error, alone } in rejected {
+            let kind = if settlement.receipt().is_some() {
+                FailureKind::ConfirmRejected
+            } else {
+                FailureKind::OutcomeRejected
+            };
+            let failure =
+                LoggedFailure { kind, event_type: None, reason: &error.to_string(), row: Some(*row) };
             match alone {
                 true => self.failed(failure, |line| line.with("id", *row)),
                 false => together.entry(failure.reason.into()).or_default().push(*row),
@@ -54,22 +60,24 @@ impl Digest {
         }
         for (reason, rows) in &together {
             let (first, last) = (rows.iter().min().copied(), rows.iter().max().copied());
-            self.failed(Failure { sort: Sort::Together, event_type: None, reason, row: None }, |line| {
-                line.with("rows", rows.len()).with("first_id", first).with("last_id", last)
-            });
+            self.failed(
+                LoggedFailure { kind: FailureKind::RowsRejected, event_type: None, reason, row: None },
+                |line| line.with("rows", rows.len()).with("first_id", first).with("last_id", last),
+            );
         }
     }
 
-    pub(super) fn server_failed(&mut self, sort: Sort, reason: &str) {
-        self.failed(Failure { sort, event_type: None, reason, row: None }, |line| line);
+    pub(super) fn server_failed(&mut self, kind: FailureKind, reason: &str) {
+        self.failed(LoggedFailure { kind, event_type: None, reason, row: None }, |line| line);
     }
 
     /// Logs the first failure of its kind, with its `details`, and counts the others.
-    fn failed(&mut self, failure: Failure<'_>, details: impl FnOnce(Line) -> Line) {
-        let (now, sort) = (Instant::now(), failure.sort);
-        self.folds.lines(now, false).iter().for_each(Line::log);
-        if self.folds.add(failure, now) {
-            details(Line::new(sort.level(), sort.words_for_one())).with("reason", failure.reason).log();
+    fn failed(&mut self, failure: LoggedFailure<'_>, details: impl FnOnce(Line) -> Line) {
+        let now = Instant::now();
+        let kind = failure.kind;
+        self.dedup.lines(now, false).iter().for_each(Line::log);
+        if self.dedup.add(failure, now) {
+            details(Line::new(kind.level(), kind.message_for_first())).with("reason", failure.reason).log();
         }
     }
 
@@ -82,18 +90,18 @@ impl Digest {
                 .log();
         }
         self.summary.add(tally, began);
-        self.tell_due();
+        self.log_due();
     }
 
     /// Logs the counts and the summary that are due.
-    pub(crate) fn tell_due(&mut self) {
+    pub(crate) fn log_due(&mut self) {
         let now = Instant::now();
-        self.folds.lines(now, false).iter().for_each(Line::log);
+        self.dedup.lines(now, false).iter().for_each(Line::log);
         self.summary.line(now).iter().for_each(Line::log);
     }
 
     /// Logs all counts that are left.
-    pub(crate) fn tell_rest(&mut self) {
-        self.folds.lines(Instant::now(), true).iter().for_each(Line::log);
+    pub(crate) fn log_remaining(&mut self) {
+        self.dedup.lines(Instant::now(), true).iter().for_each(Line::log);
     }
 }
