@@ -1,7 +1,25 @@
-//! From an outcome to what is written into the row. The only place that decides it.
+//! Decides what is written to an event's row after an attempt to publish it. No other module makes this decision, and
+//! this module does no I/O.
 //!
-//! Pure. A back-off is an upper end: the settle statement picks a moment between half and all of it, so that events
-//! refused together do not come back together.
+//! A back-off here is an upper limit. The settle statement picks a random delay between half and all of it, so that
+//! events which failed together do not become due together.
+//!
+//! # When a confirm never comes
+//!
+//! If the connection is lost or `publish_timeout` passes before the confirm, the outcome is unknown: the broker may or
+//! may not have the message. The row is then settled as [`Settlement::Unconfirmed`]:
+//!
+//! - The event spends no attempt. Its status and `fail_count` stay as they are, so missing confirms never make it DEAD.
+//! - `last_error` becomes `unconfirmed xN: <reason>; it may have been delivered and is sent again`, where N counts the
+//!   unconfirmed attempts in a row.
+//! - After the first and the second such attempt, the event is due again at once. From the third on it backs off,
+//!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off if
+//!   it shared a lost connection with other messages, because any of them may have been the cause.
+//! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
+//! - Later events with the same ordering key wait for this event.
+//!
+//! After a timeout, or from the third unconfirmed attempt on, the event is also a *suspect*: the publisher resends it
+//! on a separate channel, apart from other events.
 
 mod rules;
 
@@ -25,48 +43,52 @@ pub(crate) use rules::{Suspicion, end_unsent, suspicion};
 #[doc(hidden)]
 pub use rules::{frees_key, frees_key_when_written, unwritten};
 
-/// After this many attempts in a row without a confirm, an event backs off, unless the last one was shared with others.
+/// An event backs off once this many attempts in a row have ended without a confirm, unless the last attempt shared a
+/// lost connection with other messages.
 const BACKOFF_AFTER: u32 = 3;
 
-/// What a row becomes.
+/// The change that the relay writes to an event's row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Settlement {
-    /// PUBLISHED. The receipt is the broker's confirm.
+    /// The row becomes PUBLISHED. The receipt proves that the broker confirmed the message.
     Published(Receipt),
-    /// FAILED with this count, and due again within the back-off.
+    /// The row becomes FAILED, and is due again after a back-off.
     Failed {
-        /// The new `fail_count`.
+        /// The row's new `fail_count`.
         fail_count: u32,
         /// The longest time until the next attempt.
         backoff: Duration,
-        /// For `last_error`.
+        /// The text to store in `last_error`.
         reason: String,
     },
-    /// DEAD with this count: waits for an operator.
+    /// The row becomes DEAD, and is not sent again unless an operator retries it.
     Dead {
-        /// The new `fail_count`.
+        /// The row's new `fail_count`.
         fail_count: u32,
-        /// For `last_error`.
+        /// The text to store in `last_error`.
         reason: String,
     },
-    /// EXPIRED.
+    /// The row becomes EXPIRED, because `expired_at` or `max_age` passed before the event was sent.
     Expired {
-        /// For `last_error`.
+        /// The text to store in `last_error`.
         reason: String,
     },
-    /// Status and counter stay; the row says that it may have been delivered.
+    /// The message was sent, but no confirm came. The row keeps its status and `fail_count`, and `last_error` records
+    /// that the message may have been delivered. The event is sent again with the header
+    /// `x-outboxd-possible-duplicate`.
     Unconfirmed {
-        /// The longest time until the next attempt; none means at once.
+        /// The longest time until the next attempt. With `None`, the event is due again at once.
         backoff: Option<Duration>,
-        /// For `last_error`.
+        /// The text to store in `last_error`. It begins with `unconfirmed x` and the number of unconfirmed attempts in
+        /// a row.
         reason: String,
     },
-    /// The row stays as it was.
+    /// The event was not sent, and its row stays unchanged.
     Released,
 }
 
 impl Settlement {
-    /// The confirm, if it is one.
+    /// Returns the broker's confirm if the event was published.
     pub fn receipt(&self) -> Option<&Receipt> {
         match self {
             Self::Published(receipt) => Some(receipt),
@@ -82,18 +104,23 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
     match attempt.outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
         Outcome::Refused(why) => refused(fail_count, text(why), config),
-        // A nack is back-pressure. It is not counted, so it never makes an event DEAD. Its back-off doubles each
-        // time, because a queue may stay full for hours.
+        // A nack is back-pressure from the broker. It does not raise `fail_count`, so it never makes an event DEAD. The
+        // back-off doubles with each nack, because a queue may stay full for hours.
         Outcome::Busy(why) => {
             let backoff = event.last_backoff.saturating_mul(2).max(backoff(fail_count, config));
             Settlement::Failed { fail_count, backoff: backoff.min(config.backoff_max), reason: text(why) }
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
+        // No confirm came, so the broker may or may not have the message. The event spends no attempt, and the text in
+        // `last_error` makes the next send carry the duplicate header.
         Outcome::Unknown(why) => {
             let in_a_row = unconfirmed_in_a_row(before).saturating_add(1);
-            // Events that shared a lost connection go again at once, in smaller groups, until one is in flight alone.
+            // Events that shared a lost connection do not back off. They are resent at once in smaller groups, until
+            // the event that breaks the connection is in flight alone.
             let backs_off = in_a_row >= BACKOFF_AFTER && !attempt.is_shared;
-            // That event may be what ends the connection. However short the back-off, the others need time on a new one.
+            // An event that backs off may be the one that breaks the connection. Even if `backoff_base` is tiny, its
+            // back-off is a second for each unconfirmed attempt, up to ten, so that other events get time on a new
+            // connection.
             let least = Duration::from_secs(in_a_row.min(10).into());
             Settlement::Unconfirmed {
                 backoff: backs_off.then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
@@ -104,6 +131,7 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
     }
 }
 
+/// Counts a failed attempt. The event becomes DEAD at `max_failures`, and backs off before that.
 fn refused(fail_count: u32, reason: String, config: &Settings) -> Settlement {
     let fail_count = fail_count.saturating_add(1);
     if fail_count >= config.max_failures {
@@ -113,7 +141,8 @@ fn refused(fail_count: u32, reason: String, config: &Settings) -> Settlement {
     }
 }
 
-/// `backoff_base` after the first failure, doubling with each further one up to `backoff_max`.
+/// Returns the back-off after this number of failures. It is `backoff_base` after the first failure, and doubles with
+/// each further failure up to `backoff_max`.
 pub(crate) fn backoff(failures: u32, config: &Settings) -> Duration {
     let doublings = failures.saturating_sub(1).min(31);
     config.backoff_base.saturating_mul(1 << doublings).min(config.backoff_max)

@@ -1,4 +1,5 @@
-//! The decisions before and after an attempt: what ends unsent, what is a suspect, and what frees a key. Pure.
+//! The decisions before and after an attempt: which events end without being sent, which events are suspects, and when
+//! the next event of a key may be sent. This file does no I/O.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::event::last_error;
 
 use super::Settlement;
 
-/// The settlement of an event that must not be sent: it has expired, or `max_failures` was lowered to its count.
+/// Returns the settlement for an event that must not be sent, because it has expired or because `max_failures` was
+/// lowered to its `fail_count`. Returns `None` if the event may be sent.
 pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
     let expired = |limit| {
         let why = format!("{limit} passed before it was sent");
@@ -25,60 +27,65 @@ pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
     }
     if event.failed && event.fail_count >= config.max_failures {
         let reason = format!("refused {} times, max_failures is {}", event.fail_count, config.max_failures);
-        // The reason of its last refusal says more than ours.
+        // Prefer the stored error of the last failed attempt, which tells an operator more than the text above.
         let reason = event.last_error.clone().unwrap_or(reason);
         return Some(Settlement::Dead { fail_count: event.fail_count, reason });
     }
     None
 }
 
-/// Whether the next event of the same key may be sent after this one.
+/// Returns whether the next event with this ordering key may be sent at once, before this settlement is committed.
 pub fn frees_key(settlement: &Settlement) -> bool {
     matches!(settlement, Settlement::Published(_) | Settlement::Expired { .. })
 }
 
-/// Whether the next event of the same key may be sent once the settlement is committed.
+/// Returns whether the next event with this ordering key may be sent once this settlement is committed.
 pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool {
-    // Not before, because a DEAD event whose settlement is lost is tried again.
+    // A DEAD event frees its key only after the commit. If the commit is lost, the event is tried again, and its
+    // successor must not have overtaken it.
     frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
 }
 
-/// Why an event is sent apart from the others, as a suspect.
+/// The reason why an event is a suspect. The publisher resends suspects on a separate channel, apart from other events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suspicion {
-    /// Its confirm did not come in time. Its destination may confirm nothing, and would fill the ordinary windows.
+    /// The event's last confirm timed out. Its destination may confirm nothing at all, and its messages would then fill
+    /// the windows of the ordinary channels.
     NoConfirm,
-    /// It was in flight on three or more lost connections in a row, and may be what ends them.
+    /// The event was in flight on three or more lost connections in a row, so it may be the message that breaks them.
     EndsConnection,
 }
 
-/// Whether the event's earlier attempts make it a suspect, and why.
+/// Returns why the event's earlier attempts make it a suspect, or `None` if they do not.
 pub(crate) fn suspicion(event: &Event) -> Option<Suspicion> {
     let last_error = event.last_error.as_deref();
     match last_error::unconfirmed_in_a_row(last_error) {
         0 => None,
         _ if last_error::timed_out(last_error) => Some(Suspicion::NoConfirm),
-        // An outage often ends the next connection too, so until then its events are sent again at full speed.
+        // One outage often ends two connections in a row, so the first two losses make no event a suspect. The events
+        // are resent at full speed.
         1 | 2 => None,
         _ => Some(Suspicion::EndsConnection),
     }
 }
 
-/// The settlement of a confirmed event that the table refuses to mark PUBLISHED. It has no back-off, which would hold
-/// its key back.
+/// Returns the settlement for a confirmed event whose update to PUBLISHED the table rejects. The settlement has no
+/// back-off, because a back-off would block the event's key.
 pub fn unwritten(why: &str) -> Settlement {
     Settlement::Unconfirmed { backoff: None, reason: last_error::unwritten(why) }
 }
 
 impl Reason {
-    /// The reason that a settlement's text names; none if no attempt failed.
+    /// Returns the reason that the settlement's error text names, or `None` if no attempt failed.
     pub fn of(settlement: &Settlement) -> Option<Self> {
         match settlement {
             Settlement::Failed { reason, .. } | Settlement::Dead { reason, .. } => {
-                // An event that a lowered `max_failures` ends keeps its old text, which may be no refusal.
+                // An event that becomes DEAD through a lowered `max_failures` keeps its old `last_error`. That text may
+                // describe a missing confirm, which is not why the event died.
                 Some(last_error::reason(reason)).map(|it| if it.leaves_doubt() { Self::Other } else { it })
             }
-            // Whatever its text: it was sent, and nothing was refused.
+            // An unconfirmed message was sent and the broker did not reject it, so only two reasons are possible,
+            // whatever else the text mentions.
             Settlement::Unconfirmed { reason, .. } => {
                 let connection = last_error::reason(reason) == Self::Connection;
                 Some(if connection { Self::Connection } else { Self::NoConfirm })

@@ -1,4 +1,4 @@
-//! Outcomes into settlements.
+//! Tests which settlement each outcome leads to.
 
 use super::*;
 use crate::config::{OnDead, Retry};
@@ -141,7 +141,8 @@ fn only_a_finished_event_frees_its_key() {
     let Verdict::Confirmed(receipt) = verdict else { panic!("{verdict:?}") };
     let unconfirmed = Settlement::Unconfirmed { backoff: None, reason: "why".into() };
     let cases = [
-        // At once; and once it is written, where a dead event blocks and where it is passed over.
+        // The three columns say whether the key is free at once, after the commit with `OnDead::Block`, and after the
+        // commit with `OnDead::Skip`.
         (Settlement::Published(receipt), [true, true, true]),
         (Settlement::Expired { reason: "why".into() }, [true, true, true]),
         (dead(3), [false, false, true]),
