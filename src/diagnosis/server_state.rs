@@ -10,17 +10,17 @@ use crate::error::{Kind, Server};
 use crate::publisher::State;
 use crate::shell;
 
-/// Whether a server can be used.
+/// Says whether the relay can use a server, and if not, why.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ServerState {
-    /// Nobody has tried.
+    /// The relay has not tried to use the server yet.
     #[default]
     Unknown,
-    /// It takes work.
+    /// The server accepts work.
     Usable,
-    /// The broker is connected and takes no messages, for this reason.
+    /// The broker is connected, but blocks publishers for the given reason.
     Blocked(String),
-    /// It cannot be used, for this reason.
+    /// The server cannot be used, for the given reason.
     Unusable(String),
 }
 
@@ -35,7 +35,7 @@ impl From<&State> for ServerState {
 }
 
 impl ServerState {
-    /// The outage, if it is one.
+    /// Returns a finding that describes the outage, or `None` if this state is not an outage.
     pub(crate) fn finding(&self, server: Server, table: &TableName) -> Option<Finding> {
         let (text, see) = match self {
             Self::Unknown | Self::Usable => return None,

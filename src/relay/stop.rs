@@ -1,9 +1,11 @@
-//! The request to end, which any thread may make and the relay waits on; and the nudge, which only wakes it.
+//! Two signals that any thread can send to a relay: the request to stop, and the nudge, which only ends the wait for
+//! the next poll.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// A shared request to stop, which any thread makes on a clone. Once made, it stays made.
+/// A shared signal that asks a relay to stop. Any thread can request the stop on a clone, and a request cannot be
+/// withdrawn.
 #[derive(Debug, Clone, Default)]
 pub struct Stop {
     shared: Arc<(Mutex<StopFlags>, Condvar)>,
@@ -12,45 +14,47 @@ pub struct Stop {
 #[derive(Debug, Default)]
 struct StopFlags {
     stop: bool,
-    /// Forgotten once it was heard.
+    /// This is set by [`Stop::nudge`], and cleared when [`Stop::wait_for_nudge`] returns.
     nudge: bool,
 }
 
 impl Stop {
-    /// A request that nobody has made yet.
+    /// Creates a signal on which no stop has been requested yet.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Makes the request.
+    /// Requests the stop, and wakes every thread that waits on this signal.
     pub fn request(&self) {
         self.flags().stop = true;
         self.shared.1.notify_all();
     }
 
-    /// Whether it was made.
+    /// Returns whether the stop has been requested.
     pub fn requested(&self) -> bool {
         self.flags().stop
     }
 
-    /// Waits until it is made, at most until `deadline`; whether it was made.
+    /// Waits until the stop is requested or `deadline` passes. Returns whether the stop has been requested.
     pub fn wait_until(&self, deadline: Instant) -> bool {
         self.wait(deadline, false);
         self.requested()
     }
 
-    /// Makes the relay that waits on this look at the table now, or as soon as it has done with what it is doing.
+    /// Makes the relay that waits on this signal poll the table now. A busy relay polls as soon as it has finished its
+    /// current work.
     pub fn nudge(&self) {
         self.flags().nudge = true;
         self.shared.1.notify_all();
     }
 
-    /// Whether there was a nudge that nobody has waited for yet.
+    /// Returns whether a nudge is pending, without clearing it.
     pub(super) fn nudged(&self) -> bool {
         self.flags().nudge
     }
 
-    /// Waits for either, at most until `deadline`; whether there was a nudge, which is forgotten then.
+    /// Waits for a nudge or a stop request, at most until `deadline`. Returns whether there was a nudge, and clears the
+    /// nudge.
     pub fn wait_for_nudge(&self, deadline: Instant) -> bool {
         self.wait(deadline, true)
     }

@@ -1,7 +1,9 @@
-//! Where the relay claims next: along the table in id order, in passes. Pure but for the clock.
+//! Decides where the relay claims next. The relay walks along the table in id order, and each run towards the table's
+//! end is a *pass*. This file does no I/O; it only reads the clock.
 //!
-//! A key whose events just went through is continued by name, since the pass may be far beyond its next event. Keys that
-//! are held back are left out. The walk is over when a whole pass has found nothing.
+//! When a key's claimed events are published and the key has more events, the key is *resumed*: a claim asks for it by
+//! name, because the pass may be far beyond the key's next event. A pass skips blocked keys. The walk is over when a
+//! whole pass has found nothing.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -13,22 +15,25 @@ use crate::outbox::{BLOCKED_KEYS_MAX, Batch, ClaimScope};
 use super::cursor::Cursor;
 use super::key_queues::{KeyState, KeysLeft};
 
-/// Before the first row. Ids may be negative.
+/// The position before the table's first row. It is not zero, because ids may be negative.
 pub(super) const START: i64 = i64::MIN;
 
-/// Most keys that wait to be continued. The next pass finds the others.
+/// At most this many keys wait to be resumed. The next pass finds the events of any further keys.
 const RESUMED_KEYS_MAX: usize = 5000;
 
-/// A search from the table's start that takes less than this is made at every poll.
+/// If the search for the table's first due event takes less than this, the relay repeats the search at every poll.
 const CHEAP_SEARCH: Duration = Duration::from_millis(20);
 
-/// A slower one is repeated only after so many times its duration.
+/// A search from the table's start that took [`CHEAP_SEARCH`] or longer is repeated only once ten times its duration
+/// has passed since its pass began.
 const SEARCH_THROTTLE: Throttle = Throttle::new(10, Duration::ZERO);
 
-/// A claim by keys that brings fewer events is not worth its round trips. Most such keys were only cut by a claim's end.
+/// A claim of resumed keys that returns fewer events than this is not worth its round trips. Most such keys have no
+/// backlog: the end of an earlier claim merely fell between two of their events.
 const FEW_EVENTS: usize = 64;
 
-/// After such a claim, a few keys wait for so many times its duration, or for the pass to end.
+/// After a claim of resumed keys has returned fewer than [`FEW_EVENTS`] events, a small set of resumed keys waits for
+/// twenty times that claim's duration, or until the pass ends.
 const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
 
 /// Claims from the table's newest end are at least a second apart, and a slow one is followed by a pause of twenty times
@@ -38,77 +43,86 @@ const NEWEST_THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(1));
 /// The backlog gets at least this many claims between two claims from the newest end, however slow its claims are.
 const BACKLOG_CLAIMS_MIN: u32 = 3;
 
+/// The relay's cursor. It chooses between the pass along the table, the resumed keys and the table's newest end.
 #[derive(Debug)]
 pub(super) struct Walk {
     pass: Pass,
     pass_start: PassStart,
-    /// Keys whose next events may be claimed.
+    /// The keys whose next events may now be claimed by name.
     resumed_keys: VecDeque<String>,
     next_scope: NextScope,
-    /// Fewer than [`FEW_EVENTS`] keys get no turn before this.
+    /// While this throttle pauses, fewer than [`FEW_EVENTS`] resumed keys get no claim of their own before the pass
+    /// ends.
     few_keys: Throttle,
     newest: NewestClaims,
 }
 
-/// Once along the table.
+/// One run along the table in id order.
 #[derive(Debug)]
 struct Pass {
-    /// It began after this row.
+    /// The pass covers the rows whose id is greater than this.
     start: i64,
     began: Instant,
     position: Position,
-    /// Keys that it found to be held back.
+    /// The keys that this pass has found blocked. Its further claims skip their events.
     blocked_keys: HashSet<String>,
     repeat: Repeat,
 }
 
+/// How far a pass has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Position {
+    /// No claim of the pass has returned yet.
     Start,
-    /// After this row, with nothing claimed yet.
+    /// The pass continues after this row id, and has found no due event yet.
     Searching(i64),
-    /// After this row.
+    /// The pass continues after this row id, and has found due events.
     Claiming(i64),
+    /// The pass has reached the table's end.
     End,
 }
 
-/// Whether another pass follows this one.
+/// Says whether another pass follows the current pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Repeat {
+    /// Another pass follows only if the current pass has found due events.
     IfItClaimed,
-    /// It skipped rows that our own claims had locked or whose keys were in flight. These are free now.
+    /// Another pass must follow. The current pass skipped rows that this relay's own claims had locked, or whose keys
+    /// those claims held, and those rows are free now.
     Yes,
-    /// Some rows could not be settled. They may still be due, and would be claimed over and over.
+    /// No further pass follows in this drain, because some rows could not be settled. Those rows may still be due, and
+    /// every pass would claim them again.
     Never,
 }
 
-/// The pass and the resumed keys take turns.
+/// Says which scope gets the next claim. The pass and the resumed keys take turns, so that neither starves the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NextScope {
     Keys,
     Pass,
 }
 
-/// While an old snapshot holds up vacuum, the index begins with many finished rows, and a search from the table's start is
-/// slow. Most passes then begin where the last drain found its first event.
+/// Remembers where a pass can start without searching from the table's first row.
+///
+/// While an old snapshot holds up vacuum, the index begins with many entries of finished rows, and a search from the
+/// table's start is slow. Most passes then start where the previous drain found its first event.
 #[derive(Debug)]
 struct PassStart {
-    /// The row before the first event of the last drain that found any.
+    /// The id just before the first event of the latest earlier drain that found events.
     previous_drain: i64,
-    /// The same for this drain.
+    /// The id just before the first event of the current drain, once the drain has found an event.
     this_drain: Option<i64>,
     search: StartSearch,
 }
 
-/// The latest search for the table's first due event.
+/// The progress of the latest search from the table's start for the first due event.
 #[derive(Debug, Clone, Copy)]
 enum StartSearch {
-    /// It has taken so long, and has not found one yet.
+    /// The search has found no due event yet. Its claims have taken this long so far.
     Running(Duration),
-    Done {
-        began: Instant,
-        took: Duration,
-    },
+    /// The search has found an event or reached the table's end. Its pass started at `began`, and its claims took
+    /// `took` in all.
+    Done { began: Instant, took: Duration },
 }
 
 /// Decides when a busy relay claims from the table's newest end, so that new events need not wait for an old backlog.
@@ -174,8 +188,9 @@ impl Walk {
         }
     }
 
-    /// Starts over for what has become due meanwhile. A running search goes on instead, or a relay with a short interval would
-    /// never get past a long stretch of held events.
+    /// Starts a new pass, to pick up the events that have become due behind the current position. An unfinished search
+    /// for the first due event continues instead. Otherwise a relay with a short poll interval would never get past a
+    /// long stretch of events whose keys are blocked.
     fn start_over(&mut self) {
         if let StartSearch::Done { began, took } = self.pass_start.search {
             let is_due = took < CHEAP_SEARCH || clock::since(began) > SEARCH_THROTTLE.pause_after(took);
@@ -183,11 +198,12 @@ impl Walk {
         }
     }
 
-    /// Another pass, from this drain's first event on.
+    /// Starts another pass at the first event that this drain has found.
     fn repeat(&mut self) {
         self.pass = Pass::after(self.pass_start.this_drain.unwrap_or(self.pass.start));
     }
 
+    /// Adds a claim's duration to the search from the table's start, if the claim was part of that search.
     fn time_search(&mut self, took: Duration, has_ended: bool) {
         let took = match self.pass_start.search {
             _ if self.pass.position == Position::Start && self.pass.start == START => took,
@@ -273,7 +289,8 @@ impl Cursor for Walk {
             return;
         }
         if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
-            // The pass's next claim takes a key that this one has only cut, if this one is settled by then.
+            // Delay a claim of a few resumed keys. If this claim has merely cut off a key's last events and is settled
+            // in time, the pass's next claim takes those events anyway.
             self.few_keys.pause_at_least(took);
         }
         let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();

@@ -1,5 +1,5 @@
-//! Reads the backlog from the table, on a thread and a session of its own. The thread also takes the samples for the
-//! plots and writes `metrics_file`.
+//! Reads the backlog from the table for the metrics and the status page. It uses its own thread and database session,
+//! so that it never delays the relay. The thread also takes the samples for the plots and writes `metrics_file`.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -16,13 +16,13 @@ use crate::source::Survey;
 /// The table is read at most every 30 s. A slow read is followed by a pause of twenty times its duration.
 const THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(30));
 
-/// Older figures are not shown.
+/// Figures that are older than this are not shown.
 const STALE: Duration = Duration::from_secs(10 * 60);
 
-/// How many DEAD events are read for their cause.
+/// At most this many of the newest DEAD events are read to find out why they died.
 const DEAD_READ: u64 = 20;
 
-/// What was found in the table. A part that could not be read is none.
+/// The figures from one read of the table. An optional part is `None` if it could not be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Figures {
     pub(super) at: SystemTime,
@@ -38,10 +38,11 @@ impl Figures {
         self.looked.elapsed() > STALE
     }
 
-    /// Reads the figures, but not a `backlog` that the caller has already. Also returns why a part is missing.
+    /// Reads the figures from the table. If the caller passes a `backlog`, the backlog is not read again. If a part
+    /// could not be read, its error text is returned with the figures.
     ///
     /// # Errors
-    /// Not even the counts could be read.
+    /// Fails if the counts of unfinished events cannot be read.
     pub(crate) fn gather(
         outbox: &mut Outbox,
         backlog: Option<Result<Backlog>>,
@@ -58,10 +59,10 @@ impl Figures {
     }
 }
 
-/// Starts the thread; it ends with the process.
+/// Starts the monitoring thread, which runs until the process exits.
 ///
 /// # Errors
-/// The operating system gives no thread.
+/// Fails if the operating system cannot start a thread.
 pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Result<()> {
     let shared = shared.clone();
     let mut outbox = Outbox::with(config);
@@ -70,7 +71,7 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
         let (mut next_read, mut is_failing) = (0, false);
         for sample in 0.. {
             if sample >= next_read {
-                // A database that does not answer is asked again at the next sample.
+                // If the database does not answer, `next_read` stays unchanged, so the next sample tries again.
                 let gathered = outbox.server().and_then(|_| {
                     let began = Instant::now();
                     let gathered = Figures::gather(&mut outbox, None);
@@ -88,7 +89,8 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
             }
             shared.lock().sample();
             if let Some(path) = &path {
-                // The node exporter reads the file, and has `process_*` metrics of its own.
+                // Leave out the `process_*` metrics: the node exporter reads this file, and exports its own metrics
+                // under those names.
                 let written = file::write(path, &text::of_run(&shared.copy(), &[]));
                 if let (Err(error), false) = (&written, is_failing) {
                     log::warn!("{error}; trying again every {SAMPLE_EVERY:?}");
@@ -101,7 +103,8 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings) -> std::io::Resul
     Ok(())
 }
 
-/// Read from the table, because they may have died before this relay started.
+/// Returns a sentence on why the newest DEAD events died. The cause is read from the table, because the events may have
+/// died before this relay started.
 fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
     let limit = Some(dead.min(DEAD_READ)).filter(|it| *it > 0)?;
     let filter = Filter { statuses: vec![Status::Dead], ..Filter::default() };
@@ -111,7 +114,7 @@ fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
     Some(format!("Cause{}: {cause}", if is_of_all { "" } else { " of the newest" }))
 }
 
-/// How many samples are taken until the next look, after one that took so long.
+/// Returns how many samples to take before the table is read again, given that the last read took `took`.
 fn samples_between(took: Duration) -> u128 {
     THROTTLE.pause_after(took).as_millis().div_ceil(SAMPLE_EVERY.as_millis())
 }

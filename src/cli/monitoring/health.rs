@@ -1,4 +1,4 @@
-//! Whether the relay is alive, whether it is ready, and what is wrong. Pure: reads the numbers, knows no clock.
+//! Judges from the numbers whether the relay is alive, whether it is ready, and what is wrong. This file does no I/O.
 
 use std::time::{Duration, Instant};
 
@@ -8,21 +8,24 @@ use crate::diagnosis::events;
 use crate::error::Server;
 use crate::error::finding::Finding;
 
-/// The longest silence apart from opening sessions. Several database calls in a row may each time out after 20 s.
+/// A working relay may give no sign of life for this long, not counting the time to open sessions. Several database
+/// calls in a row may each time out after 20 s.
 const SILENCE: Duration = Duration::from_secs(150);
 
-/// How many sessions may be opened in a row without a sign of life.
+/// A working relay may open this many sessions in a row without giving a sign of life.
 const OPENINGS: u32 = 3;
 
-/// Findings on one subject. A migration can break the table of every tenant at once.
+/// At most this many findings are shown for one subject, because a migration can break the table of every tenant at
+/// once.
 const SHOWN_MAX: usize = 5;
 
-/// The longest silence of a working relay, whatever the servers do.
+/// Returns the longest time for which slow servers can keep a working relay from giving a sign of life.
 pub(crate) fn silence_max(open_timeout: Duration) -> Duration {
     SILENCE + OPENINGS * open_timeout
 }
 
-/// Why the relay is not alive, if it is not: it gave no sign of life for longer than any server can keep it waiting.
+/// Returns why the relay counts as stuck, or `None` if it is alive. A relay is stuck when it has given no sign of life
+/// for longer than `silence_max`.
 pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) -> Option<String> {
     let silence = now.saturating_duration_since(numbers.alive);
     (silence > silence_max).then(|| {
@@ -30,14 +33,15 @@ pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) ->
     })
 }
 
-/// Why the relay is not ready to publish, if it is not.
+/// Returns why the relay is not ready to publish, or `None` if it is ready.
 pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String> {
     let errors = numbers.errors("table").chain(numbers.errors("sources")).map(Finding::to_string);
     let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
     reason.or_else(|| numbers.last_tick.is_none().then(|| "the first poll has not ended".into()))
 }
 
-/// A server that is not usable explains a failed poll.
+/// Returns a finding for each unusable server. A failed poll gets its own finding only if no unusable server explains
+/// it.
 fn outages(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     let mut all = Vec::from_iter(numbers.broker.state.finding(Server::Broker, table));
     all.extend(numbers.database.state.finding(Server::Database, table));
@@ -48,7 +52,7 @@ fn outages(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     all
 }
 
-/// All that is wrong with a relay that is alive, in the order in which to look at it.
+/// Returns all problems of a relay that is alive, in the order in which an operator should look at them.
 pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     let because = |finding: Option<Finding>, cause: Option<&String>| match cause {
         Some(cause) => finding.map(|it| Finding { text: format!("{}: {cause}", it.text), ..it }),

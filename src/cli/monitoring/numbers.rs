@@ -1,6 +1,6 @@
-//! The counters, histograms and latest failures that the metrics and the page show.
+//! Holds the counters, histograms and latest failures that the metrics and the status page show.
 //!
-//! Their size is bounded. No I/O.
+//! All collections here have a bounded size. This file does no I/O.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::discriminant;
@@ -17,24 +17,25 @@ use crate::policy::Settlement;
 use crate::relay::{Contact, Happening, Reason};
 use crate::text::cut;
 
-/// How many of the last failures are kept, and how many characters of each reason.
+/// At most this many groups of recent failures are kept.
 const FAILURES_MAX: usize = 20;
+/// The reason and the event type of a failure are cut to this many characters.
 const REASON_MAX: usize = 300;
 
-/// How many attempts ended with which reason.
+/// The number of attempts that ended with each reason.
 pub(super) type ByReason = BTreeMap<Reason, u64>;
 
-/// What is known of a server.
+/// A server's state, with the history that the metrics and the status page show.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServerRecord {
     pub(super) state: ServerState,
-    /// When that condition began.
+    /// When the server entered its current state.
     pub(super) since: Option<SystemTime>,
-    /// How often it was usable again after it had not been.
+    /// How often the server became usable again after an outage.
     pub(super) reconnects: u64,
 }
 
-/// What an event became instead of PUBLISHED.
+/// The result of an event that was not published.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Became {
     Failed,
@@ -43,12 +44,12 @@ pub(super) enum Became {
     Unconfirmed,
 }
 
-/// Events of one type that were not published for one reason.
+/// A group of events of one type that were not published for one reason.
 #[derive(Debug, Clone)]
 pub(super) struct FailureGroup {
-    /// When the latest failed.
+    /// When the group's latest event failed.
     pub(super) at: SystemTime,
-    /// The row of the latest.
+    /// The row id of the group's latest event.
     pub(super) id: i64,
     pub(super) count: u64,
     pub(super) event_type: String,
@@ -59,11 +60,12 @@ pub(super) struct FailureGroup {
 #[derive(Debug, Clone)]
 pub(super) struct Numbers {
     pub(super) started: SystemTime,
-    /// Between two polls.
+    /// The relay's poll interval.
     pub(super) interval: Duration,
+    /// The number of ticks that succeeded, and the number that failed.
     pub(super) ticks: [u64; 2],
     pub(super) tick: Histogram,
-    /// What was committed.
+    /// The outcomes that the relay has committed since it started.
     pub(super) settled: Tally,
     pub(super) claimed: u64,
     pub(super) failed: ByReason,
@@ -75,26 +77,28 @@ pub(super) struct Numbers {
     pub(super) settle: Histogram,
     pub(super) confirm: Histogram,
     pub(super) broker: ServerRecord,
-    /// The node that the last session was on, if the broker has several.
+    /// The RabbitMQ node of the latest connection, if the URL leads to several nodes.
     pub(super) node: Option<String>,
     pub(super) database: ServerRecord,
-    /// What the relay has found, by subject.
+    /// The relay's latest findings for each subject.
     pub(super) findings: BTreeMap<&'static str, Vec<Finding>>,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
     pub(super) last_tick: Option<SystemTime>,
+    /// The error of the last tick, if that tick failed.
     pub(super) trouble: Option<String>,
-    /// Events that are confirmed while the table refuses to have them marked, and why.
+    /// The number of confirmed events whose update to PUBLISHED the table rejects.
     pub(super) unmarked: u64,
+    /// The error with which the table rejects the updates that `unmarked` counts.
     pub(super) not_marked: Option<String>,
-    /// When it last gave a sign of life.
+    /// When the relay last gave a sign of life.
     pub(super) alive: Instant,
-    /// The latest first.
+    /// The groups of recent failures, newest first.
     pub(super) failures: VecDeque<FailureGroup>,
     pub(super) figures: Option<Figures>,
-    /// Why the newest DEAD events of the table are dead, as a sentence.
+    /// A sentence that says why the table's newest DEAD events died.
     pub(super) dead_cause: Option<String>,
-    /// Why the table could not be looked at the last time.
+    /// The error of the last read of the table, if all or part of that read failed.
     pub(super) not_gathered: Option<String>,
     pub(super) history: History,
 }
@@ -136,13 +140,13 @@ impl Numbers {
         }
     }
 
-    /// Takes in what the relay tells.
+    /// Updates the numbers with a notification from the relay.
     pub(super) fn record(&mut self, happening: Happening<'_>) {
-        // Every happening is a sign of life.
+        // Every notification shows that the relay is alive.
         self.alive = Instant::now();
         match happening {
             Happening::Decided { event, settlement } => self.record_settlement(event, settlement),
-            // It follows the event's `Decided`, which has become the latest failure.
+            // `Unpublished` follows the event's `Decided`, which has just put the event first in `failures`.
             Happening::Unpublished { reason, .. } => match self.failures.front().map(|it| it.became) {
                 Some(Became::Failed) => *self.failed.entry(reason).or_default() += 1,
                 Some(Became::Dead) => *self.dead.entry(reason).or_default() += 1,
@@ -180,12 +184,12 @@ impl Numbers {
         }
     }
 
-    /// The findings on this subject that keep events from being sent.
+    /// Returns the findings on this subject that keep events from being sent.
     pub(super) fn errors(&self, about: &str) -> impl Iterator<Item = &Finding> + use<'_> {
         self.findings.get(about).into_iter().flatten().filter(|it| it.is_error())
     }
 
-    /// Keeps a sample of how things stand, for the plots.
+    /// Adds a sample of the current figures to the history that the plots show.
     pub(super) fn sample(&mut self) {
         let figures = self.figures.as_ref().filter(|it| !it.is_stale());
         let backlog = figures.and_then(|it| it.backlog.as_ref());
@@ -233,7 +237,8 @@ impl Numbers {
         self.record_failure(failure);
     }
 
-    /// Merges equal failures, so that a thousand of one kind do not push out another kind.
+    /// Records a failure. Equal failures are merged, so that a thousand failures of one kind do not push out another
+    /// kind.
     fn record_failure(&mut self, mut failure: FailureGroup) {
         let same = |it: &FailureGroup| {
             it.became == failure.became && it.reason == failure.reason && it.event_type == failure.event_type
@@ -241,7 +246,8 @@ impl Numbers {
         let before = self.failures.iter().position(same).and_then(|place| self.failures.remove(place));
         failure.count += before.map_or(0, |it| it.count);
         if self.failures.len() >= FAILURES_MAX {
-            // DEAD events stay longest.
+            // Drop the oldest group that is not about DEAD events, if there is one, because DEAD events need an
+            // operator.
             let place =
                 self.failures.iter().rposition(|it| it.became != Became::Dead).unwrap_or(FAILURES_MAX - 1);
             self.failures.remove(place);
@@ -254,7 +260,7 @@ impl ServerRecord {
     fn update(&mut self, contact: Contact<'_>) {
         let state = contact.state();
         self.reconnects += u64::from(self.is_down() && state == ServerState::Usable);
-        // A new reason for the same condition does not restart its time.
+        // `since` stays unchanged if only the reason of the state changes.
         if discriminant(&state) != discriminant(&self.state) {
             self.since = Some(SystemTime::now());
         }
@@ -306,7 +312,7 @@ mod tests {
         assert_eq!(numbers.failures.len(), FAILURES_MAX);
         assert_eq!(numbers.failures.front().map(|it| it.id), Some(99));
         assert!(numbers.failures.iter().all(|it| it.reason.chars().count() == REASON_MAX + "...".len()));
-        // One of a kind stays, however many of another come.
+        // A hundred equal failures form one group, so they push out only one older group.
         for id in 200..300 {
             let event = Event { id, ..event.clone() };
             let settlement = Settlement::Expired { reason: "max_age passed".into() };
@@ -314,7 +320,7 @@ mod tests {
         }
         let kept: Vec<_> = numbers.failures.iter().map(|it| (it.id, it.count)).collect();
         assert_eq!((kept[0], kept[1], kept.len()), ((299, 100), (99, 1), FAILURES_MAX));
-        // And what is dead stays, however many other kinds come.
+        // Groups of DEAD events stay, however many different failures follow.
         for id in 300..400 {
             let settlement =
                 Settlement::Failed { fail_count: 1, backoff: Duration::ZERO, reason: format!("full {id}") };

@@ -1,4 +1,4 @@
-//! A relay on a thread of its own, for applications that have other things to do.
+//! Runs a relay on a background thread, and gives the application a handle to nudge, watch and stop it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -10,63 +10,65 @@ use crate::event::Tally;
 use super::thread::Thread;
 use crate::relay::{Relay, Stop, Tick, Trouble};
 
-/// How long the drop of a handle waits for its thread, at most; less when `grace` is shorter.
+/// Dropping a handle waits at most this long for the relay's thread, or for `grace` if that is shorter.
 const DROP_MAX: Duration = Duration::from_secs(2);
 
-/// How a relay in the background is doing: what a health check looks at.
+/// The status of a background relay, for use in a health check.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
-    /// What it has done since it was started, up to the last tick that has ended.
+    /// The outcomes of all ticks that the relay has completed since it started.
     pub total: Tally,
-    /// When its last tick ended, by this machine's clock; none before the first. A tick may take as long as `interval`,
-    /// and longer while a server does not answer.
+    /// When the relay's last tick ended, by this machine's clock. This is `None` until the first tick ends. A tick may
+    /// take as long as `interval`, and longer while a server does not answer.
     pub last_tick: Option<SystemTime>,
-    /// What keeps it from working, if anything does: it goes on trying.
+    /// The current outage, if there is one. The relay keeps retrying by itself.
     pub trouble: Option<Trouble>,
-    /// What it panicked over, be it a bug or the observer: it has ended then, and is to be started again.
+    /// The panic message, if the relay or an observer has panicked. The relay has then ended, and the application
+    /// should start a new one.
     pub panicked: Option<String>,
 }
 
-/// How a relay ended. Nothing is lost whichever way.
+/// Says how a background relay ended. No event is lost in any of these cases.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[must_use]
 pub enum Stopped {
-    /// In order; what it has done since it was started.
+    /// The relay shut down cleanly. The tally counts all outcomes since it started.
     Ended(Tally),
-    /// By a panic, now or before: a bug, or the observer's.
+    /// The relay or an observer panicked with this message, during the stop or earlier.
     Panicked(String),
-    /// Not in time: its thread is left behind, and ends by itself when its server answers or a limit passes. What it had
-    /// claimed is due again then, or after `claim_max_idle`.
+    /// The relay did not end within the limit. Its thread keeps running, and ends by itself when the server answers or
+    /// a timeout passes. Its claimed events become due again at that point, or after `claim_max_idle`.
     LeftBehind,
 }
 
-/// A handle on a relay in the background, which any thread may use.
+/// A handle on a background relay. Any thread may use the handle.
 ///
-/// Dropping it stops the relay, and waits two seconds for it at most (`grace`, if that is less): keep it for as long as
-/// the relay is to run.
+/// Keep the handle for as long as the relay should run. Dropping the handle stops the relay, and waits at most two
+/// seconds for it, or `grace` if that is shorter.
 #[derive(Debug)]
 pub struct RelayHandle {
     stop: Stop,
     status: Arc<Mutex<Status>>,
-    /// None once it was stopped: nothing is left for the drop to wait for.
+    /// This is `None` after [`RelayHandle::stop`], so that the drop does not wait for the thread a second time.
     thread: Option<Thread>,
     drop_timeout: Duration,
 }
 
 impl Relay {
-    /// Starts a relay on a thread of its own, which works as [`Relay::run`] does. Returns at once, before any server was
-    /// spoken to.
+    /// Starts a relay on a background thread, where it works as [`Relay::run`] does. Returns at once, without
+    /// connecting to any server.
     ///
     /// # Errors
-    /// The operating system gives no thread. That a server cannot be reached is no error: see [`RelayHandle::status`].
+    /// Fails if the operating system cannot start a thread. An unreachable server is not an error here;
+    /// [`RelayHandle::status`] reports it.
     pub fn start(config: Config) -> Result<RelayHandle> {
         Self::new(config).spawn()
     }
 
-    /// The same for a relay that was made before, with an observer perhaps.
+    /// Works like [`Relay::start`] for an existing relay, such as one that has an observer.
     ///
     /// # Errors
-    /// As [`Relay::start`].
+    /// Fails if the operating system cannot start a thread.
     pub fn spawn(self) -> Result<RelayHandle> {
         let drop_timeout = DROP_MAX.min(self.engine.config.grace);
         let stop = Stop::new();
@@ -78,7 +80,7 @@ impl Relay {
             "outboxd-relay",
             move || work(self, &thread_stop, &thread_status),
             move |reason| {
-                // First, because the host's log may be what panicked.
+                // Store the message before logging it, because the application's logger may be the code that panicked.
                 lock(&panic_status).panicked = Some(reason.clone());
                 log::error!("the relay in the background ended by a panic: {reason}");
             },
@@ -99,24 +101,28 @@ fn work(mut relay: Relay, stop: &Stop, status: &Mutex<Status>) {
 }
 
 impl RelayHandle {
-    /// Makes it look at the table now, instead of at the next poll; if it is at work, once more after that. Any number of
-    /// nudges is one. While a server is in trouble, it is heard 5 s after the last try at the earliest.
+    /// Makes the relay poll the table now instead of at the next poll. A busy relay polls once more when it has
+    /// finished. Several nudges count as one. During an outage, a nudge takes effect no sooner than 5 s after the last
+    /// attempt.
     ///
-    /// It looks for what is due: with `min_age` at its default of 30 s, that is not what was committed just now.
+    /// The poll finds only events that are due. With `min_age` at its default of 30 s, an event that was just committed
+    /// is not due yet.
     pub fn nudge(&self) {
         self.stop.nudge();
     }
 
-    /// How it is doing. Never waits for a server.
+    /// Returns the relay's current status. This never waits for a server.
     pub fn status(&self) -> Status {
         lock(&self.status).clone()
     }
 
-    /// Stops it, and waits `limit` for it at most: it finishes or hands back what is in flight, and says goodbye.
+    /// Stops the relay, and waits at most `limit` for it to end. The relay settles or releases its claimed events, and
+    /// closes its broker connection.
     ///
-    /// With nothing in flight that takes milliseconds, with [`Config::listen`] up to a quarter of a second. Otherwise it
-    /// waits for the confirms of what is sent, for half of `grace` (10 s by default) or for `publish_timeout`, whichever
-    /// is less; a `limit` of `grace` or more lets it end in order where the servers do.
+    /// An idle relay stops within milliseconds, or within a quarter of a second with [`Config::listen`]. A busy relay
+    /// waits for the confirms of the messages that it has sent, for half of `grace` (10 s by default) or for
+    /// `publish_timeout`, whichever is shorter. A `limit` of `grace` or more is enough for a clean shutdown, as long as
+    /// the servers answer.
     pub fn stop(mut self, limit: Duration) -> Stopped {
         self.stop.request();
         let ended = self.thread.take().is_none_or(|thread| thread.ends_within(limit));

@@ -1,4 +1,6 @@
-//! The other ways in than `Relay::run`: a thread, stage 1, a preview; and the wake-up and retention beside it.
+//! The ways in which an application can use the relay apart from `Relay::run`: on a background thread, as stage 1, or
+//! as a preview. Two tasks that run beside the polls are here too: the wake-up by LISTEN/NOTIFY, and the purge for
+//! `retention`.
 
 pub(super) mod background;
 pub(super) mod preview;

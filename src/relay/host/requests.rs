@@ -1,4 +1,5 @@
-//! What applications want to have published at once, as a cursor of a drain: which events, and who waits for each.
+//! The cursor of stage 1. It tracks the events that callers want published at once, tells the drain to claim them by
+//! event id, and sends each caller its answers. This file talks to neither server.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -13,43 +14,46 @@ use super::stage1::Answer;
 use crate::relay::cursor::Cursor;
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
-/// How long a drain takes in further requests. An event is tried once per drain, so none may go on for ever.
+/// A drain accepts further requests for this long. Each event is tried only once per drain, so a drain must not go on
+/// for ever.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
-/// Some events that one caller waits for.
+/// One caller's request to publish these events at once.
 pub(crate) struct Request {
     pub(crate) event_ids: Vec<String>,
-    /// Takes an answer with the place of its event.
+    /// The channel for the answers. Each answer comes with the index of its event in `event_ids`.
     pub(crate) answers: Sender<(usize, Answer)>,
-    /// Nobody waits any longer than this.
+    /// The caller stops waiting for answers at this moment.
     pub(crate) until: Instant,
 }
 
-/// Where an answer goes, and the place of its event in the request.
+/// The channel to a waiting caller, and the index of the event in that caller's request.
 type Caller = (Sender<(usize, Answer)>, usize);
 
-/// An event that somebody waits for.
+/// An event for which at least one caller awaits an answer.
 struct AwaitedEvent {
-    /// Its place among all that were asked for.
+    /// The event's sequence number, which orders events by when they were first requested.
     number: u64,
     callers: Vec<Caller>,
-    /// Its ordering key, once it is claimed.
+    /// The event's ordering key while the event is claimed. This is `None` for an event without a key.
     claimed_key: Option<String>,
 }
 
-/// The requests that were made and are not answered.
+/// Holds the requests that stage 1 has received and not yet answered.
 pub(crate) struct Requests {
     inbox: Receiver<Request>,
-    /// The answer for an event that has no row.
+    /// The answer for an event id that is not in the table.
     absent: Answer,
-    /// By event id.
+    /// The events that have no answer yet, by event id.
     awaited: HashMap<String, AwaitedEvent>,
-    /// The events to be looked for, in the order in which they were asked for: the first of a key comes first.
+    /// The ids of the events to claim next, by sequence number. Claiming in request order takes the earlier event of a
+    /// key first.
     to_claim: BTreeMap<u64, String>,
     last_number: u64,
-    /// The keys that are on their way, as of the last look.
+    /// The keys that open claims held when the latest claim was requested.
     busy_keys: HashSet<String>,
-    /// Events whose key was among those: they are looked for again when a claim is settled.
+    /// The ids of events that were not claimed because an open claim holds their key. They are queued again when a
+    /// claim is settled.
     waiting_for_key: Vec<String>,
     began: Instant,
 }
@@ -68,7 +72,7 @@ impl Requests {
         }
     }
 
-    /// Waits for a request; whether there is one.
+    /// Waits at most `limit` for a request. Returns whether any event is waiting to be claimed.
     pub(crate) fn wait(&mut self, limit: Duration) -> bool {
         if self.to_claim.is_empty() {
             self.inbox.recv_timeout(limit).into_iter().for_each(|request| self.accept(request));
@@ -76,7 +80,8 @@ impl Requests {
         !self.to_claim.is_empty()
     }
 
-    /// A caller that has gone on leaves its events to the relay.
+    /// Queues the events of a request. If the caller has stopped waiting, the request is dropped, and the relay
+    /// publishes its events later.
     fn accept(&mut self, request: Request) {
         if Instant::now() >= request.until {
             return;
@@ -84,7 +89,8 @@ impl Requests {
         for (index, event_id) in request.event_ids.into_iter().enumerate() {
             let caller = (request.answers.clone(), index);
             if event_id.contains('\0') {
-                // PostgreSQL stores no NUL, and would refuse the whole claim over it.
+                // No row can have this id, because PostgreSQL cannot store NUL in text. Sending the id would make the
+                // whole claim fail.
                 let _ = caller.0.send((index, Answer::NotFound));
             } else if let Some(awaited) = self.awaited.get_mut(&event_id) {
                 awaited.callers.push(caller);
@@ -98,7 +104,7 @@ impl Requests {
         }
     }
 
-    /// Queues these again, if somebody still waits for them.
+    /// Queues these events for another claim, except for those that have been answered meanwhile.
     fn queue_again(&mut self, event_ids: impl IntoIterator<Item = String>) {
         let awaited = &self.awaited;
         let numbered = event_ids.into_iter().filter_map(|id| Some((awaited.get(&id)?.number, id)));
@@ -107,12 +113,12 @@ impl Requests {
 
     fn answer(&mut self, event_id: &str, answer: &Answer) {
         for (caller, index) in self.awaited.remove(event_id).map(|it| it.callers).unwrap_or_default() {
-            // Whoever asked may have gone on.
+            // The send fails if the caller has stopped waiting, which is harmless.
             let _ = caller.send((index, answer.clone()));
         }
     }
 
-    /// Answers whatever is open: the drain has ended without it.
+    /// Sends `answer` for every event that is still unanswered. Stage 1 calls this when a drain has ended.
     pub(crate) fn finish(&mut self, answer: &Answer) {
         self.to_claim.clear();
         self.waiting_for_key.clear();
@@ -124,7 +130,7 @@ impl Requests {
 
 impl Cursor for Requests {
     fn begin(&mut self) {
-        // What an earlier try did not come to is looked for again.
+        // Queue every unanswered event again, since an earlier drain may have ended before it reached them.
         let again = |(event_id, awaited): (&String, &mut AwaitedEvent)| {
             awaited.claimed_key = None;
             (awaited.number, event_id.clone())
@@ -156,7 +162,8 @@ impl Cursor for Requests {
         }
         for (event_id, left) in &batch.left {
             let answer = match left {
-                // An event of this key that is ours, and maybe only not settled yet.
+                // One of stage 1's own open claims holds this key, and may merely be waiting for its settle. Try the
+                // event again after that settle.
                 Left::Held(key) | Left::Locked(Some(key)) if self.busy_keys.contains(key) => {
                     self.waiting_for_key.push(event_id.clone());
                     continue;
@@ -186,7 +193,7 @@ impl Cursor for Requests {
             }
             Settlement::Expired { .. } => Answer::Finished("EXPIRED".into()),
             Settlement::Unconfirmed { reason, .. } => Answer::Unknown(reason.clone()),
-            // It may be tried again on another connection, before the drain ends.
+            // Do not answer yet: the event may be sent on a new connection before the drain ends.
             Settlement::Released => return,
         };
         self.answer(&event.event_id, &answer);
@@ -200,7 +207,8 @@ impl Cursor for Requests {
         for (event_id, awaited) in &mut self.awaited {
             match awaited.claimed_key.as_ref().and_then(|key| key_states.get(key)) {
                 Some(KeyState::Held) => held_back.push(event_id.clone()),
-                // The rest of a long chain goes on with another claim.
+                // The claim was settled before it had sent all events of this key, so queue this event for another
+                // claim.
                 Some(KeyState::Next) => {
                     awaited.claimed_key = None;
                     self.to_claim.insert(awaited.number, event_id.clone());

@@ -1,4 +1,5 @@
-//! Purging in the idle time of `run`: a bounded amount at each poll, and only once nothing is due.
+//! Deletes events that were finished more than `retention` ago. The purge runs only while `run` is idle, and for a
+//! bounded time at each poll, so one scan of the table may span many polls.
 
 use std::time::{Duration, Instant};
 
@@ -11,36 +12,41 @@ use crate::outbox::{self, Changes, Filter, Outbox, Purge};
 use crate::relay::Stop;
 use crate::relay::report::line::Line;
 
-/// The least time that a poll gives to a purge that has work left; one batch may take longer.
+/// An unfinished purge gets at least this much time at each poll. A single batch may take longer.
 const BUDGET_MIN: Duration = Duration::from_millis(50);
 
-/// Between the end of one walk through the table and the start of the next.
+/// The usual pause between two scans of the table. A failed purge is retried after this pause too.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// A walk that purged nothing may have read many scheduled events. The rest is then at least so many times its duration.
+/// A scan that purged nothing may still have read many scheduled events, so its pause lasts at least 500 times its
+/// duration.
 const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, PAUSE);
 
-/// The longest rest.
+/// The longest pause between two scans of the table.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// Where the purge is.
+/// The progress of the purge, which is kept from poll to poll.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
-    /// The last row that was looked at, in mid-walk.
+    /// The id of the last row that the current scan has read. This is `None` between scans.
     after: Option<i64>,
-    /// The next walk begins then at the earliest.
+    /// The purge does nothing before this moment.
     paused_until: Option<Instant>,
-    /// Purged in this walk.
+    /// The number of events that the current scan has deleted.
     purged: u64,
+    /// The number of events that the current scan could not delete, for example because of a foreign key.
     kept: u64,
+    /// The time that the current scan has taken so far.
     took: Duration,
     has_warned_of_kept: bool,
+    /// Whether the last purge failed.
     failed: bool,
 }
 
 impl Retention {
-    /// Purges what was finished `retention` ago, for at most half of the time until `next`, the next poll. A walk that
-    /// is not finished then goes on at the next poll. Calls `alive` while it waits.
+    /// Deletes events that were finished more than `retention` ago. The purge uses about half of the time until `next`,
+    /// the next poll, and an unfinished scan continues after that poll. `alive` is called while the purge waits for the
+    /// database.
     pub(crate) fn purge(
         &mut self,
         outbox: &mut Outbox,
@@ -64,7 +70,7 @@ impl Retention {
         let purge_stop = stop.clone();
         let goes_on = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
-            // A nudge means that there is something to send.
+            // Stop at a nudge too: it means that there are events to publish, which matters more than the purge.
             !purge_stop.requested() && !purge_stop.nudged() && now.elapsed() < budget
         };
         let gives_up = || {
@@ -93,7 +99,8 @@ impl Retention {
                 if self.after.is_none() {
                     let pause =
                         if self.purged == 0 { EMPTY_SCAN_THROTTLE.pause_after(self.took) } else { PAUSE };
-                    // Each protected row costs failed statements in the server's log.
+                    // Pause one more second for each row that could not be deleted, because each such row causes failed
+                    // statements in PostgreSQL's log.
                     self.paused_until = Some(now + (pause + Duration::from_secs(self.kept)).min(PAUSE_MAX));
                     if self.purged > 0 {
                         Line::new(Level::Info, "retention: purged").with("events", self.purged).log();
@@ -104,7 +111,7 @@ impl Retention {
                 }
             }
             Err(error) => {
-                // Once, not at every poll.
+                // Log only the first of several failures in a row.
                 if !self.failed {
                     Line::new(Level::Warn, "retention failed").with("error", error.to_string()).log();
                 }

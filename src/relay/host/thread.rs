@@ -1,4 +1,5 @@
-//! Threads of ours in a host's process: named, their panics kept from the host, and waited for no longer than allowed.
+//! Starts the library's threads inside an application's process. Each thread has a name, its panic is caught, and a
+//! wait for its end has a time limit.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,18 +9,19 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::error::{Error, Kind, Result};
 
-/// How often a thread that is to end is looked at.
+/// A wait for a thread's end checks the thread at this interval, because `JoinHandle::join` has no timeout.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 
-/// A thread. Dropped, it goes on by itself.
+/// A handle on a running thread. Dropping the handle leaves the thread running.
 #[derive(Debug)]
 pub(crate) struct Thread(JoinHandle<()>);
 
 impl Thread {
-    /// Starts `work`; a panic in it is a bug of ours, or the observer's, and told to `panicked` in its own words.
+    /// Runs `work` on a new thread. If `work` panics, through a bug in this library or in an observer, `panicked` is
+    /// called with the panic's message.
     ///
     /// # Errors
-    /// The operating system gives no thread.
+    /// Fails if the operating system cannot start a thread.
     pub(crate) fn start(
         name: &str,
         work: impl FnOnce() + Send + 'static,
@@ -36,7 +38,7 @@ impl Thread {
             .map_err(|error| Error::new(Kind::Internal, format!("starting a thread failed: {error}")))
     }
 
-    /// Whether it has ended, for which it is given this long.
+    /// Waits at most `limit` for the thread to end, and returns whether it has ended.
     pub(crate) fn ends_within(&self, limit: Duration) -> bool {
         let until = clock::after(limit);
         while !self.0.is_finished() && Instant::now() < until {

@@ -1,8 +1,10 @@
-//! Waking the relay when a commit is told (LISTEN/NOTIFY), on a thread and a session of its own.
+//! Wakes the relay when PostgreSQL notifies it of a commit (LISTEN/NOTIFY). The listener has its own thread and
+//! database session.
 //!
-//! It only ever nudges: what it does not hear, the next poll finds. A listener can go deaf without an error, behind a
-//! transaction pooler from the start. So it is tested, with a NOTIFY from another session; one that does not hear it is
-//! said once, given up, and tried again by and by.
+//! The listener only nudges the relay, so a missed notification merely delays an event until the next poll. A session
+//! can stop receiving notifications without any error, and behind a transaction pooler it never receives any. The
+//! listener therefore tests itself with a NOTIFY from another session. If that test fails, it logs one warning, closes
+//! its session, and tries again later.
 
 use std::time::{Duration, Instant};
 
@@ -17,30 +19,32 @@ use crate::shell;
 use super::thread::Thread;
 use crate::relay::Stop;
 
-/// How often the listening thread looks whether it is to end.
+/// The listening thread checks at this interval whether it should stop.
 const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// How often the listener is tested. The test opens a session, so a server that is asked to shut down, which takes no
-/// new ones, loses the listener too instead of waiting for it.
+/// The listener tests itself at this interval. The test opens a new session, which a server that is shutting down
+/// rejects. The listener then closes its own session too, so that the shutdown does not wait for it.
 const TEST_EVERY: Duration = Duration::from_secs(30);
 
-/// How long a test's message may take.
+/// The test fails if its notification has not arrived after this long.
 const TEST_MAX: Duration = Duration::from_secs(5);
 
-/// What a test's message begins with. Whatever else is told is a commit.
+/// The payload of a test notification begins with this prefix. Every other notification counts as a commit.
 const TEST: &str = "test ";
 
-/// The pause after a try that failed, and after one that had worked.
+/// The pause before the listener reconnects after an error, if its session had not passed a test.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// The pause before the listener replaces a session that had passed a test.
 const PAUSE_AFTER_WORKING: Duration = Duration::from_millis(500);
 
-/// How long the drop waits for the thread; less when `grace` is short, which a frozen server must not use up.
+/// Dropping a [`WakeUp`] waits at most this long for its thread. The wait is also limited to a fifth of `grace`, so
+/// that a frozen server cannot use up the time for the shutdown.
 const DROP_MAX: Duration = Duration::from_secs(1);
 
-/// Nudges a [`Stop`] when an event is committed, until it is dropped or the stop is requested.
+/// Nudges a [`Stop`] whenever an event is committed, until the `WakeUp` is dropped or the stop is requested.
 ///
-/// [`Relay::run`](crate::relay::Relay::run) has one when `listen` is set. It is for hosts that have a loop of their own around
-/// [`Relay::tick`](crate::relay::Relay::tick), and wait on [`Stop::wait_for_nudge`].
+/// [`Relay::run`](crate::relay::Relay::run) starts a `WakeUp` by itself when `listen` is set. Start your own if you
+/// call [`Relay::tick`](crate::relay::Relay::tick) in your own loop, and wait with [`Stop::wait_for_nudge`].
 #[derive(Debug)]
 pub struct WakeUp {
     ended: Stop,
@@ -49,10 +53,11 @@ pub struct WakeUp {
 }
 
 impl WakeUp {
-    /// Starts listening, whatever [`Config::listen`] says. It goes on over failures, and logs them.
+    /// Starts listening, even if [`Config::listen`] is off. After a database error, the listener logs the error and
+    /// reconnects.
     ///
     /// # Errors
-    /// The operating system gives no thread.
+    /// Fails if the operating system cannot start a thread.
     pub fn start(config: &Config, stop: &Stop) -> Result<Self> {
         Self::start_with(&config.clone().into(), stop)
     }
@@ -83,22 +88,27 @@ impl Drop for WakeUp {
     }
 }
 
+/// The state of the listening thread.
 struct ListenLoop {
     listener: Listener,
     interval: Duration,
+    /// The relay's signal, which the listener nudges.
     stop: Stop,
+    /// This stop is requested when the [`WakeUp`] is dropped.
     ended: Stop,
-    /// What was said last, so that it is said once.
+    /// The state that was logged last. It keeps the listener from logging one state twice in a row.
     logged: Option<ListenState>,
-    /// The trigger was looked for. A missing one is warned of once.
+    /// Whether the listener has checked for the table's NOTIFY trigger. It warns of a missing trigger only once.
     trigger_checked: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ListenState {
+    /// A test notification has arrived.
     Working,
+    /// The session is open, but a test notification did not arrive.
     Silent,
-    /// Another kind of it is worth another word: it is fixed elsewhere.
+    /// Listening failed with an error of this kind. A new kind gets a new warning, because it needs a different fix.
     Failed(Kind),
 }
 
@@ -114,7 +124,8 @@ impl ListenLoop {
                     self.warn_once(ListenState::Silent, &self.silence_warning(has_worked));
                     if has_worked { PAUSE_AFTER_WORKING } else { TEST_EVERY }
                 }
-                // A connection that was lost is worth no word when the next one works.
+                // The loss of a working session needs no warning. If the next session fails too, that failure is
+                // logged.
                 Err(error) if has_worked => {
                     log::debug!("commits are not heard: {error}; trying again");
                     PAUSE_AFTER_WORKING
@@ -131,7 +142,8 @@ impl ListenLoop {
         }
     }
 
-    /// Listens until it is to end, or a test does not arrive. `has_worked` says then whether any did.
+    /// Listens until the thread should stop or a test notification fails to arrive. Sets `has_worked` once any test
+    /// notification arrives.
     fn listen(&mut self, has_worked: &mut bool) -> Result<()> {
         let has_trigger = self.listener.open()?;
         if !std::mem::replace(&mut self.trigger_checked, true) && !has_trigger {
@@ -139,7 +151,7 @@ impl ListenLoop {
             let init = shell::outboxd("init --notify", table);
             log::warn!("listening on {channel}, but the table has no NOTIFY trigger: run {init}");
         }
-        // What was committed while nobody listened.
+        // Nudge once now, because events may have been committed while no session was listening.
         self.stop.nudge();
         let mut test: Option<(String, Instant)> = None;
         let mut test_at = Instant::now();
@@ -166,6 +178,7 @@ impl ListenLoop {
         self.ended.requested() || self.stop.requested()
     }
 
+    /// Returns the warning for a test notification that did not arrive.
     fn silence_warning(&self, has_worked: bool) -> String {
         let channel = self.listener.channel();
         if has_worked {
@@ -185,6 +198,7 @@ impl ListenLoop {
         )
     }
 
+    /// Logs `warning` if `state` differs from the state that was logged last. A repeat is logged at debug level.
     fn warn_once(&mut self, state: ListenState, warning: &str) {
         if self.logged.replace(state) != Some(state) {
             log::warn!("{warning}; polling every {} meanwhile", humantime::format_duration(self.interval));

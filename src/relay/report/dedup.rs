@@ -1,6 +1,7 @@
-//! What the log says of failures that repeat: the first one at once and in full, the others as a number a minute.
+//! Log de-duplication: the first failure of a group is logged at once and in full, and its repeats are logged as one
+//! count a minute.
 //!
-//! Pure: who calls it knows the time and writes the lines.
+//! This file does no I/O and reads no clock. The caller passes the time and writes the lines.
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +11,17 @@ use super::line::Line;
 use crate::config::TableName;
 use crate::{shell, text};
 
-/// How long repetitions are counted before the log says how many they were.
+/// Repeats of a failure are counted for this long before their count is logged.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 
-/// Most different failures that are told apart at a time. Of those beyond, each sort is counted as a whole.
+/// At most this many distinct failures are tracked at a time. Further failures are counted in one overflow group for
+/// each [`FailureKind`].
 const GROUPS_MAX: usize = 32;
 
-/// Most characters in which two reasons are compared.
+/// Two reasons count as equal if they agree in this many leading characters.
 const REASON_MAX: usize = 500;
 
-/// What failed.
+/// The kinds of failure that the log de-duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FailureKind {
     /// An event became FAILED.
@@ -28,52 +30,56 @@ pub(crate) enum FailureKind {
     Dead,
     /// An event became EXPIRED.
     Expired,
-    /// The broker's connection ended in mid-drain.
+    /// The broker connection was lost during a drain.
     ConnectionLost,
-    /// There was no session for a second claim.
+    /// No database session was available for a second claim.
     NoSecondSession,
-    /// The table refuses a confirm.
+    /// The table rejected the update that marks a confirmed event PUBLISHED.
     ConfirmRejected,
-    /// The table refuses another outcome.
+    /// The table rejected the update for an outcome other than a confirm.
     OutcomeRejected,
-    /// The table refuses several rows together.
+    /// The table rejected an update of several rows, and there was no time to find the bad row.
     RowsRejected,
 }
 
-/// One failure, as far as two are the same.
+/// One failure to log. Failures of equal kind, event type and reason belong to one group.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LoggedFailure<'a> {
     pub(crate) kind: FailureKind,
-    /// The event's type, where it is an event's.
+    /// The type of the event that failed. This is `None` for a failure of a server or of a write.
     pub(crate) event_type: Option<&'a str>,
     pub(crate) reason: &'a str,
-    /// The event's row, where it is an event's.
+    /// The id of the row that failed, if the failure concerns a single row.
     pub(crate) row: Option<i64>,
 }
 
-/// The failures of the last minute.
+/// Groups the failures of the last minute, and counts the repeats in each group.
 #[derive(Debug, Default)]
 pub(crate) struct LogDedup {
     groups: Vec<RepeatGroup>,
-    /// For the command that shows the events.
+    /// The outbox table. A log line names it in the `outboxd list` command that shows the failed events.
     pub(super) table: Option<TableName>,
 }
 
+/// A failure that was logged in full, and the count of its repeats.
 #[derive(Debug)]
 struct RepeatGroup {
     kind: FailureKind,
-    /// None is whatever found no fold of its own.
+    /// The event type and the reason that the group's failures share. This is `None` in an overflow group; see
+    /// [`GROUPS_MAX`].
     key: Option<(Option<String>, String)>,
+    /// When the group's last line was logged.
     since: Instant,
-    /// The row that was told of in full, if it was one.
+    /// The row of the group's first failure, which was logged in full.
     logged_row: Option<i64>,
-    /// Since the last line.
+    /// The number of repeats since the group's last log line.
     count: u64,
+    /// The lowest and the highest row id among the counted repeats.
     rows: Option<(i64, i64)>,
 }
 
 impl LogDedup {
-    /// Takes one in; whether it is the first of its kind, which is to be told in full.
+    /// Records a failure. Returns true if it is the first of its group, in which case the caller logs it in full.
     pub(crate) fn add(&mut self, failure: LoggedFailure<'_>, now: Instant) -> bool {
         let mut key = Some((failure.event_type.map(Into::into), text::cut(failure.reason, REASON_MAX)));
         self.groups.retain(|group| group.count > 0 || group.since + WINDOW > now);
@@ -98,7 +104,8 @@ impl LogDedup {
         true
     }
 
-    /// What has been counted for a whole window, or with `all` whatever was.
+    /// Returns a line for each group whose repeats have been counted for a whole [`WINDOW`]. With `flush`, returns a
+    /// line for every group that has repeats.
     pub(crate) fn lines(&mut self, now: Instant, flush: bool) -> Vec<Line> {
         let due =
             self.groups.iter_mut().filter(|group| group.count > 0 && (flush || group.since + WINDOW <= now));
@@ -108,7 +115,8 @@ impl LogDedup {
 
 impl RepeatGroup {
     fn add(&mut self, row: Option<i64>) {
-        // A confirm in hand is tried over and over: that is no second one.
+        // The relay retries the write of a pending confirm again and again. A retry for the row that was logged is not
+        // a further failure.
         if self.kind == FailureKind::ConfirmRejected && row.is_some() && row == self.logged_row {
             return;
         }
@@ -119,6 +127,7 @@ impl RepeatGroup {
         }
     }
 
+    /// Returns the line with the group's count, and starts a new count.
     fn line(&mut self, now: Instant, table: Option<&TableName>) -> Line {
         let (event_type, reason) = match &self.key {
             Some((event_type, reason)) => (event_type.as_deref(), reason.as_str()),
@@ -147,7 +156,7 @@ impl FailureKind {
         }
     }
 
-    /// Of the first, which is told in full.
+    /// Returns the log message for the first failure of a group.
     pub(crate) fn message_for_first(self) -> &'static str {
         match self {
             Self::Failed => "event refused",
@@ -163,7 +172,7 @@ impl FailureKind {
         }
     }
 
-    /// Of those that are only counted.
+    /// Returns the log message for the count of a group's repeats.
     fn message_for_repeats(self) -> &'static str {
         match self {
             Self::Failed => "events refused",
@@ -177,7 +186,7 @@ impl FailureKind {
         }
     }
 
-    /// What shows them.
+    /// Returns the `outboxd` subcommand that lists the affected events, if there is one.
     fn command(self) -> Option<&'static str> {
         match self {
             Self::Failed => Some("list --status failed,dead"),
@@ -217,11 +226,11 @@ mod tests {
                         see=\"outboxd list --status failed,dead\"";
         assert_eq!(shown(&dedup.lines(start + WINDOW, false)), [expected]);
         assert_eq!(shown(&dedup.lines(start + WINDOW, true)), Vec::<String>::new(), "counted once");
-        // It goes on: told when the next minute is over.
+        // A further repeat is logged when the next minute is over.
         assert!(!dedup.add(failed_event("t", "312 NO_ROUTE", 20), start + WINDOW + WINDOW / 2));
         let line = shown(&dedup.lines(start + WINDOW * 2, false));
         assert!(line[0].contains(" count=1 first_id=20 last_id=20 "), "{line:?}");
-        // A minute without any, and it is news again.
+        // After a minute without repeats, the failure is logged in full again.
         assert!(!dedup.add(failed_event("t", "312 NO_ROUTE", 21), start + WINDOW * 2 + WINDOW / 2));
         dedup.lines(start + WINDOW * 3, false);
         assert!(dedup.add(failed_event("t", "312 NO_ROUTE", 22), start + WINDOW * 4));
@@ -243,7 +252,7 @@ mod tests {
         let lines = shown(&dedup.lines(now, true));
         assert_eq!(lines.len(), 5);
         assert_eq!(lines[4], "the broker's connection was lost again reason=a count=1");
-        // Reasons that differ only far behind are the same.
+        // Reasons that differ only after the first `REASON_MAX` characters belong to one group.
         let long = "é".repeat(REASON_MAX + 1);
         assert!(dedup.add(failed_event("t", &long, 5), now));
         assert!(!dedup.add(failed_event("t", &(long + "x"), 6), now));
@@ -253,14 +262,14 @@ mod tests {
     fn no_number_of_reasons_fills_the_memory_or_the_log() {
         let (mut dedup, start) = (LogDedup::default(), Instant::now());
         let logged = (0..10_000).filter(|n| dedup.add(failed_event("t", &format!("reason {n}"), *n), start));
-        // One more, the first of those that are counted together.
+        // The first failure of the overflow group is logged in full too, hence the one extra.
         assert_eq!(logged.count(), GROUPS_MAX + 1);
         assert_eq!(dedup.groups.len(), GROUPS_MAX + 1);
         let lines = shown(&dedup.lines(start + WINDOW, false));
         let expected = "events refused reason=\"various, each of them rarer\" count=9967 first_id=33 last_id=9999 \
                         see=\"outboxd list --status failed,dead\"";
         assert_eq!(lines, [expected]);
-        // Once they are over they make room.
+        // Groups whose minute has passed are dropped, which makes room for new groups.
         assert!(dedup.add(failed_event("t", "another", 1), start + WINDOW * 2));
         assert_eq!(dedup.groups.len(), 1);
     }

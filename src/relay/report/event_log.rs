@@ -1,5 +1,7 @@
-//! What the relay tells the log: each change at once, failures that repeat as numbers, and what was moved once a minute.
-//! Knows the time; what is said and when is `fold.rs` and `summary.rs`.
+//! Writes the relay's log lines about events: each new failure at once, repeated failures as counts, and a summary once
+//! a minute.
+//!
+//! This file reads the clock and calls the logger. `dedup.rs` and `summary.rs` decide what is logged and when.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -21,7 +23,8 @@ pub(crate) struct EventLog {
 }
 
 impl EventLog {
-    /// Logs an event that was refused or ended, or counts it if its reason repeats.
+    /// Logs an event that became FAILED, DEAD or EXPIRED, or only counts it if an equal failure was logged recently. An
+    /// unconfirmed event is logged at debug level.
     pub(crate) fn decided(&mut self, event: &Event, settlement: &Settlement) {
         let Event { id, event_id, event_type, .. } = event;
         let named =
@@ -42,7 +45,8 @@ impl EventLog {
         });
     }
 
-    /// Logs rows whose settlement the table refused. Those among which the bad one was not found share a line.
+    /// Logs the rows whose update the table rejected. If the settle had no time to find the one bad row in a group, the
+    /// whole group shares one line.
     pub(crate) fn writes_rejected(&mut self, rejected: &[Unsettled]) {
         let mut together = BTreeMap::<String, Vec<i64>>::new();
         for Unsettled { row, settlement, error, alone } in rejected {
@@ -67,11 +71,12 @@ impl EventLog {
         }
     }
 
+    /// Logs or counts a failure that concerns a server and no particular event.
     pub(super) fn server_failed(&mut self, kind: FailureKind, reason: &str) {
         self.failed(LoggedFailure { kind, event_type: None, reason, row: None }, |line| line);
     }
 
-    /// Logs the first failure of its kind, with its `details`, and counts the others.
+    /// Logs a failure with its `details` if it is the first of its group, and only counts it otherwise.
     fn failed(&mut self, failure: LoggedFailure<'_>, details: impl FnOnce(Line) -> Line) {
         let now = Instant::now();
         let kind = failure.kind;
@@ -81,7 +86,7 @@ impl EventLog {
         }
     }
 
-    /// Adds a tick to the minute's summary.
+    /// Adds a tick's counts to the next summary, and writes the log lines that have become due.
     pub(crate) fn ticked(&mut self, tally: &Tally, began: Instant) {
         if tally.claimed > 0 && log::log_enabled!(Level::Debug) {
             Line::new(Level::Debug, "ticked")
@@ -93,14 +98,15 @@ impl EventLog {
         self.log_due();
     }
 
-    /// Logs the counts and the summary that are due.
+    /// Logs the counts of repeated failures and the summary, as far as they are due.
     pub(crate) fn log_due(&mut self) {
         let now = Instant::now();
         self.dedup.lines(now, false).iter().for_each(Line::log);
         self.summary.line(now).iter().for_each(Line::log);
     }
 
-    /// Logs all counts that are left.
+    /// Logs all remaining counts of repeated failures, even if their minute is not over. The relay calls this when it
+    /// closes.
     pub(crate) fn log_remaining(&mut self) {
         self.dedup.lines(Instant::now(), true).iter().for_each(Line::log);
     }

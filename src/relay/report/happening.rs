@@ -1,4 +1,5 @@
-//! What a host may watch: each event's fate, each tick, and trouble as it comes and goes.
+//! The notifications that an application can observe: each event's outcome, each tick, and each outage. All types here
+//! are public API.
 
 use std::time::Duration;
 
@@ -9,121 +10,128 @@ use crate::event::Reason;
 use crate::event::{Event, Tally};
 use crate::policy::Settlement;
 
-/// Something that a host may want to count or to log. It holds no payload, no URL and no password.
+/// A notification from the relay, which an application may count or log. It holds no payload, no URL and no password.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 #[doc(alias = "event")]
 pub enum Happening<'a> {
-    /// What becomes of an event. It is not written yet: if that fails, the event is decided again later.
+    /// The relay has decided what becomes of an event. The decision is not written yet: if the write fails, the event
+    /// is decided again later.
     Decided {
         /// The event, without its payload.
         event: &'a Event,
-        /// What it becomes.
+        /// The change that the relay will write to the event's row.
         settlement: &'a Settlement,
     },
-    /// A claim was taken.
+    /// The relay has claimed a batch of events.
     Claimed {
-        /// How many events it holds.
+        /// The number of events in the claim.
         events: u64,
-        /// How long the claim took.
+        /// How long it took to lock and fetch the events.
         took: Duration,
     },
-    /// The broker has answered to a message, whatever it said.
+    /// The broker has answered a message, whether it accepted the message or not.
     Answered {
-        /// Since the message was handed to the broker's client.
+        /// The time from handing the message to the AMQP client until the broker's answer.
         took: Duration,
     },
-    /// Every event of a claim has its outcome. The settle comes next.
+    /// Every event of a claim has its outcome. The relay writes the outcomes to the table next.
     Completed {
-        /// How many events it holds.
+        /// The number of events in the claim.
         events: u64,
-        /// Since it was taken.
+        /// The time from taking the claim until its last outcome.
         took: Duration,
     },
-    /// What became of a claim's events is committed.
+    /// The outcomes of a claim's events are committed to the table.
     Settled {
-        /// What was written.
+        /// The number of events that were written with each outcome.
         tally: &'a Tally,
-        /// How long writing it took.
+        /// How long it took to write and commit the outcomes.
         took: Duration,
     },
-    /// A tick has ended, or a part of a long one: that is after `interval` at the latest. Also while a server is in
-    /// trouble, at each try.
+    /// A tick has ended. A long drain is reported in parts, one after each `interval`. During an outage this is emitted
+    /// after each retry.
     Ticked {
-        /// What it did.
+        /// The number of events that the tick settled with each outcome.
         tally: &'a Tally,
-        /// How long it took.
+        /// How long the tick took.
         took: Duration,
-        /// What keeps it from working, if anything does.
+        /// The error that ended the tick, if the tick failed.
         trouble: Option<&'a Error>,
     },
-    /// How many events are confirmed while the table refuses to have them marked. Said with each tick.
+    /// Counts the events that the broker has confirmed, but whose update to PUBLISHED the table rejects. This is
+    /// emitted with each tick.
     Unmarked {
-        /// So many, as of now.
+        /// The current number of confirmed events that cannot be marked.
         events: u64,
-        /// Why, where there are any.
+        /// The error with which the table rejects the update, if there are such events.
         reason: Option<&'a Error>,
     },
-    /// Trouble with a server has begun, or has changed its kind.
+    /// An outage has begun, or the kind of its error has changed.
     TroubleBegan(&'a Error),
     /// Both servers are usable again.
     TroubleEnded,
-    /// A server's connection has changed its state. The broker's is watched all the time, the database's at each tick.
+    /// The state of a server has changed. The relay watches the broker connection all the time, and checks the database
+    /// at each tick.
     Contact {
-        /// Which server.
+        /// The server whose state has changed.
         server: Server,
-        /// What became of it.
+        /// How the server's state has changed.
         contact: Contact<'a>,
     },
     /// A nudge has ended the wait for the next poll.
     Woken,
-    /// The relay goes on, working or waiting. Said at least every second, except while it waits for a server to answer.
+    /// The relay is alive, whether busy or idle. This is emitted at least once a second, except while the relay waits
+    /// for a server to answer.
     Alive,
-    /// An attempt did not end in a confirm. Follows the event's [`Happening::Decided`].
+    /// An attempt to publish an event did not end in a confirm. This follows the event's [`Happening::Decided`].
     Unpublished {
         /// The event, without its payload.
         event: &'a Event,
-        /// Why.
+        /// Why the event was not confirmed.
         reason: Reason,
     },
-    /// The broker's session is on this node now, as `host:port`. Said only if the URL leads to several.
+    /// The relay is now connected to this RabbitMQ node, given as `host:port`. This is emitted only if the URL leads to
+    /// several nodes.
     BrokerNode(&'a str),
-    /// Another relay on this table publishes to another broker, so each gets only a part of the events. Said whenever
-    /// that relay is seen.
+    /// Another relay on this table publishes to another broker, so each broker gets only a part of the events. This is
+    /// emitted each time the other relay is seen.
     OtherBroker {
-        /// False if the two may be nodes of one cluster that has no name.
+        /// This is false if the two brokers may be nodes of one unnamed cluster.
         is_certain: bool,
-        /// Which relay, what differs, and what to do.
+        /// A text that names the other relay, says how the brokers differ, and gives the remedy.
         reason: &'a str,
     },
-    /// That relay is not seen any more.
+    /// The relay that published to another broker is no longer seen.
     OtherBrokerGone,
-    /// All that is wrong with one subject now. It replaces what was said of that subject before.
+    /// Lists all current problems of one subject. The list replaces the earlier findings on that subject.
     Findings {
-        /// `table` or `sources`.
+        /// The subject of the findings: `table` or `sources`.
         about: &'static str,
-        /// Empty if all is well.
+        /// The problems that were found. The list is empty if there are none.
         findings: &'a [Finding],
     },
 }
 
-/// What became of the connection to a server.
+/// A change in the state of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias = "server state change")]
 pub enum Contact<'a> {
-    /// The server is usable: for the first time, or again.
+    /// The server has become usable, for the first time or after an outage.
     Connected,
-    /// The broker has stopped taking messages (a memory or disk alarm), in its own words. Said again when these change.
+    /// The broker blocks publishers because of a memory or disk alarm. The text is the broker's reason. This is emitted
+    /// again when the reason changes.
     Blocked(&'a str),
-    /// The broker takes messages again.
+    /// The broker accepts messages again after an alarm.
     Unblocked,
-    /// The server is not usable, and why. Said again when the reason is another one.
+    /// The server is unusable, for the given reason. This is emitted again when the reason changes.
     Lost(&'a str),
 }
 
 impl<'a> Contact<'a> {
-    /// What to tell of a server whose condition goes from `before` to `now`.
+    /// Returns the change to report when a server's state goes from `before` to `now`, or `None` if there is nothing to
+    /// report.
     pub(super) fn between(before: &ServerState, now: &'a ServerState) -> Option<Self> {
         match now {
             _ if before == now => None,

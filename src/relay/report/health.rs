@@ -1,4 +1,5 @@
-//! Whether both servers are usable, and since when not.
+//! Tracks the state and the current outage of each server, and decides how soon the relay retries during an outage.
+//! This file returns log lines to its caller and does no I/O.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -9,34 +10,36 @@ use crate::error::{Error, Kind, Server};
 use super::line::Line;
 use super::outage_log::OutageLog;
 
-/// What keeps a server from being used, or the relay from using it. While it lasts nothing is claimed and no attempt is
-/// spent.
+/// An outage: a server is unusable, or an error keeps the relay from using it. During an outage the relay claims
+/// nothing, and no event spends an attempt.
 #[derive(Debug, Clone)]
 #[doc(alias = "outage")]
 pub struct Trouble {
-    /// The last error: what failed, and what to do about it where something can be done. Its
-    /// [kind](Error::kind) says which server.
+    /// The latest error. It says what failed and, where possible, how to fix it. Its [kind](Error::kind) names the
+    /// server.
     pub error: Error,
-    /// When this relay first met trouble with this server, by this machine's clock.
+    /// When this relay first noticed the outage, by this machine's clock.
     pub since: SystemTime,
+    /// The start of the outage on the monotonic clock, from which its duration is measured.
     began: Instant,
 }
 
-/// Between two tries while a server is in trouble that may pass.
+/// The pause before the first retry after a transient error. The pause doubles with each further failure.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
+/// The longest pause between two retries after a transient error.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// What is known of both servers.
+/// The state and the current outage of both servers.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     broker: ServerHealth,
     database: ServerHealth,
-    /// Whose trouble the last tick met.
+    /// The server that made the last tick fail. This is `None` if the last tick succeeded.
     failing_server: Option<Server>,
     failures_in_a_row: u32,
 }
 
-/// The trouble with one server, and what the log says of it.
+/// The state of one server, its current outage, and the record of what was logged about that outage.
 #[derive(Debug, Default)]
 struct ServerHealth {
     state: ServerState,
@@ -54,7 +57,10 @@ impl Health {
         std::mem::replace(known, state)
     }
 
-    /// Takes in how a try went, and returns the lines for the log.
+    /// Records the result of an attempt to use the servers, and returns the lines to log.
+    ///
+    /// Success ends the outages of both servers. A database error ends the broker's outage only if the broker is known
+    /// to be usable. A broker error says nothing about the database, because a tick tries the broker first.
     pub(super) fn update(&mut self, error: Option<Error>) -> Vec<Line> {
         let now = clock::now();
         self.failing_server = error.as_ref().map(|it| it.kind().server());
@@ -71,7 +77,7 @@ impl Health {
         lines.into_iter().flatten().collect()
     }
 
-    /// The trouble that the last tick met, if it met any.
+    /// Returns the outage that made the last tick fail, if that tick failed.
     pub(crate) fn trouble(&self) -> Option<&Trouble> {
         match self.failing_server? {
             Server::Broker => self.broker.outage.as_ref(),
@@ -79,10 +85,12 @@ impl Health {
         }
     }
 
-    /// How long to wait before the next try; none without trouble. What does not pass by itself waits for the next poll.
+    /// Returns how long to wait before the next attempt, or `None` if there is no outage. An error that will not go
+    /// away by itself is retried only after the poll `interval`.
     pub(crate) fn retry_after(&self, interval: Duration) -> Option<Duration> {
         let trouble = self.trouble()?;
-        // The broker's client cannot tell a refused login from one that a restart cut short.
+        // Treat a failed broker login as transient: the AMQP client cannot distinguish wrong credentials from a login
+        // that a broker restart interrupted.
         let may_be_transient =
             trouble.error.is_transient() || trouble.error.kind() == Kind::Denied(Server::Broker);
         if !may_be_transient {
@@ -147,7 +155,7 @@ mod tests {
         assert_eq!(health.retry_after(Duration::from_secs(30)), Some(Duration::from_secs(30)));
     }
 
-    /// One server's trouble neither ends another's nor hides it.
+    /// An outage of one server must neither end nor hide an outage of the other server.
     #[test]
     fn each_servers_outage_begins_and_ends_on_its_own() {
         let database = || Some(Error::new(Kind::Unavailable(Server::Database), "refused"));

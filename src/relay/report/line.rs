@@ -1,7 +1,9 @@
-//! A line of the log: words that are the same every time, and what differs as pairs. Never holds a payload.
+//! A structured log line: a constant message, and key-value pairs for the parts that vary. A line must never hold a
+//! payload.
 //!
-//! It goes to whatever backend of `log` the host has. The record's text holds all of it, because most backends show
-//! nothing else; its `kv` holds the words as `msg` and the pairs, for those that take them apart.
+//! Lines go to the application's backend for the `log` crate. The record's text holds the message and all pairs,
+//! because most backends show nothing else. For structured backends, the record's `kv` also holds the pairs, and the
+//! message as `msg`.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,10 +14,10 @@ use serde_json::Value;
 
 use crate::text;
 
-/// Where the lines say that they come from; `RUST_LOG` can name it.
+/// The log target of all lines. `RUST_LOG` can filter by it.
 const TARGET: &str = "outboxd::relay";
 
-/// Most characters of a text in a line; the row has the rest.
+/// A text value is cut to this many characters. The row's `last_error` holds a longer reason.
 const TEXT_MAX: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -30,7 +32,7 @@ impl Line {
         Self { level, message, pairs: Vec::new() }
     }
 
-    /// Adds a text or a number, a fraction to one digit. `None` adds nothing.
+    /// Adds a key-value pair. A long text is cut, a fraction is rounded to one decimal, and `None` adds nothing.
     pub(crate) fn with(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         let value = match value.into() {
             Value::Null => return self,
@@ -42,12 +44,12 @@ impl Line {
         self
     }
 
-    /// The same with each of these.
+    /// Adds each of these key-value pairs.
     pub(crate) fn with_all(self, pairs: impl Iterator<Item = (&'static str, u64)>) -> Self {
         pairs.fold(self, |line, (key, value)| line.with(key, value))
     }
 
-    /// Hands it to the log.
+    /// Passes the line to the logger, if the line's level is enabled.
     pub(crate) fn log(&self) {
         if self.level > log::STATIC_MAX_LEVEL || self.level > log::max_level() {
             return;
@@ -78,6 +80,7 @@ impl fmt::Display for Line {
     }
 }
 
+/// Returns whether a value can be printed without quotes.
 fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| !c.is_whitespace() && !c.is_control() && !"=\"\\".contains(c))
 }
@@ -94,7 +97,7 @@ impl Source for Line {
     }
 }
 
-/// As people write it, to the second; to the millisecond where it is shorter.
+/// Formats a duration for people, such as `1m 12s`. A duration under a second is given in milliseconds.
 pub(super) fn rounded(time: Duration) -> String {
     if time.as_secs() == 0 { text::duration(time) } else { text::age(time) }
 }

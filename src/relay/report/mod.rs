@@ -1,5 +1,8 @@
-//! The one object that is told what happens. It keeps the tally and the health, writes the log, and calls the host's
-//! observers; the binary's metrics are such an observer. It changes nothing that the relay does.
+//! The rest of the relay reports everything that happens to one object, the [`Report`]. It counts the outcomes of each
+//! tick, tracks the state of both servers, writes the log, and calls the application's observers. The binary's metrics
+//! are such an observer.
+//!
+//! This module must not claim, publish or settle anything.
 
 mod dedup;
 mod event_log;
@@ -31,41 +34,51 @@ use happening::{Contact, Happening};
 use health::Health;
 use line::Line;
 
-/// A relay counts as gone when it was not seen for this long. One look can fall between two of its sessions.
+/// A relay that publishes to another broker counts as gone once it has not been seen for this long. A single check can
+/// miss that relay, because the check may fall between two of its database sessions.
 const SPLIT_GONE_AFTER: Duration = Duration::from_secs(45);
 
-/// How often the log repeats it.
+/// The log repeats its warning about a relay with another broker at this interval.
 const SPLIT_LOG_EVERY: Duration = Duration::from_secs(600);
 
 type Observer = dyn FnMut(Happening<'_>) + Send;
 
+/// Receives everything that happens in a relay, and passes it on to the log and the observers.
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) observers: Vec<Box<Observer>>,
     pub(super) health: Health,
     pub(super) logs: Logs,
     event_log: EventLog,
+    /// The RabbitMQ node of the current connection.
     node: Option<ConnectedNode>,
+    /// This is set while another relay on the table seems to publish to another broker.
     split: Option<SplitSighting>,
-    /// The latest, by their subject.
+    /// The latest findings for each subject, such as `table` or `sources`.
     findings: BTreeMap<&'static str, Vec<Finding>>,
-    /// Of the present tick.
+    /// The outcomes that the current tick has settled so far.
     tally: Tally,
-    /// How many of its unconfirmed events back off.
+    /// The number of unconfirmed events in the current tick that were given a back-off.
     backing_off: u64,
 }
 
-/// How much is logged; each includes those before it. A host that calls `tick` gets the rest as its result.
+/// How much the relay logs. Each level includes the levels before it. An application that calls `tick` needs only the
+/// lowest level, because `tick` returns the outage and the counts.
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Logs {
+    /// The relay logs events that fail.
     #[default]
     Events,
+    /// The relay also logs the beginning and the end of each outage.
     Trouble,
+    /// The relay also logs a summary of its work once a minute.
     Summaries,
 }
 
+/// Records that another relay on this table publishes to another broker, which splits the events between two brokers.
 #[derive(Clone, Copy)]
 struct SplitSighting {
+    /// This is false if the two brokers may be nodes of one unnamed cluster.
     is_certain: bool,
     seen: Instant,
     logged: Instant,
@@ -78,7 +91,7 @@ impl Report {
         report
     }
 
-    /// Takes in all that is wrong with a subject now, and logs what is new.
+    /// Replaces the findings on the subject `about`, and logs each finding that is new.
     pub(super) fn found(&mut self, about: &'static str, findings: Vec<Finding>) {
         self.emit(Happening::Findings { about, findings: &findings });
         let known = self.findings.entry(about).or_default();
@@ -89,6 +102,7 @@ impl Report {
         *known = findings;
     }
 
+    /// Calls every observer with `happening`.
     pub(super) fn emit(&mut self, happening: Happening<'_>) {
         self.observers.iter_mut().for_each(|observer| observer(happening));
     }
@@ -99,6 +113,7 @@ impl Report {
         }
     }
 
+    /// Reports the settlement that was decided for an event. The settlement is not written to the table yet.
     pub(super) fn decided(&mut self, event: &Event, settlement: &Settlement, reason: Option<Reason>) {
         self.backing_off += u64::from(matches!(settlement, Settlement::Unconfirmed { backoff: Some(_), .. }));
         self.emit(Happening::Decided { event, settlement });
@@ -108,39 +123,45 @@ impl Report {
         self.event_log.decided(event, settlement);
     }
 
+    /// Reports that every event of a claim has its outcome. `departed` is the moment at which the claim was taken.
     pub(super) fn completed(&mut self, events: usize, departed: Instant) {
         self.emit(Happening::Completed { events: events as u64, took: clock::since(departed) });
     }
 
+    /// Reports a committed settle. `rejected` lists the rows whose update the table rejected.
     pub(super) fn settled(&mut self, tally: &Tally, rejected: &[Unsettled], took: Duration) {
         self.tally += *tally;
         self.event_log.writes_rejected(rejected);
         self.emit(Happening::Settled { tally, took });
     }
 
-    /// The relay is not stuck. `answers` are the times that the broker took for each message since the last call.
+    /// Reports that the relay is not stuck. `answers` holds the broker's response time for each message that it has
+    /// answered since the last call.
     pub(super) fn alive(&mut self, answers: Vec<Duration>) {
         self.emit(Happening::Alive);
         answers.into_iter().for_each(|took| self.emit(Happening::Answered { took }));
     }
 
-    /// The relay waits for work.
+    /// Reports that the relay is idle but alive, and writes the log lines that have become due.
     pub(super) fn idle(&mut self) {
         self.emit(Happening::Alive);
         self.event_log.log_due();
     }
 
-    /// Tells which of several nodes the broker's session is on, when that changes.
+    /// Records the RabbitMQ node of the current connection. If the URL leads to several nodes, a change of node is
+    /// logged and emitted.
     pub(super) fn session_is_at(&mut self, node: Option<&ConnectedNode>) {
         if self.node.as_ref() == node {
             return;
         }
         let before = std::mem::replace(&mut self.node, node.cloned()).and_then(|old| old.choice());
-        // A URL that is read anew may have only one host now.
+        // Skip a node that has not changed. The comparison also reports a change from several hosts to one, which
+        // happens when the URL is read again from its file.
         let Some(node) = node.filter(|it| it.choice() != before) else { return };
         let address = node.node.to_string();
         self.emit(Happening::BrokerNode(&address));
-        // A cron job that succeeds stays quiet.
+        // When the caller ticks by itself, as `outboxd once` does, log at debug level: a successful cron job should
+        // print nothing.
         let level = if self.logs >= Logs::Trouble { Level::Info } else { Level::Debug };
         Line::new(level, "connected to the broker")
             .with("node", address)
@@ -148,6 +169,8 @@ impl Report {
             .log();
     }
 
+    /// Warns if another relay on this table publishes to another broker. Each entry of `peers` names a relay, and says
+    /// which facts about its broker are equal to this relay's.
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
@@ -172,11 +195,12 @@ impl Report {
         self.emit(Happening::OtherBroker { is_certain, reason: &reason });
     }
 
-    /// Returns whether this state is new.
+    /// Records the state of the broker connection, and returns whether the state has changed.
     pub(super) fn broker_is(&mut self, state: &State) -> bool {
         self.server_is(Server::Broker, state.into())
     }
 
+    /// Records a server's state. If the state has changed, emits the change and returns true.
     fn server_is(&mut self, server: Server, now: ServerState) -> bool {
         let before = self.health.replace_state(server, now.clone());
         let Some(contact) = Contact::between(&before, &now) else {
@@ -189,18 +213,20 @@ impl Report {
         true
     }
 
-    /// There was no session for a second claim.
+    /// Reports that no database session was available for a second claim, so the drain continues with one claim at a
+    /// time.
     pub(super) fn narrowed(&mut self, error: &Error) {
         self.event_log.server_failed(FailureKind::NoSecondSession, &error.to_string());
     }
 
-    /// Whether this tick has handed events back, or left them unconfirmed.
+    /// Returns whether the current tick has released any event unsent, or left any event unconfirmed.
     pub(super) fn left_unfinished(&self) -> bool {
         self.tally.unconfirmed + self.tally.released > 0
     }
 
-    /// The tick goes on with a new connection. Takes the events that it will claim again out of the tally, and returns
-    /// their number.
+    /// Reports that the tick continues on a new broker connection. The tick will claim its released and unconfirmed
+    /// events again, except for those that back off. This method removes those events from the tally, so that they
+    /// count only once, and returns their number.
     pub(super) fn reconnecting(&mut self, reason: &str) -> u64 {
         self.event_log.server_failed(FailureKind::ConnectionLost, reason);
         let unconfirmed = self.tally.unconfirmed.saturating_sub(self.backing_off);
@@ -210,12 +236,12 @@ impl Report {
         again
     }
 
-    /// How many events the present tick has published.
+    /// Returns how many events the current tick has published.
     pub(super) fn published(&self) -> u64 {
         self.tally.published
     }
 
-    /// A try to use the servers has ended, with this error or without one.
+    /// Records the result of an attempt to use the servers, and logs the beginning or the end of an outage.
     pub(super) fn tried(&mut self, error: Option<Error>) {
         let lines = self.health.update(error);
         if self.logs >= Logs::Trouble {
@@ -223,7 +249,8 @@ impl Report {
         }
     }
 
-    /// A tick has ended. `unmarked` counts the confirms that the table refuses, with its reason. Returns the tick's tally.
+    /// Reports the end of a tick, and returns the tick's tally. `unmarked` holds the number of confirmed events that
+    /// the table does not let the relay mark PUBLISHED, and the table's error.
     pub(super) fn ticked(
         &mut self,
         error: Option<Error>,
@@ -234,7 +261,8 @@ impl Report {
         let tally = std::mem::take(&mut self.tally);
         self.backing_off = 0;
         let server = error.as_ref().map_or(Server::Database, |it| it.kind().server());
-        // A connection to the broker tells its own state.
+        // While a broker connection exists, `broker_is` records the broker's state. Otherwise the tick's result decides
+        // the state.
         if server == Server::Database || !has_connection {
             let state = match &error {
                 None => ServerState::Usable,
@@ -254,6 +282,7 @@ impl Report {
         tally
     }
 
+    /// Logs the counts of repeated failures that have not been logged yet.
     pub(super) fn close(&mut self) {
         self.event_log.log_remaining();
     }

@@ -1,4 +1,5 @@
-//! What the log says of a server in trouble: how that begins, each further reason, and how it ends. Pure.
+//! Builds the log lines for a server's outage: its beginning, each new reason, and its end. This file does no I/O and
+//! reads no clock.
 
 use std::time::{Duration, Instant};
 
@@ -9,22 +10,24 @@ use crate::error::{Error, Kind, Server};
 use super::dedup::WINDOW;
 use super::line::{Line, rounded};
 
-/// Most reasons that are told of one trouble: some hold a number that grows.
+/// At most this many reasons are logged for one outage. Some error texts contain a growing number, so each would count
+/// as new.
 const REASONS_MAX: usize = 8;
 
 pub(crate) const BEGAN: &str = "outage began: nothing is claimed and no attempt is spent until that is over";
 
-/// What was logged of one server. If it comes and goes, each reason is logged once a minute.
+/// Remembers what was logged about one server. If the server keeps failing and recovering, each reason is logged only
+/// once a minute.
 #[derive(Debug, Default)]
 pub(crate) struct OutageLog {
-    /// Whether the present trouble was logged.
+    /// Whether the beginning of the current outage has been logged.
     is_logged: bool,
-    /// The reasons that were logged, and when.
+    /// Each error text that was logged, with the time at which it was logged.
     reasons: Vec<(String, Instant)>,
 }
 
 impl OutageLog {
-    /// The line about trouble that a tick has met.
+    /// Returns the log line for a failed tick. A reason that was logged already gets a line at debug level.
     pub(crate) fn failed(&mut self, error: &Error, now: Instant) -> Line {
         if !self.is_logged {
             self.reasons.retain(|(_, at)| now.saturating_duration_since(*at) < WINDOW);
@@ -43,7 +46,7 @@ impl OutageLog {
         Line::new(level, message).with("error", error)
     }
 
-    /// The line about its end, where the log knows of its beginning.
+    /// Returns the log line for the end of the outage, or `None` if its beginning was not logged.
     pub(crate) fn ended(&mut self, error: &Error, lasted: Duration) -> Option<Line> {
         let line = || Line::new(Level::Info, ended(error.kind())).with("lasted", rounded(lasted));
         std::mem::take(&mut self.is_logged).then(line)
@@ -102,7 +105,8 @@ mod tests {
             assert_eq!(outage_log.ended(&error("refused"), SECOND).is_some(), logged.last() == Some(&second));
         }
         assert_eq!(logged, [0, 60, 120]);
-        // One that stays away is told when the minute is over, and so is its end.
+        // If the server stays down, its outage is logged once the minute is over, and the end of that outage is logged
+        // too.
         let mut late = |second| outage_log.failed(&error("refused"), start + SECOND * second).to_string();
         assert!(late(179).starts_with("outage continues") && late(180).starts_with(BEGAN));
         assert!(outage_log.ended(&error("refused"), SECOND * 9).is_some());

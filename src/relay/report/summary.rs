@@ -1,6 +1,7 @@
-//! What the log says of a relay that works: at most one line a minute, and none where nothing was moved.
+//! Builds the summary line of a working relay. There is at most one line a minute, and none while the relay claims no
+//! events.
 //!
-//! Pure: who calls it knows the time and writes the line.
+//! This file does no I/O and reads no clock. The caller passes the time and writes the line.
 
 use std::time::{Duration, Instant};
 
@@ -10,20 +11,21 @@ use crate::event::Tally;
 
 use super::line::Line;
 
-/// Between two summaries.
+/// The shortest time between two summary lines.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// What was moved since the last line.
+/// Adds up the outcomes of the ticks since the last summary line.
 #[derive(Debug, Default)]
 pub(crate) struct Summary {
     tally: Tally,
-    /// When the first tick began that moved any of it.
+    /// The start of the first tick that is counted in `tally`.
     began: Option<Instant>,
+    /// When the last summary line was logged.
     logged: Option<Instant>,
 }
 
 impl Summary {
-    /// Takes in what a tick did that began then.
+    /// Adds the counts of a tick that started at `began`. A tick that claimed nothing is ignored.
     pub(crate) fn add(&mut self, tally: &Tally, began: Instant) {
         if tally.claimed > 0 {
             self.tally += *tally;
@@ -31,23 +33,25 @@ impl Summary {
         }
     }
 
-    /// When there is something to tell, if there is: at once, or a minute after the last time.
+    /// Returns when the next line is due, or `None` if there is nothing to report. A line is due at once, but no sooner
+    /// than a minute after the previous line.
     pub(crate) fn due(&self) -> Option<Instant> {
         let began = self.began?;
         Some(self.logged.map_or(began, |logged| began.max(logged + PERIOD)))
     }
 
-    /// The line, if it is time for it.
+    /// Returns the summary line if it is due, and starts a new count.
     pub(crate) fn line(&mut self, now: Instant) -> Option<Line> {
         self.due().filter(|due| *due <= now)?;
         let began = self.began.take()?;
-        // Without a pause between, the time since the last line.
+        // A relay that stayed busy measures from the previous line. After an idle minute it measures from the first
+        // counted tick.
         let since = self.logged.filter(|logged| *logged + PERIOD >= began).unwrap_or(began);
         let seconds = now.saturating_duration_since(since).as_secs_f64();
         self.logged = Some(now);
         let tally = std::mem::take(&mut self.tally);
         let line = Line::new(Level::Info, "relayed").with_all(tally.counts()).with("seconds", seconds);
-        // Of a moment it would say nothing.
+        // Leave out a rate that was measured over less than a second, because it would be meaningless.
         Some(line.with("per_second", (seconds >= 1.0).then(|| tally.published as f64 / seconds)))
     }
 }
@@ -78,7 +82,7 @@ mod tests {
         let expected = "relayed claimed=600 published=600 seconds=60.0 per_second=10.0";
         assert_eq!(line(70, tally_of(100, 100, 0)).as_deref(), Some(expected));
         assert_eq!(line(200, tally_of(0, 0, 0)), None);
-        // After a pause it counts from the tick on.
+        // After an idle period, `seconds` counts from the start of the tick.
         let expected = "relayed claimed=4 published=4 seconds=2.0 per_second=2.0";
         assert_eq!(line(300, tally_of(4, 4, 0)).as_deref(), Some(expected));
     }

@@ -1,4 +1,5 @@
-//! What a walk looks at next, by hand and by a simulation of relays on one table.
+//! Tests where a walk claims next. The tests in this file script each claim's result; `simulation` runs several walks
+//! on one table.
 
 mod simulation;
 
@@ -6,15 +7,15 @@ use super::*;
 use crate::event::Event;
 use crate::outbox::Chain;
 
-/// No walk takes that long.
+/// A poll interval so long that no pass in these tests outlasts it.
 const INTERVAL: Duration = Duration::from_secs(3600);
 
-/// A look that goes on behind a row.
+/// Returns the scope of a claim that continues a pass after the row `after`.
 fn walked(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
     Some(ClaimScope::Walk { after, fresh: false, blocked_keys: strings(blocked_keys) })
 }
 
-/// The first look of a walk, behind a row.
+/// Returns the scope of the first claim of a pass that starts after the row `after`.
 fn began(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
     Some(ClaimScope::Walk { after, fresh: true, blocked_keys: strings(blocked_keys) })
 }
@@ -35,7 +36,7 @@ fn held(key: &str) -> Vec<(String, KeyState)> {
     vec![(key.into(), KeyState::Held)]
 }
 
-/// What a look brought; `claimed` are the first row and the keys.
+/// Builds the result of a claim. `claimed` holds the id of its first row and the keys of its events.
 fn batch_of(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
     let mut batch = Batch { more_after, ..Batch::default() };
     if let Some((first, keys)) = claimed {
@@ -45,10 +46,10 @@ fn batch_of(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
     batch
 }
 
-/// A walk with its tests' short words.
+/// Wraps a walk with helpers that keep the tests short.
 struct TestWalk {
     walk: Walk,
-    /// Where it looked last.
+    /// The scope that the walk chose last.
     scope: Option<ClaimScope>,
 }
 
@@ -57,12 +58,12 @@ impl TestWalk {
         Self { walk: Walk::new(), scope: None }
     }
 
-    /// The next look while nothing is in flight.
+    /// Asks the walk for its next scope while no claim is open.
     fn next_scope_idle(&mut self) -> Option<ClaimScope> {
         self.next_scope_with(INTERVAL, 100, false, &[])
     }
 
-    /// The next look while claims are in flight, with these keys.
+    /// Asks the walk for its next scope while open claims hold `busy_keys`.
     fn next_scope_beside(&mut self, busy_keys: &[&str]) -> Option<ClaimScope> {
         self.next_scope_with(INTERVAL, 100, true, busy_keys)
     }
@@ -78,18 +79,18 @@ impl TestWalk {
         self.scope.clone()
     }
 
-    /// The last look brought this, and took as long.
+    /// Reports that the claim in the last scope returned `batch` after `took`.
     fn claimed(&mut self, batch: Batch, took: Duration) {
         let scope = self.scope.take().expect("a scope was chosen");
         self.walk.claimed(&scope, &batch, took);
     }
 
-    /// The last look brought events of these keys, the first of them in this row.
+    /// Reports that the claim in the last scope returned events of `keys`, starting at the row `first`.
     fn took(&mut self, first: i64, keys: &[&str], more_after: Option<i64>) {
         self.claimed(batch_of(Some((first, keys)), more_after), Duration::ZERO);
     }
 
-    /// The same, with keys that were found to be barred or came not to be asked for.
+    /// Works like `took`, but the claim also found `blocked_keys`, and had no room for the keys in `overflow`.
     fn took_with(
         &mut self,
         first: i64,
@@ -103,7 +104,7 @@ impl TestWalk {
         self.claimed(batch, Duration::ZERO);
     }
 
-    /// The last look brought nothing.
+    /// Reports that the claim in the last scope returned no events.
     fn found_nothing(&mut self) {
         self.claimed(batch_of(None, None), Duration::ZERO);
     }
@@ -140,7 +141,7 @@ fn a_pass_continues_after_the_last_row_and_is_repeated_at_the_tables_end() {
     walk.took(8, &[], Some(9));
     assert_eq!(walk.next_scope_beside(&[]), walked(9, &[]));
     walk.took(10, &[], None);
-    // What came in meanwhile must not wait for the next poll.
+    // A second pass starts, because events that were committed during the first pass must not wait for the next poll.
     assert_eq!(walk.next_scope_beside(&[]), began(4, &[]));
     assert!(!walk.is_over());
     walk.found_nothing();
@@ -169,7 +170,7 @@ fn keys_in_open_claims_and_blocked_keys_are_skipped() {
     walk.took(8, &["b"], Some(9));
     walk.settled(held("a"), false);
     assert_eq!(walk.next_scope_beside(&["b"]), walked(9, &["a", "b", "x"]));
-    // Another walk asks again: whatever held them back may be over.
+    // A new pass forgets the blocked keys, because they may be free by now.
     walk.took(10, &[], None);
     assert_eq!(walk.next_scope_beside(&["b"]), began(0, &["b"]));
 }
@@ -181,7 +182,7 @@ fn resumed_keys_and_the_pass_take_turns() {
     walk.took(1, &["a", "b"], Some(7));
     walk.settled([next("a"), next("b")].concat(), false);
     assert_eq!(walk.next_scope_idle(), keys(&["a", "b"]));
-    // A look at keys moves no walk.
+    // A claim of resumed keys does not move the position of the pass.
     walk.took(3, &["a", "b"], None);
     assert_eq!(walk.next_scope_beside(&["a", "b"]), walked(7, &["a", "b"]));
     walk.took(8, &[], Some(9));
@@ -204,7 +205,7 @@ fn keys_are_resumed_after_the_pass_has_ended() {
         assert_eq!(walk.next_scope_beside(&[]), keys(&["a"]));
     }
     walk.settled(vec![("a".into(), KeyState::Nothing)], false);
-    // New events of the key may have come in while it was skipped.
+    // Another pass must follow, because the key may have got new events while the pass skipped it.
     assert!(!walk.is_over());
     assert_eq!(walk.next_scope_idle(), began(START, &[]));
     walk.found_nothing();
@@ -216,7 +217,7 @@ fn not_more_keys_are_asked_for_than_a_claim_has_rows() {
     let mut walk = TestWalk::new();
     walk.settled(["a", "b", "c"].map(next).concat(), false);
     assert_eq!(walk.next_scope_with(INTERVAL, 2, false, &[]), keys(&["a", "b"]));
-    // Those that the byte bound left out come again, behind the others.
+    // A key that did not fit into `batch_bytes` is asked for again, after the other resumed keys.
     walk.took_with(1, &["a"], &[], &["b"], None);
     assert_eq!(walk.next_scope_beside(&["a"]), began(START, &["a"]));
     assert_eq!(walk.next_scope_beside(&["a"]), keys(&["c", "b"]));
@@ -259,7 +260,7 @@ fn a_long_pass_starts_over_after_each_poll_interval() {
     walk.took_with(5, &[], &["x"], &[], Some(7));
     std::thread::sleep(Duration::from_millis(2));
     assert_eq!(walk.next_scope_with(Duration::from_millis(1), 100, true, &[]), began(START, &[]));
-    // The poll interval counts from there.
+    // The next poll interval counts from the start of the new pass.
     walk.took(3, &[], Some(5));
     assert_eq!(walk.next_scope_idle(), walked(5, &[]));
 }
@@ -305,7 +306,7 @@ fn after_a_failed_settle_the_pass_finishes_and_is_not_repeated() {
     assert_eq!(walk.next_scope_idle(), walked(9, &[]));
     walk.took(10, &[], None);
     assert!(walk.is_at_its_end());
-    // It was the last of its tick.
+    // The ban on further passes lasts only for one drain, so the next drain starts a new pass.
     walk.walk.begin();
     assert_eq!(walk.next_scope_idle(), began(START, &[]));
 }
@@ -316,7 +317,7 @@ fn a_slow_search_from_the_tables_start_is_throttled() {
     walk.next_scope_idle();
     walk.claimed(batch_of(Some((700, &[])), Some(800)), Duration::from_secs(60));
     for _ in 0..3 {
-        // The next ticks begin where this one found its first event.
+        // Later drains start where the slow search found its first event.
         walk.walk.begin();
         assert_eq!(walk.next_scope_idle(), began(699, &[]));
         walk.found_nothing();
@@ -335,7 +336,8 @@ fn a_slow_search_from_the_tables_start_is_throttled() {
     assert_eq!(walk.next_scope_idle(), began(START, &[]), "it was cheap");
 }
 
-/// Else a relay with a short interval would never get past a long way of events that are held back.
+/// If the search started over in each tick, a relay with a short poll interval would never get past a long stretch of
+/// events whose keys are blocked.
 #[test]
 fn a_search_that_has_found_nothing_yet_continues_in_the_next_tick() {
     let mut walk = Walk::new();
@@ -346,7 +348,7 @@ fn a_search_that_has_found_nothing_yet_continues_in_the_next_tick() {
     walk.claimed(&scope.unwrap(), nothing, Duration::ZERO);
     walk.begin();
     assert_eq!(walk.next(Duration::ZERO, 100, false, Vec::new()), walked(70, &[]));
-    // Once it has come to the end, the next one starts over.
+    // Once the search has reached the table's end, the next drain starts from the first row again.
     let end = &batch_of(None, None);
     walk.claimed(&walked(70, &[]).unwrap(), end, Duration::ZERO);
     walk.begin();

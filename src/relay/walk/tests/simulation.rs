@@ -1,5 +1,6 @@
-//! Relays that walk on one table in memory, in the interleavings that some thousand seeds give. The table keeps the rule
-//! of claims; what is tested is that the walks come to their end, and leave nothing behind that could be sent.
+//! Simulates several relays that walk one in-memory table, in the interleavings that 4,000 seeds produce. The model of
+//! the table enforces the order per key. The test checks that every walk ends, and leaves behind no event that could be
+//! sent.
 
 use super::*;
 use crate::testing::simulated::Chance;
@@ -7,7 +8,7 @@ use crate::testing::simulated::Chance;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WalkedStatus {
     Waiting,
-    /// Tried, and not due again within the drains; or dead.
+    /// The event is DEAD, or backs off for longer than the simulation runs.
     Held,
     Done,
 }
@@ -17,11 +18,11 @@ struct WalkedRow {
     id: i64,
     key: Option<&'static str>,
     status: WalkedStatus,
-    /// The flight that has it locked.
+    /// The number of the claim that has locked the row.
     lock: Option<u64>,
 }
 
-/// A claim on its way.
+/// An open claim of a simulated relay.
 #[derive(Debug)]
 struct WalkedClaim {
     number: u64,
@@ -31,6 +32,7 @@ struct WalkedClaim {
     settled: Vec<(i64, WalkedStatus)>,
 }
 
+/// The events of one key in an open claim, in the order in which they must be sent.
 #[derive(Debug)]
 struct WalkedChain {
     key: &'static str,
@@ -39,12 +41,13 @@ struct WalkedChain {
     stopped: bool,
 }
 
+/// A simulated relay: a walk and its open claims.
 struct Walker {
     walk: Walk,
     claims: Vec<WalkedClaim>,
     over: bool,
     batch: usize,
-    /// How many rows there were when it last looked from the start.
+    /// The number of rows that the table had when this relay last started a pass.
     seen: usize,
 }
 
@@ -96,7 +99,7 @@ impl WalkSimulation {
         &mut self.rows[id as usize - 1]
     }
 
-    /// Runs all drains to their end; false if they go on for ever.
+    /// Runs every relay's drain to its end. Returns false if a drain has not ended after 20,000 steps.
     fn run(&mut self) -> bool {
         let mut to_come = self.below(12);
         for _ in 0..20_000 {
@@ -132,7 +135,8 @@ impl WalkSimulation {
         let (walked, mut after, mut blocked_keys, asked) = match scope.clone() {
             ClaimScope::Walk { after, blocked_keys, .. } => (true, after, blocked_keys, vec![]),
             ClaimScope::Keys(keys) => (false, 0, vec![], keys),
-            // Only after a second of real time. The relay's own simulation models it.
+            // A walk chooses the newest end only after a second of real time, so this model returns no rows for it. The
+            // simulation in `relay/tests` covers that scope.
             ClaimScope::Newest { .. } => (false, 0, vec![], vec![]),
             ClaimScope::Events(_) => panic!("a walk names no events"),
         };
@@ -188,7 +192,8 @@ impl WalkSimulation {
         locked
     }
 
-    /// The rule: of each key the beginning of what is unfinished.
+    /// Builds a claim from the locked rows. For each key, the claim may send only the locked events that no other
+    /// unfinished event precedes.
     fn sendable_claim(&mut self, locked: &[i64], blocked_keys: &mut Vec<String>) -> Option<WalkedClaim> {
         let is_mine = |row: &&WalkedRow| locked.contains(&row.id);
         let mut chains = Vec::new();
@@ -214,7 +219,7 @@ impl WalkSimulation {
         (ours > 0).then_some(WalkedClaim { number, keyless, chains, withheld, settled: vec![] })
     }
 
-    /// One event has its outcome, or a flight lands.
+    /// Gives one event of a random open claim its outcome, or settles that claim if all its events have one.
     fn receive_outcome(&mut self, number: usize) {
         if self.relays[number].claims.is_empty() {
             return;
@@ -265,7 +270,7 @@ impl WalkSimulation {
             .settled(KeysLeft { keys: key_states, withheld: claim.withheld }, &Tally::default());
     }
 
-    /// What every relay has seen, and could be sent.
+    /// Returns the rows that could still be sent, although they existed when each relay started its last pass.
     fn left_behind(&self) -> Vec<i64> {
         let seen = self.relays.iter().map(|it| it.seen).min().unwrap_or_default();
         let mut held = HashSet::new();
@@ -284,7 +289,7 @@ impl WalkSimulation {
         left
     }
 
-    /// The events of each key were sent in order.
+    /// Returns whether the events of each key were sent in id order.
     fn is_in_order(&self) -> bool {
         KEYS.iter().flatten().all(|key| {
             let ids = self.sent.iter().filter(|id| self.rows[**id as usize - 1].key == Some(*key));
