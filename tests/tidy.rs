@@ -129,7 +129,7 @@ fn nothing_is_decided_by_words_in_a_text() {
         "cli/settings.rs",
         // What the clients and servers report only as text.
         "outbox/connect/failure.rs",
-        "publisher/wire.rs",
+        "publisher/amiquip/convert.rs",
         // Definitions from the catalog.
         "outbox/table/",
     ];

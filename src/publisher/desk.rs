@@ -8,9 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::event::Outcome;
 use crate::event::{Attempt, Reason};
 
+use super::amiquip::convert::ChannelError;
 use super::screen::{Exchanges, Presence};
 use super::suspects::SuspectWindow;
-use super::wire::ChannelError;
 use super::{Job, JobId, JobResult};
 
 #[derive(Debug, Default)]

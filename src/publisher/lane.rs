@@ -14,8 +14,8 @@ use crate::confirm::{Ledger, Verdict};
 use crate::event::Attempt;
 use crate::event::last_error;
 
-use super::client::ANSWER_LIMIT;
-use super::wire::{self, Closed};
+use super::amiquip::client::ANSWER_LIMIT;
+use super::amiquip::convert::{self, Closed};
 use super::{Job, returns};
 
 pub(super) use life::{Duty, ExitCause, LaneExit, LaneShared};
@@ -106,7 +106,7 @@ impl Lane {
             }
             self.bytes += job.message.body.len();
             job.sent_at = Some(Instant::now());
-            let published = wire::publish(&self.channel, &job.message);
+            let published = convert::publish(&self.channel, &job.message);
             // Into the ledger even after an error: a part of it may be on its way.
             self.ledger.sent(job);
             published?;

@@ -20,11 +20,8 @@
 //! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |
 //! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
 
-mod client;
-mod content;
+mod amiquip;
 mod desk;
-mod guard;
-mod handshake;
 mod lane;
 mod nacks;
 mod nodes;
@@ -33,16 +30,12 @@ mod recover;
 mod returns;
 mod screen;
 mod session;
-mod socket;
 mod state;
 mod suspects;
-#[cfg(feature = "tls")]
-mod tls;
 mod token_expiry;
 mod window;
-mod wire;
 
-pub use client::BrokerInfo;
+pub use self::amiquip::client::BrokerInfo;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};
 pub(crate) use screen::Presence;
@@ -51,7 +44,7 @@ pub use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;
 
 #[cfg(any(test, fuzzing))]
-pub(crate) use {amiquip::FieldTable, wire::table};
+pub(crate) use {self::amiquip::convert::table, ::amiquip::FieldTable};
 
 use std::time::{Duration, Instant};
 

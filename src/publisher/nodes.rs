@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Kind, Result, Server};
 
-use super::client::aside;
-use super::socket;
+use super::amiquip::client::aside;
+use super::amiquip::socket;
 use crate::config::url::broker::{BrokerAddress, Host};
 
 const IS_IT_RUNNING: &str = "is it running? check host and port in AMQP_URL";

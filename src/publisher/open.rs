@@ -11,14 +11,14 @@ use crate::config::Broker;
 use crate::config::Settings;
 use crate::error::{Error, Result, Server};
 
+use super::amiquip::convert::opening_failed;
+use super::amiquip::handshake::Handshake;
 use super::desk::Desk;
-use super::handshake::Handshake;
 use super::lane::{Duty, LaneShared, Update};
 use super::nacks::Nacks;
 use super::nodes::{Node, NodeOrder, Nodes, Share, no_thread};
 use super::screen::Exchanges;
 use super::window::Window;
-use super::wire::opening_failed;
 use super::{BrokerInfo, Session, State, TokenExpiry};
 use crate::config::url::broker::{BrokerAddress, Host};
 
@@ -146,12 +146,7 @@ impl Session {
                 if share.left().is_zero() {
                     return Err(share.timed_out("a channel"));
                 }
-                // At a channel limit the broker closes the connection, and only that error names the limit.
-                let closed = session
-                    .client
-                    .end_reason()
-                    .filter(|it| matches!(it, amiquip::Error::ServerClosedConnection { .. }));
-                return Err(opening_failed(address, &closed.unwrap_or(error)));
+                return Err(opening_failed(address, &session.client.root_cause(error)));
             }
         }
         Ok(session)

@@ -11,10 +11,10 @@ use crossbeam_channel::{Receiver, unbounded};
 
 use crate::event::{Attempt, Reason};
 
-use super::client::ANSWER_LIMIT;
+use super::amiquip::client::ANSWER_LIMIT;
+use super::amiquip::convert::{self, Closed};
 use super::lane::{Duty, ExitCause, LaneExit};
 use super::suspects::SuspectWindow;
-use super::wire::{self, Closed};
 use super::{Job, Session, State};
 
 /// How long the lanes of a killed connection have to exit. Slower ones are left behind with their threads.
@@ -125,14 +125,14 @@ impl Session {
 
     fn add_lane(&mut self, duty: Duty, feed: Receiver<Job>) {
         if let Err(error) = self.start_lane(duty, feed, ANSWER_LIMIT) {
-            self.on_connection_end(wire::in_words(&error));
+            self.on_connection_end(convert::in_words(&error));
         }
     }
 
     /// The connection has ended by itself. Returns why: the client's reason if it has one, else `seen`.
     pub(super) fn on_connection_end(&mut self, seen: String) -> String {
         // Asked before the kill, which the client would give as the reason.
-        let why = self.client.end_reason().map_or(seen, |error| wire::in_words(&error));
+        let why = self.client.end_reason().map_or(seen, |error| convert::in_words(&error));
         self.give_up(Reason::Connection, why.clone());
         why
     }

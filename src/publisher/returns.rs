@@ -12,7 +12,8 @@ use crate::event::last_error;
 use crate::event::{Attempt, Reason};
 use crate::message::Message;
 
-use super::{Job, wire};
+use super::Job;
+use super::amiquip::convert;
 
 /// The header with further routing keys that the broker removes from a message, also from a returned one.
 const BCC: &str = "BCC";
@@ -37,7 +38,7 @@ fn likeness(returned: &Return, message: &Message) -> u8 {
         return 2;
     }
     let (mut theirs, mut ours) =
-        (properties.headers().clone().unwrap_or_default(), wire::table(message.plain_headers()));
+        (properties.headers().clone().unwrap_or_default(), convert::table(message.plain_headers()));
     theirs.remove(BCC);
     ours.remove(BCC);
     if theirs == ours { 4 } else { 3 }

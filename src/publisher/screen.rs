@@ -2,14 +2,12 @@
 
 use std::collections::HashMap;
 
-use amiquip::Channel;
-
 use crate::error::Error;
 use crate::event::{Attempt, Reason};
-use crate::message::{FRAME_MAX, Message, check_frame};
+use crate::message::{FRAME_MAX, check_frame};
 
-use super::client::ANSWER_LIMIT;
-use super::wire::{self, ChannelError, Closed};
+use super::amiquip::client::Client;
+use super::amiquip::convert::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
 
 /// What the broker says when it is asked for an exchange or a queue.
@@ -91,7 +89,7 @@ impl Session {
         if exchange.is_empty() {
             return Ok(Presence::There);
         }
-        let mut presence = self.ask(|channel| channel.exchange_declare_passive(exchange).map(drop))?;
+        let mut presence = self.ask(|client| client.declare_exchange_passively(exchange))?;
         if let Presence::Unusable(Reason::NoExchange, text) = &mut presence {
             *text = format!("{text}: declare exchange \"{exchange}\", or route the type elsewhere");
         }
@@ -100,22 +98,18 @@ impl Session {
     }
 
     pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Presence, Error> {
-        self.ask(|channel| channel.queue_declare_passive(queue).map(drop))
+        self.ask(|client| client.declare_queue_passively(queue).map(drop))
     }
 
     /// Whether the broker can check permissions; if not, the connection is given up. The probe's names are short, so
     /// the broker's answer to it is complete.
     pub(super) fn auth_backend_works(&mut self) -> bool {
-        // A publish has no answer, so a call that has one follows it.
-        self.ask(|it| wire::publish(it, &Message::probe()).and_then(|()| it.enable_publisher_confirms()))
-            .is_ok()
+        self.ask(Client::publish_probe).is_ok()
     }
 
     /// Runs a passive declare on a channel of its own, because the answer "no" closes the channel.
-    fn ask(&mut self, declare: impl FnOnce(&Channel) -> amiquip::Result<()>) -> Result<Presence, Error> {
-        let answer =
-            self.client.on_new_channel(ANSWER_LIMIT, |channel| declare(&channel).and(channel.close()));
-        match answer.as_ref().map_err(Closed::of) {
+    fn ask(&mut self, request: impl FnOnce(&mut Client) -> Result<(), Closed>) -> Result<Presence, Error> {
+        match request(&mut self.client) {
             // 405 is the answer for another connection's exclusive queue.
             Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(Presence::There),
             Err(Closed::Channel(ChannelError { code: 403, .. })) => Ok(Presence::Hidden),
@@ -153,9 +147,8 @@ impl Session {
     #[allow(clippy::type_complexity)]
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
         let mut counts = None;
-        let presence = self.ask(|channel| {
-            let queue = channel.queue_declare_passive(queue)?;
-            counts = queue.declared_message_count().zip(queue.declared_consumer_count());
+        let presence = self.ask(|client| {
+            counts = client.declare_queue_passively(queue)?;
             Ok(())
         })?;
         Ok(presence.into_result().map(|()| counts))
@@ -173,7 +166,7 @@ pub(super) fn objection(found: Result<Presence, Error>, was_open: bool) -> Optio
         Ok(presence) => presence.refusal(),
         // The question itself may have ended the connection. This outcome makes the event back off if that repeats.
         // A channel limit is no event's fault.
-        Err(error) if was_open && !wire::names_limit(error.what()) => {
+        Err(error) if was_open && !convert::names_limit(error.what()) => {
             Some(Attempt::unknown(Reason::Connection, format!("asking for its exchange: {error}")))
         }
         Err(_) => Some(Attempt::UNSENT),

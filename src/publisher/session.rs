@@ -14,7 +14,7 @@ use crossbeam_channel::{Receiver, Sender, select_biased};
 
 use crate::event::Reason;
 
-use super::client::Client;
+use super::amiquip::client::Client;
 use super::desk::Desk;
 use super::lane::{LaneShared, Update, attempt};
 use super::nacks::Nacks;

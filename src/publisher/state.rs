@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use amiquip::ConnectionBlockedNotification::{self, Blocked, Unblocked};
 use crossbeam_channel::TryRecvError;
 
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Outcome;
 use crate::message::Message;
 
+use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
 use super::{Job, JobId, News, Session};
 
 /// The longest wait for the answer to a probe. The broker tells of an alarm within milliseconds.
@@ -93,7 +93,7 @@ impl Session {
     }
 
     /// An alarm began or ended. `None` means that the connection ended.
-    pub(super) fn on_alarm(&mut self, alarm: Option<ConnectionBlockedNotification>) {
+    pub(super) fn on_alarm(&mut self, alarm: Option<AlarmNotification>) {
         self.state = match (alarm, &self.state) {
             (None, _) => return drop(self.on_connection_end("the connection ended".into())),
             (Some(Unblocked), _) => State::Open,

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::confirm::Ledger;
+use crate::publisher::amiquip::convert::Closed;
 use crate::publisher::suspects::SuspectWindow;
-use crate::publisher::wire::Closed;
 use crate::publisher::{Job, Session};
 
 use super::{Lane, Update};

@@ -8,11 +8,11 @@ use crate::event::{Attempt, Reason};
 use crate::message::Message;
 
 use super::broker::{Broker, Nature};
+use crate::publisher::amiquip::convert::ChannelError;
 use crate::publisher::desk::Desk;
 use crate::publisher::lane::attempt;
 use crate::publisher::screen::{Exchanges, Presence};
 use crate::publisher::suspects::SuspectWindow;
-use crate::publisher::wire::ChannelError;
 use crate::publisher::{Job, JobResult, State};
 
 /// How many times its timeout a lane waits while others have confirms; as in `lane/life.rs`.

@@ -15,7 +15,7 @@ use crate::config::url::broker::BrokerAddress;
 const PERSISTENT: u8 = 2;
 
 /// Hands the message to the client's I/O thread. `Ok` says nothing about its fate.
-pub(super) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<()> {
+pub(in crate::publisher) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<()> {
     let mut properties = AmqpProperties::default()
         .with_content_type(message.content_type.clone())
         .with_delivery_mode(PERSISTENT)
@@ -83,7 +83,7 @@ pub(crate) enum Closed {
 }
 
 impl Closed {
-    pub(super) fn of(error: &amiquip::Error) -> Self {
+    pub(in crate::publisher) fn of(error: &amiquip::Error) -> Self {
         match error {
             // No event's fault. Older brokers say the same when the connection's token has expired.
             amiquip::Error::ServerClosedChannel { code: 403, message, .. }
@@ -102,12 +102,12 @@ impl Closed {
 /// The broker's code and text for closing a channel.
 #[derive(Debug, Clone)]
 pub(crate) struct ChannelError {
-    pub(super) code: u16,
-    pub(super) text: String,
+    pub(in crate::publisher) code: u16,
+    pub(in crate::publisher) text: String,
 }
 
 impl ChannelError {
-    pub(super) fn reason(&self) -> Reason {
+    pub(in crate::publisher) fn reason(&self) -> Reason {
         match self.code {
             403 => Reason::Denied,
             404 => Reason::NoExchange,
@@ -117,13 +117,13 @@ impl ChannelError {
     }
 
     /// Whether it may stand for an auth backend's error: the broker cuts its text at 255 bytes, and names that last.
-    pub(super) fn is_truncated_denial(&self) -> bool {
+    pub(in crate::publisher) fn is_truncated_denial(&self) -> bool {
         self.code == 403 && self.text.ends_with("...")
     }
 
     /// Whether no message can go to this exchange: it is missing, internal, or not ours to write to. A refused topic
     /// names its exchange too, but is about one routing key.
-    pub(super) fn is_about(&self, exchange: &str) -> bool {
+    pub(in crate::publisher) fn is_about(&self, exchange: &str) -> bool {
         let name = if exchange.is_empty() { "amq.default" } else { exchange };
         let is_named = self.text.contains(&format!("exchange '{name}'"));
         matches!(self.code, 403 | 404) && is_named && !self.text.contains("access to topic")
@@ -137,7 +137,7 @@ impl std::fmt::Display for ChannelError {
 }
 
 /// The client's error as a text. It holds no URL, because the client is never given one.
-pub(super) fn in_words(error: &amiquip::Error) -> String {
+pub(in crate::publisher) fn in_words(error: &amiquip::Error) -> String {
     match error {
         amiquip::Error::ServerClosedConnection { code, message } => format!("{message} ({code})"),
         amiquip::Error::ServerClosedChannel { code, message, .. } => format!("{message} ({code})"),
@@ -157,7 +157,7 @@ pub(super) fn in_words(error: &amiquip::Error) -> String {
 }
 
 /// Our error for a node that gave no session. `nodes.rs` puts the broker in front of it.
-pub(super) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
+pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str =
         "raise the limit, or close unused connections; the relay needs workers + 2 channels";
@@ -206,7 +206,7 @@ pub(super) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) ->
 }
 
 /// Whether a connection was closed over a limit on connections or channels. The word "limit" alone may be part of a name.
-pub(super) fn names_limit(text: &str) -> bool {
+pub(in crate::publisher) fn names_limit(text: &str) -> bool {
     ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
 }
 

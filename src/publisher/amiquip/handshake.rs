@@ -12,13 +12,13 @@ use crate::error::{Error, Result};
 use crate::message::FRAME_MAX;
 
 use super::client::{Client, aside};
-use super::guard::{Greeting, Guard, Plain};
-use super::nodes::{Share, no_thread, unavailable};
+use super::convert::opening_failed;
+use super::frame_filter::{Greeting, Guard, Plain};
 use super::socket::KillSwitch;
 #[cfg(feature = "tls")]
 use super::tls;
-use super::wire::opening_failed;
 use crate::config::url::broker::{BrokerAddress, Host};
+use crate::publisher::nodes::{Share, no_thread, unavailable};
 
 /// Frames that a lane may queue for the client's I/O thread: three for each message of a window. With the client's default
 /// of 16 the two threads wake each other every five messages, which is a quarter of the relay's CPU.
@@ -36,15 +36,15 @@ const REFUSAL_MAX: Duration = Duration::from_secs(4);
 
 /// What is the same for every node.
 #[derive(Clone)]
-pub(super) struct Handshake {
-    pub(super) address: BrokerAddress,
+pub(in crate::publisher) struct Handshake {
+    pub(in crate::publisher) address: BrokerAddress,
     #[cfg(feature = "tls")]
     connector: Option<native_tls::TlsConnector>,
 }
 
 impl Handshake {
     /// Reads the files for TLS.
-    pub(super) fn new(address: BrokerAddress) -> Result<Self> {
+    pub(in crate::publisher) fn new(address: BrokerAddress) -> Result<Self> {
         Ok(Self {
             #[cfg(feature = "tls")]
             connector: address.tls.as_ref().map(tls::connector).transpose()?,
@@ -53,7 +53,12 @@ impl Handshake {
     }
 
     /// Logs in on a thread of its own, and ends the socket under it when the node's share of the time is over.
-    pub(super) fn run(&self, host: &Host, socket: TcpStream, share: &mut Share) -> Result<Client> {
+    pub(in crate::publisher) fn run(
+        &self,
+        host: &Host,
+        socket: TcpStream,
+        share: &mut Share,
+    ) -> Result<Client> {
         let refused_by = Instant::now() + REFUSAL_MAX;
         let kill = Arc::new(KillSwitch::new(&socket).map_err(broken)?);
         let greeting = Arc::new(Greeting::new());

@@ -9,10 +9,13 @@ use std::{io, thread};
 use amiquip::{AmqpValue, Channel, Connection, ConnectionBlockedNotification};
 use crossbeam_channel::{Receiver, bounded};
 
+use crate::message::Message;
+
+use super::convert::{self, Closed};
 use super::socket::KillSwitch;
 
 /// The longest wait for the broker's answer to one request on an open connection.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+pub(in crate::publisher) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long the client has to tell why its connection ended.
 const REASON_LIMIT: Duration = Duration::from_millis(500);
@@ -26,12 +29,12 @@ pub struct BrokerInfo {
     pub version: String,
 }
 
-pub(super) struct Client {
+pub(in crate::publisher) struct Client {
     /// None after its end.
     connection: Option<Connection>,
-    pub(super) alarms: Receiver<ConnectionBlockedNotification>,
+    pub(in crate::publisher) alarms: Receiver<ConnectionBlockedNotification>,
     /// The largest frame that both sides agreed on, in bytes.
-    pub(super) frame_max: u32,
+    pub(in crate::publisher) frame_max: u32,
     switch: Arc<KillSwitch>,
 }
 
@@ -46,7 +49,7 @@ impl Client {
     }
 
     /// What the broker has said of itself under this name.
-    pub(super) fn property(&self, name: &str) -> Option<String> {
+    pub(in crate::publisher) fn property(&self, name: &str) -> Option<String> {
         match self.connection.as_ref()?.server_properties().get(name)? {
             AmqpValue::LongString(text) => Some(text.clone()),
             _ => None,
@@ -54,7 +57,7 @@ impl Client {
     }
 
     /// Opens a channel and makes `call` on it, both within `limit`.
-    pub(super) fn on_new_channel<T>(
+    pub(in crate::publisher) fn on_new_channel<T>(
         &mut self,
         limit: Duration,
         call: impl FnOnce(Channel) -> amiquip::Result<T>,
@@ -63,8 +66,47 @@ impl Client {
         within(limit, &self.switch, || call(connection.open_channel(None)?))
     }
 
+    /// Asks the broker whether an exchange exists, without creating it.
+    pub(in crate::publisher) fn declare_exchange_passively(&mut self, exchange: &str) -> Result<(), Closed> {
+        self.on_temporary_channel(|channel| channel.exchange_declare_passive(exchange).map(drop))
+    }
+
+    /// Asks the broker whether a queue exists, without creating it. Returns the numbers of the queue's ready messages
+    /// and of its consumers, if the broker reports them.
+    pub(in crate::publisher) fn declare_queue_passively(
+        &mut self,
+        queue: &str,
+    ) -> Result<Option<(u32, u32)>, Closed> {
+        self.on_temporary_channel(|channel| {
+            let queue = channel.queue_declare_passive(queue)?;
+            Ok(queue.declared_message_count().zip(queue.declared_consumer_count()))
+        })
+    }
+
+    /// Publishes a message that reaches no queue, to see whether the broker closes the channel over it.
+    pub(in crate::publisher) fn publish_probe(&mut self) -> Result<(), Closed> {
+        self.on_temporary_channel(|channel| {
+            convert::publish(channel, &Message::probe())?;
+            // The broker does not answer a publish, so a request that it does answer follows.
+            channel.enable_publisher_confirms()
+        })
+    }
+
+    /// Makes `request` on a channel of its own, because the broker says "no" by closing the channel.
+    fn on_temporary_channel<T>(
+        &mut self,
+        request: impl FnOnce(&Channel) -> amiquip::Result<T>,
+    ) -> Result<T, Closed> {
+        let answer = self.on_new_channel(ANSWER_LIMIT, |channel| {
+            let answer = request(&channel);
+            let closed = channel.close();
+            answer.and_then(|answer| closed.map(|()| answer))
+        });
+        answer.map_err(|error| Closed::of(&error))
+    }
+
     /// Closes the connection in order, or by force after `limit`.
-    pub(super) fn close(&mut self, limit: Duration) {
+    pub(in crate::publisher) fn close(&mut self, limit: Duration) {
         if let Some(connection) = self.connection.take() {
             // An error changes nothing: every outcome is known.
             let _ = within(limit, &self.switch, || connection.close());
@@ -72,15 +114,24 @@ impl Client {
     }
 
     /// Closes a connection that has failed, and returns the error that ended it.
-    pub(super) fn end_reason(&mut self) -> Option<amiquip::Error> {
+    pub(in crate::publisher) fn end_reason(&mut self) -> Option<amiquip::Error> {
         let connection = self.connection.take()?;
         // On a thread of its own, because closing joins the client's thread, which may hang.
         let closed = aside("outboxd-broker-close", || connection.close()).ok()?;
         closed.recv_timeout(REASON_LIMIT).ok()?.err()
     }
 
+    /// Closes the connection after opening a channel failed with `error`, and returns the error to report. At its limit
+    /// on channels the broker closes the whole connection, and only the error of that close names the limit.
+    pub(in crate::publisher) fn root_cause(&mut self, error: amiquip::Error) -> amiquip::Error {
+        match self.end_reason() {
+            Some(closed @ amiquip::Error::ServerClosedConnection { .. }) => closed,
+            _ => error,
+        }
+    }
+
     /// Ends the connection at once.
-    pub(super) fn kill(&mut self) {
+    pub(in crate::publisher) fn kill(&mut self) {
         self.switch.pull();
         self.end_reason();
     }
@@ -108,7 +159,7 @@ fn within<T>(
 }
 
 /// Runs `work` on a thread of its own, so that the wait for its result can have a deadline.
-pub(super) fn aside<T: Send + 'static>(
+pub(in crate::publisher) fn aside<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<Receiver<T>> {

@@ -1,6 +1,6 @@
 //! What the client is given to read, however it comes.
 
-use super::*;
+use crate::publisher::amiquip::frame_filter::*;
 
 fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     let size = u32::try_from(payload.len()).unwrap().to_be_bytes();

@@ -5,7 +5,7 @@ use native_tls::{HandshakeError, TlsConnector};
 use crate::config::tls::TlsFile;
 use crate::error::{Error, Kind, Result};
 
-use super::guard::Plain;
+use super::frame_filter::Plain;
 use crate::config::url::broker::TlsFiles;
 
 /// A connector that trusts every CA in `cacertfile`, or the system's CAs without that file. It always verifies.

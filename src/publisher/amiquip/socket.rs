@@ -13,7 +13,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_RETRIES: u32 = 3;
 const USER_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(super) fn connect(address: SocketAddr, limit: Duration) -> std::io::Result<TcpStream> {
+pub(in crate::publisher) fn connect(address: SocketAddr, limit: Duration) -> std::io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&address, limit)?;
     let socket = SockRef::from(&stream);
     let keepalive = TcpKeepalive::new()

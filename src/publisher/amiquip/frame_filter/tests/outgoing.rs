@@ -1,6 +1,6 @@
 //! Messages that the client leaves unfinished, over a stream that takes any number of bytes at a time.
 
-use super::*;
+use crate::publisher::amiquip::frame_filter::*;
 
 /// A stream that takes so many bytes, then none, and so on.
 struct Stingy {
