@@ -88,7 +88,7 @@
 //   relay/flight.rs        one claim's events: ready, sent, decided
 //   message/mod.rs         an event becomes a message
 //   publisher/session.rs   messages go to the workers, outcomes come back
-//   publisher/lane.rs      a worker publishes, and hears acks, nacks and returns
+//   publisher/worker.rs    a worker publishes, and receives acks, nacks and returns
 //   confirm.rs             only an ack makes a receipt
 //   policy/mod.rs          what an outcome makes of a row
 //   outbox/settle/mod.rs   update and commit: sql/settle.sql

@@ -21,24 +21,24 @@
 //! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
 
 mod amiquip;
-mod desk;
-mod lane;
+mod dispatcher;
 mod nacks;
 mod nodes;
 mod open;
+mod preflight;
 mod recover;
 mod returns;
-mod screen;
 mod session;
 mod state;
 mod suspects;
 mod token_expiry;
 mod window;
+mod worker;
 
 pub use self::amiquip::client::BrokerInfo;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};
-pub(crate) use screen::Presence;
+pub(crate) use preflight::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;
@@ -142,7 +142,7 @@ impl Job {
     /// Its outcome when it is not sent (again).
     fn withdrawn(&self) -> Attempt {
         if self.was_nacked {
-            lane::attempt(self, Verdict::Nacked)
+            worker::attempt(self, Verdict::Nacked)
         } else if self.in_doubt {
             Attempt::unknown(Reason::Connection, "its channel was closed before its confirm")
         } else {

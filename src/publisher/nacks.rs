@@ -16,7 +16,7 @@ use crossbeam_channel::unbounded;
 
 use crate::confirm::Verdict;
 
-use super::lane::attempt;
+use super::worker::attempt;
 use super::{Job, Session};
 
 /// How long nacked jobs wait for an ack.

@@ -13,12 +13,12 @@ use crate::error::{Error, Result, Server};
 
 use super::amiquip::convert::opening_failed;
 use super::amiquip::handshake::Handshake;
-use super::desk::Desk;
-use super::lane::{Duty, LaneShared, Update};
+use super::dispatcher::Desk;
 use super::nacks::Nacks;
 use super::nodes::{Node, NodeOrder, Nodes, Share, no_thread};
-use super::screen::Exchanges;
+use super::preflight::Exchanges;
 use super::window::Window;
+use super::worker::{Duty, LaneShared, Update};
 use super::{BrokerInfo, Session, State, TokenExpiry};
 use crate::config::url::broker::{BrokerAddress, Host};
 

@@ -13,8 +13,8 @@ use crate::event::{Attempt, Reason};
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
-use super::lane::{Duty, ExitCause, LaneExit};
 use super::suspects::SuspectWindow;
+use super::worker::{Duty, ExitCause, LaneExit};
 use super::{Job, Session, State};
 
 /// How long the lanes of a killed connection have to exit. Slower ones are left behind with their threads.

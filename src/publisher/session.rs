@@ -15,11 +15,11 @@ use crossbeam_channel::{Receiver, Sender, select_biased};
 use crate::event::Reason;
 
 use super::amiquip::client::Client;
-use super::desk::Desk;
-use super::lane::{LaneShared, Update, attempt};
+use super::dispatcher::Desk;
 use super::nacks::Nacks;
-use super::screen::Exchanges;
+use super::preflight::Exchanges;
 use super::window::Window;
+use super::worker::{LaneShared, Update, attempt};
 use super::{ConnectedNode, Job, JobResult, News, State, TokenExpiry};
 use crate::config::Settings;
 

@@ -9,10 +9,10 @@ use crate::message::Message;
 
 use super::broker::{Broker, Nature};
 use crate::publisher::amiquip::convert::ChannelError;
-use crate::publisher::desk::Desk;
-use crate::publisher::lane::attempt;
-use crate::publisher::screen::{Exchanges, Presence};
+use crate::publisher::dispatcher::Desk;
+use crate::publisher::preflight::{Exchanges, Presence};
 use crate::publisher::suspects::SuspectWindow;
+use crate::publisher::worker::attempt;
 use crate::publisher::{Job, JobResult, State};
 
 /// How many times its timeout a lane waits while others have confirms; as in `lane/life.rs`.

@@ -14,7 +14,7 @@ use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::Broker;
 use super::connection::Connection;
-use crate::publisher::screen::{Presence, objection};
+use crate::publisher::preflight::{Presence, objection};
 use crate::publisher::{Job, JobResult, State, lost};
 
 /// The broker with the connections that are open on it.

@@ -9,7 +9,7 @@ use crate::event::Outcome;
 use crate::event::{Attempt, Reason};
 
 use super::amiquip::convert::ChannelError;
-use super::screen::{Exchanges, Presence};
+use super::preflight::{Exchanges, Presence};
 use super::suspects::SuspectWindow;
 use super::{Job, JobId, JobResult};
 

@@ -1,11 +1,11 @@
 //! The desk against modelled lanes and a modelled broker, over many seeds.
 
-mod world;
+mod scenario;
 
 use super::*;
 use crate::message::Message;
 use crate::publisher::tests::broker::Nature;
-use world::World;
+use scenario::World;
 
 /// How many histories are played. Each is a few hundred steps, so that all take a second or two.
 const SEEDS: u64 = 20_000;
