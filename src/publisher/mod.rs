@@ -1,12 +1,12 @@
 //! The broker: one connection, a channel in confirm mode per worker, and one outcome for each message handed over.
 //! The only user of `amiquip`; decides nothing about retries. No call waits without a deadline.
 //!
-//! The main path is `session.rs` (hand messages over, hear their outcomes) and `lane.rs` (a worker publishes and reads
+//! The main path is `session.rs` (hand messages over, hear their outcomes) and `worker.rs` (a worker publishes and reads
 //! confirms). Beside it:
 //!
 //! | file | job |
 //! |---|---|
-//! | `desk.rs` | where each job is, so that it gets exactly one outcome |
+//! | `dispatcher.rs` | where each job is, so that it gets exactly one outcome |
 //! | `window.rs` | how many messages may be unconfirmed |
 //! | `screen.rs` | checks before sending: the exchange exists, the headers fit a frame |
 //! | `returns.rs` | which message the broker returned, and what to do about it |
@@ -76,9 +76,11 @@ pub struct Job {
     /// What to send.
     pub message: Message,
     /// Whether it goes with no other message in flight on its channel.
+    #[doc(alias = "isolated")]
     pub alone: bool,
     /// Whether the other channels wait while it is in flight, because it may be what ended an earlier connection. This
     /// counts only for a message that goes `alone` or is a suspect.
+    #[doc(alias = "exclusive")]
     pub risky: bool,
     /// Whether it goes on the suspects' channel: see `suspects.rs`.
     is_suspect: bool,
@@ -122,7 +124,7 @@ impl Job {
     }
 
     /// Marks the message as a possible duplicate, before it is sent again.
-    fn again(mut self) -> Self {
+    fn into_resend(mut self) -> Self {
         self.message.headers.insert(POSSIBLE_DUPLICATE.into(), true.into());
         self.in_doubt = true;
         self
@@ -140,7 +142,7 @@ impl Job {
     }
 
     /// Its outcome when it is not sent (again).
-    fn withdrawn(&self) -> Attempt {
+    fn cancelled(&self) -> Attempt {
         if self.was_nacked {
             worker::attempt(self, Verdict::Nacked)
         } else if self.in_doubt {
@@ -162,6 +164,7 @@ pub(crate) enum JobResult {
 
 /// What [`Session::wait`] returns.
 #[derive(Debug)]
+#[doc(alias = "JobResult")]
 pub enum News {
     /// A job's one outcome.
     Outcome(JobId, Outcome),
@@ -180,6 +183,7 @@ pub fn check_url(text: &str) -> Result<(), String> {
 /// How long the broker keeps a connection whose client has gone silent: it closes it after two missed heartbeats,
 /// which it notices within a third ("Detecting Dead TCP Connections with Heartbeats" in its manual). None when the
 /// URL switches heartbeats off.
+#[doc(alias = "heartbeat_timeout")]
 pub fn cut_off(text: &str) -> Option<Duration> {
     let heartbeat_s = BrokerAddress::parse(text).ok()?.heartbeat_s;
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))

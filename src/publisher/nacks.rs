@@ -24,13 +24,13 @@ const HOLD: Duration = Duration::from_secs(1);
 
 /// After a second try in vain nothing is held for this long, because a held job delays its whole claim. A channel that
 /// goes on nacking is still replaced at this pace: the second try may have met no leader either.
-const REST: Duration = Duration::from_secs(10);
+const HOLD_PAUSE: Duration = Duration::from_secs(10);
 
 /// How many destinations are remembered, beside those with held jobs.
 const DESTINATIONS_MAX: usize = 4096;
 
 /// A hash of exchange and routing key.
-type Destination = u64;
+type DestinationHash = u64;
 
 /// Nacks for one destination on one lane, without an ack between them.
 struct Streak {
@@ -41,39 +41,39 @@ struct Streak {
 /// Decides which nacks count, and when to replace the channels. Pure.
 #[derive(Default)]
 pub(super) struct Nacks {
-    streaks: HashMap<(u64, Destination), Streak>,
+    streaks: HashMap<(u64, DestinationHash), Streak>,
     /// Those that had their second try and have not acked since, with the last lane that was started before it.
-    tried: HashMap<Destination, u64>,
-    rests_until: Option<Instant>,
+    retried: HashMap<DestinationHash, u64>,
+    holds_paused_until: Option<Instant>,
     /// No streak is due before this.
     pub(super) due: Option<Instant>,
     /// The jobs were recalled, so none may be sent again.
-    pub(super) is_recalled: bool,
+    pub(super) is_cancelled: bool,
     hasher: RandomState,
 }
 
 impl Nacks {
-    fn destination(&self, job: &Job) -> Destination {
+    fn destination(&self, job: &Job) -> DestinationHash {
         self.hasher.hash_one((&job.message.exchange, &job.message.routing_key))
     }
 
     /// Returns the job if its nack counts, and holds it if not.
-    fn nacked(&mut self, lane: u64, mut job: Job, now: Instant) -> Option<Job> {
+    fn nacked(&mut self, worker: u64, mut job: Job, now: Instant) -> Option<Job> {
         let destination = self.destination(&job);
         let is_second = std::mem::replace(&mut job.was_nacked, true);
         if is_second {
-            self.rests_until = Some(now + REST);
+            self.holds_paused_until = Some(now + HOLD_PAUSE);
         }
-        let may_try = match self.tried.get(&destination) {
-            Some(last_replaced) => lane <= *last_replaced,
-            None => self.rests_until.is_none_or(|until| now >= until),
+        let may_retry = match self.retried.get(&destination) {
+            Some(last_replaced) => worker <= *last_replaced,
+            None => self.holds_paused_until.is_none_or(|until| now >= until),
         };
-        let holds = may_try && !is_second && !self.is_recalled;
+        let holds = may_retry && !is_second && !self.is_cancelled;
         if !holds && self.streaks.len() >= DESTINATIONS_MAX {
             return Some(job);
         }
-        let due = now + if holds { HOLD } else { REST };
-        let streak = self.streaks.entry((lane, destination)).or_insert(Streak { due, held: Vec::new() });
+        let due = now + if holds { HOLD } else { HOLD_PAUSE };
+        let streak = self.streaks.entry((worker, destination)).or_insert(Streak { due, held: Vec::new() });
         streak.due = streak.due.min(due);
         self.due = Some(self.due.map_or(due, |it| it.min(due)));
         if !holds {
@@ -84,26 +84,26 @@ impl Nacks {
     }
 
     /// The channel works. Returns the held jobs whose nacks count because of that.
-    fn acked(&mut self, lane: u64, job: &Job) -> Vec<Job> {
-        if self.streaks.is_empty() && self.tried.is_empty() {
+    fn acked(&mut self, worker: u64, job: &Job) -> Vec<Job> {
+        if self.streaks.is_empty() && self.retried.is_empty() {
             return Vec::new();
         }
         let destination = self.destination(job);
-        self.tried.remove(&destination);
-        self.streaks.remove(&(lane, destination)).map(|it| it.held).unwrap_or_default()
+        self.retried.remove(&destination);
+        self.streaks.remove(&(worker, destination)).map(|it| it.held).unwrap_or_default()
     }
 
-    /// The jobs to send once more, if the lanes up to `last_lane` are to be replaced now.
-    fn take_due(&mut self, last_lane: u64, now: Instant) -> Option<Vec<Job>> {
+    /// The jobs to send once more, if the lanes up to `last_worker` are to be replaced now.
+    fn take_due(&mut self, last_worker: u64, now: Instant) -> Option<Vec<Job>> {
         self.due.filter(|due| *due <= now)?;
         self.due = self.streaks.values().map(|it| it.due).min();
         self.due.take_if(|due| *due <= now)?;
-        if self.tried.len() > DESTINATIONS_MAX {
-            self.tried.clear();
+        if self.retried.len() > DESTINATIONS_MAX {
+            self.retried.clear();
         }
         let mut jobs = Vec::new();
         for ((_, destination), streak) in self.streaks.drain().filter(|(_, it)| !it.held.is_empty()) {
-            self.tried.entry(destination).or_insert(last_lane);
+            self.retried.entry(destination).or_insert(last_worker);
             jobs.extend(streak.held);
         }
         jobs.sort_by_key(|job| job.id);
@@ -111,40 +111,41 @@ impl Nacks {
     }
 
     /// Gives up the held jobs.
-    pub(super) fn recall(&mut self) -> Vec<Job> {
-        self.is_recalled = true;
+    pub(super) fn cancel_held(&mut self) -> Vec<Job> {
+        self.is_cancelled = true;
         self.streaks.values_mut().flat_map(|it| it.held.drain(..)).collect()
     }
 }
 
 impl Session {
     /// Returns the job if this verdict counts. A nacked one may be held for a second try instead.
-    pub(super) fn unless_held(&mut self, lane: u64, job: Job, verdict: &Verdict) -> Option<Job> {
+    pub(super) fn unless_held(&mut self, worker: u64, job: Job, verdict: &Verdict) -> Option<Job> {
         if *verdict != Verdict::Nacked {
-            for held in self.nacks.acked(lane, &job) {
-                self.desk.decide(held.id, attempt(&held, Verdict::Nacked));
+            for held in self.nacks.acked(worker, &job) {
+                self.dispatcher.record_outcome(held.id, attempt(&held, Verdict::Nacked));
             }
-        } else if job.id.claim >= self.shared.void_below.load(Ordering::Relaxed) {
-            return self.nacks.nacked(lane, job, self.last_update);
+        } else if job.id.claim >= self.shared.abandoned_below.load(Ordering::Relaxed) {
+            return self.nacks.nacked(worker, job, self.last_update);
         }
         Some(job)
     }
 
     /// When it is time, ends the lanes' feed. Each lane exits after its last confirm, and another starts on the new feed.
     /// Returns whether it was time.
-    pub(super) fn replace_nacking_lanes(&mut self) -> bool {
-        let Some(jobs) = self.nacks.take_due(self.last_lane, Instant::now()) else { return false };
+    pub(super) fn replace_nacking_workers(&mut self) -> bool {
+        let Some(jobs) = self.nacks.take_due(self.last_worker, Instant::now()) else { return false };
         log::debug!("a channel only nacks; replacing the channels, and sending {} events again", jobs.len());
         self.take_back_unsent();
-        let (feed, fed) = unbounded();
-        (self.feed, self.fed) = (Some(feed), fed);
+        let (job_sender, job_receiver) = unbounded();
+        self.job_sender = Some(job_sender);
+        self.job_receiver = job_receiver;
         self.last_update = Instant::now();
         // A trial goes on with a new channel too.
-        self.desk.take(self.trial.iter().flat_map(|it| it.try_iter()).collect());
+        self.dispatcher.accept(self.suspect_queue.iter().flat_map(|it| it.try_iter()).collect());
         // The broker has answered these jobs, so they end neither a channel nor a connection.
-        let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.again() };
-        self.desk.take(jobs.into_iter().map(cleared).collect());
-        self.flow();
+        let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.into_resend() };
+        self.dispatcher.accept(jobs.into_iter().map(cleared).collect());
+        self.dispatch();
         true
     }
 }
@@ -160,7 +161,7 @@ mod tests {
     }
 
     /// One job was nacked on lane 1, and again on lane 2 at the time returned.
-    fn tried_in_vain() -> (Nacks, Instant) {
+    fn nacked_twice() -> (Nacks, Instant) {
         let (mut nacks, start) = (Nacks::default(), Instant::now());
         assert!(nacks.nacked(1, job("q"), start).is_none());
         assert!(nacks.take_due(1, start + HOLD / 2).is_none());
@@ -170,37 +171,37 @@ mod tests {
     }
 
     #[test]
-    fn only_an_ack_for_that_destination_on_that_lane_makes_the_nacks_count() {
+    fn only_an_ack_for_the_same_destination_and_worker_makes_held_nacks_final() {
         let (mut nacks, now) = (Nacks::default(), Instant::now());
         nacks.nacked(1, job("q"), now);
         assert!(nacks.acked(2, &job("q")).is_empty() && nacks.acked(1, &job("other")).is_empty());
         assert_eq!(nacks.acked(1, &job("q")).len(), 1);
-        assert!(nacks.take_due(2, now + REST).is_none() && nacks.due.is_none());
+        assert!(nacks.take_due(2, now + HOLD_PAUSE).is_none() && nacks.due.is_none());
     }
 
     #[test]
-    fn there_is_no_further_try_before_the_destination_acks() {
-        let (mut nacks, now) = tried_in_vain();
+    fn a_destination_is_not_retried_again_before_it_acks() {
+        let (mut nacks, now) = nacked_twice();
         assert!(nacks.nacked(1, job("q"), now).is_none(), "it was still on the old channel");
-        assert!(nacks.nacked(2, job("q"), now + REST).is_some());
+        assert!(nacks.nacked(2, job("q"), now + HOLD_PAUSE).is_some());
         nacks.acked(2, &job("q"));
-        assert!(nacks.nacked(2, job("q"), now + REST).is_none());
+        assert!(nacks.nacked(2, job("q"), now + HOLD_PAUSE).is_none());
     }
 
     #[test]
     fn a_full_queue_behind_many_keys_holds_nothing_up_and_its_channel_is_still_replaced() {
-        let (mut nacks, now) = tried_in_vain();
+        let (mut nacks, now) = nacked_twice();
         assert!((0..5000).all(|key| nacks.nacked(2, job(&key.to_string()), now).is_some()));
         assert_eq!(nacks.streaks.len(), DESTINATIONS_MAX);
-        assert!(nacks.take_due(2, now + REST / 2).is_none());
-        assert!(nacks.take_due(2, now + REST).unwrap().is_empty());
+        assert!(nacks.take_due(2, now + HOLD_PAUSE / 2).is_none());
+        assert!(nacks.take_due(2, now + HOLD_PAUSE).unwrap().is_empty());
     }
 
     #[test]
-    fn nothing_is_sent_again_after_a_recall() {
+    fn nothing_is_sent_again_after_unsent_jobs_are_cancelled() {
         let (mut nacks, now) = (Nacks::default(), Instant::now());
         nacks.nacked(1, job("q"), now);
-        assert_eq!(nacks.recall()[0].withdrawn().reason, Some(crate::event::Reason::Nacked));
+        assert_eq!(nacks.cancel_held()[0].cancelled().reason, Some(crate::event::Reason::Nacked));
         assert!(nacks.nacked(1, job("q"), now).is_some());
         assert!(nacks.take_due(1, now + HOLD).unwrap().is_empty());
     }

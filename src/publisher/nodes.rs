@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Kind, Result, Server};
 
-use super::amiquip::client::aside;
+use super::amiquip::client::spawn_with_result;
 use super::amiquip::socket;
 use crate::config::url::broker::{BrokerAddress, Host};
 
@@ -55,7 +55,7 @@ pub(crate) enum NodeOrder {
 
 /// The time that one node has.
 #[derive(Clone, Copy)]
-pub(super) struct Share {
+pub(super) struct TimeShare {
     pub(super) until: Instant,
     /// The end for all nodes together.
     pub(super) deadline: Instant,
@@ -63,7 +63,7 @@ pub(super) struct Share {
     pub(super) is_only_node: bool,
 }
 
-impl Share {
+impl TimeShare {
     pub(super) fn left(self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
@@ -97,7 +97,7 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) fn new(hosts: &[Host], order: NodeOrder, began: Instant, open_timeout: Duration) -> Self {
         let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
-        let is_first = |host: &Host| matches!(&order, NodeOrder::First(it) if it.host == *host);
+        let is_first = |host: &Host| matches!(&order, NodeOrder::First(first) if first.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
         let untried = hosts.into_iter().map(Node::from).collect();
         let deadline = began + open_timeout;
@@ -105,7 +105,7 @@ impl Nodes {
     }
 
     /// Goes on to the next node on which `open` succeeds.
-    pub(super) fn next<T>(&mut self, open: impl Fn(&Node, TcpStream, Share) -> Result<T>) -> Option<T> {
+    pub(super) fn next<T>(&mut self, open: impl Fn(&Node, TcpStream, TimeShare) -> Result<T>) -> Option<T> {
         while let Some(node) = self.untried.pop_front() {
             let share = self.share();
             let tried = match node.address {
@@ -130,18 +130,18 @@ impl Nodes {
         None
     }
 
-    fn share(&self) -> Share {
+    fn share(&self) -> TimeShare {
         let (now, count) = (Instant::now(), u32::try_from(self.untried.len() + 1).unwrap_or(u32::MAX));
         let until = now + self.deadline.saturating_duration_since(now) / count;
         let is_only_node = count == 1 && self.failed.is_empty() && self.reached.is_empty();
-        Share { until, deadline: self.deadline, open_timeout: self.open_timeout, is_only_node }
+        TimeShare { until, deadline: self.deadline, open_timeout: self.open_timeout, is_only_node }
     }
 
     /// Queues a host's addresses. The family that the resolver prefers stays in front.
     fn add(&mut self, host: &Host, mut addresses: Vec<SocketAddr>) {
         let (random, family) = (RandomState::new(), addresses.first().map(SocketAddr::is_ipv4));
         let is_first =
-            |at: &SocketAddr| matches!(&self.order, NodeOrder::First(it) if it.address == Some(*at));
+            |at: &SocketAddr| matches!(&self.order, NodeOrder::First(first) if first.address == Some(*at));
         addresses.sort_by_key(|it| (!is_first(it), Some(it.is_ipv4()) != family, random.hash_one(it)));
         addresses.dedup();
         for address in addresses.iter().rev() {
@@ -164,7 +164,7 @@ impl Nodes {
         let family = |node: &Node| node.address.map(|it| it.is_ipv4());
         self.failed.retain(|(node, _)| {
             let families: Vec<_> =
-                self.reached.iter().filter(|it| it.host == node.host).map(family).collect();
+                self.reached.iter().filter(|reached| reached.host == node.host).map(family).collect();
             families.is_empty() || families.contains(&family(node))
         });
         self.failed.sort_by_key(|(node, _)| node.to_string());
@@ -194,13 +194,13 @@ impl Nodes {
 }
 
 /// Asks on a thread of its own, which is left behind when the time is over: the resolver cannot be interrupted.
-fn resolve(host: &Host, share: Share) -> Result<Vec<SocketAddr>> {
+fn resolve(host: &Host, share: TimeShare) -> Result<Vec<SocketAddr>> {
     if let Ok(address) = host.name.parse() {
         return Ok(vec![SocketAddr::new(address, host.port)]);
     }
     let name = (host.name.clone(), host.port);
     let ask = move || name.to_socket_addrs().map(Vec::from_iter);
-    let resolved = aside("outboxd-broker-open", ask).map_err(no_thread)?;
+    let resolved = spawn_with_result("outboxd-broker-open", ask).map_err(no_thread)?;
     let why = match resolved.recv_deadline(share.until) {
         Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
         Ok(Ok(_)) => "its name resolves to no address".into(),
@@ -210,7 +210,7 @@ fn resolve(host: &Host, share: Share) -> Result<Vec<SocketAddr>> {
     Err(unavailable(format!("failed: {why}")).with_remedy(IS_IT_RUNNING))
 }
 
-fn reach(address: SocketAddr, share: Share) -> Result<TcpStream> {
+fn reach(address: SocketAddr, share: TimeShare) -> Result<TcpStream> {
     // One of several nodes is named in front of its error.
     let at = if share.is_only_node { format!("{address}: ") } else { String::new() };
     socket::connect(address, share.left()).map_err(|error| match share.left().is_zero() {

@@ -13,12 +13,12 @@ use crate::error::{Error, Result, Server};
 
 use super::amiquip::convert::opening_failed;
 use super::amiquip::handshake::Handshake;
-use super::dispatcher::Desk;
+use super::dispatcher::Dispatcher;
 use super::nacks::Nacks;
-use super::nodes::{Node, NodeOrder, Nodes, Share, no_thread};
-use super::preflight::Exchanges;
+use super::nodes::{Node, NodeOrder, Nodes, TimeShare, no_thread};
+use super::preflight::ExchangeCache;
 use super::window::Window;
-use super::worker::{Duty, LaneShared, Update};
+use super::worker::{WorkerRole, WorkerShared, WorkerUpdate};
 use super::{BrokerInfo, Session, State, TokenExpiry};
 use crate::config::url::broker::{BrokerAddress, Host};
 
@@ -68,7 +68,7 @@ impl Session {
     /// Like [`Session::open`], and tries the other nodes too.
     pub(crate) fn survey(config: &Settings) -> Result<NodeSurvey> {
         let (session, mut nodes, handshake) = Self::open_first(config, NodeOrder::Random)?;
-        let look = |node: &Node, socket, share: Share| {
+        let look = |node: &Node, socket, share: TimeShare| {
             let other = Self::open_on(config, &handshake, node, socket, share)?;
             let site = other.site.clone();
             other.close(share.left());
@@ -101,9 +101,10 @@ impl Session {
         handshake: &Handshake,
         node: &Node,
         socket: TcpStream,
-        mut share: Share,
+        mut share: TimeShare,
     ) -> Result<Self> {
-        let (client, address) = (handshake.run(&node.host, socket, &mut share)?, &handshake.address);
+        let client = handshake.run(&node.host, socket, &mut share)?;
+        let address = &handshake.address;
         let cluster = client.property("cluster_name").unwrap_or_default();
         let site = ConnectedNode {
             node: node.clone(),
@@ -118,7 +119,7 @@ impl Session {
             .panic_handler(|_| {})
             .build()
             .map_err(no_thread)?;
-        let (feed, fed) = unbounded();
+        let (job_sender, job_receiver) = unbounded();
         let (sender, updates) = unbounded();
         let mut session = Self {
             config: config.clone(),
@@ -126,23 +127,25 @@ impl Session {
             token_expiry: None,
             state: State::Open,
             client,
-            exchanges: Exchanges::default(),
-            desk: Desk::new(),
+            exchanges: ExchangeCache::default(),
+            dispatcher: Dispatcher::new(),
             pool,
-            lanes: 0,
-            last_lane: 0,
+            running_workers: 0,
+            last_worker: 0,
             nacks: Nacks::default(),
             window: Window::new(config),
-            shared: Arc::new(LaneShared::new(sender, config.window)),
-            feed: Some(feed),
-            fed,
-            trial: None,
+            shared: Arc::new(WorkerShared::new(sender, config.window)),
+            job_sender: Some(job_sender),
+            job_receiver,
+            suspect_queue: None,
             updates,
             last_update: Instant::now(),
             answers: Vec::new(),
         };
         for _ in 0..config.workers {
-            if let Err(error) = session.start_lane(Duty::Window, session.fed.clone(), share.left()) {
+            if let Err(error) =
+                session.start_worker(WorkerRole::Ordinary, session.job_receiver.clone(), share.left())
+            {
                 if share.left().is_zero() {
                     return Err(share.timed_out("a channel"));
                 }
@@ -166,12 +169,14 @@ impl Session {
     /// Ends the connection in order, in at most `limit`; by force after that.
     pub fn close(mut self, limit: Duration) {
         // Idle channels end with the connection, which saves a round trip.
-        self.feed.take_if(|_| self.desk.is_waiting() || self.desk.awaits_late());
+        if self.dispatcher.has_outstanding() || self.dispatcher.awaits_late() {
+            self.job_sender = None;
+        }
         let deadline = Instant::now() + limit / 2;
-        while self.feed.is_none() && self.lanes > 0 && self.state == State::Open {
+        while self.job_sender.is_none() && self.running_workers > 0 && self.state == State::Open {
             match self.updates.recv_deadline(deadline) {
-                Ok(Update::Exited(_)) => self.lanes -= 1,
-                Ok(Update::Answered(..)) => {}
+                Ok(WorkerUpdate::Exited(_)) => self.running_workers -= 1,
+                Ok(WorkerUpdate::Answered(..)) => {}
                 Err(_) => return, // the drop forces it
             }
         }

@@ -35,12 +35,12 @@ impl Presence {
 
 /// What a connection has learned about exchanges.
 #[derive(Default)]
-pub(super) struct Exchanges {
+pub(super) struct ExchangeCache {
     pub(super) known: HashMap<String, Presence>,
     newest_claim: u64,
 }
 
-impl Exchanges {
+impl ExchangeCache {
     /// The outcome of any message for this exchange, if it is known to be unusable.
     pub(super) fn refusal(&self, exchange: &str) -> Option<Attempt> {
         self.known.get(exchange)?.refusal()
@@ -61,23 +61,23 @@ impl Exchanges {
 
 impl Session {
     /// Takes out the jobs whose exchange is unusable, and gives them their outcome.
-    pub(super) fn screen_exchanges(&mut self, jobs: &mut Vec<Job>) {
+    pub(super) fn preflight_exchanges(&mut self, jobs: &mut Vec<Job>) {
         jobs.retain(|job| {
             self.exchanges.saw_claim(job.id.claim);
             let was_open = *self.state() == State::Open;
             let found = self.find_exchange(&job.message.exchange);
-            self.desk.admits(job.id, objection(found, was_open))
+            self.dispatcher.admits(job.id, preflight_failure(found, was_open))
         });
     }
 
     /// Takes out the jobs whose headers do not fit this broker's frames, and gives them their outcome.
-    pub(super) fn screen_headers(&mut self, jobs: &mut Vec<Job>) {
+    pub(super) fn preflight_headers(&mut self, jobs: &mut Vec<Job>) {
         let frame_max = self.client.frame_max;
         // Encoding has checked them against our own limit.
         if frame_max < FRAME_MAX {
-            jobs.retain(|job| self.desk.admits(job.id, check_frame(&job.message, frame_max).err()));
+            jobs.retain(|job| self.dispatcher.admits(job.id, check_frame(&job.message, frame_max).err()));
         }
-        returns::separate_twins(jobs);
+        returns::isolate_duplicate_ids(jobs);
     }
 
     /// Asks for an exchange, unless the answer is known.
@@ -89,7 +89,7 @@ impl Session {
         if exchange.is_empty() {
             return Ok(Presence::There);
         }
-        let mut presence = self.ask(|client| client.declare_exchange_passively(exchange))?;
+        let mut presence = self.ask_broker(|client| client.declare_exchange_passively(exchange))?;
         if let Presence::Unusable(Reason::NoExchange, text) = &mut presence {
             *text = format!("{text}: declare exchange \"{exchange}\", or route the type elsewhere");
         }
@@ -98,17 +98,20 @@ impl Session {
     }
 
     pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Presence, Error> {
-        self.ask(|client| client.declare_queue_passively(queue).map(drop))
+        self.ask_broker(|client| client.declare_queue_passively(queue).map(drop))
     }
 
     /// Whether the broker can check permissions; if not, the connection is given up. The probe's names are short, so
     /// the broker's answer to it is complete.
     pub(super) fn auth_backend_works(&mut self) -> bool {
-        self.ask(Client::publish_probe).is_ok()
+        self.ask_broker(Client::publish_probe).is_ok()
     }
 
     /// Runs a passive declare on a channel of its own, because the answer "no" closes the channel.
-    fn ask(&mut self, request: impl FnOnce(&mut Client) -> Result<(), Closed>) -> Result<Presence, Error> {
+    fn ask_broker(
+        &mut self,
+        request: impl FnOnce(&mut Client) -> Result<(), Closed>,
+    ) -> Result<Presence, Error> {
         match request(&mut self.client) {
             // 405 is the answer for another connection's exclusive queue.
             Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(Presence::There),
@@ -147,7 +150,7 @@ impl Session {
     #[allow(clippy::type_complexity)]
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
         let mut counts = None;
-        let presence = self.ask(|client| {
+        let presence = self.ask_broker(|client| {
             counts = client.declare_queue_passively(queue)?;
             Ok(())
         })?;
@@ -161,7 +164,7 @@ impl Session {
 }
 
 /// A job's outcome, if the answer about its exchange keeps it from being sent.
-pub(super) fn objection(found: Result<Presence, Error>, was_open: bool) -> Option<Attempt> {
+pub(super) fn preflight_failure(found: Result<Presence, Error>, was_open: bool) -> Option<Attempt> {
     match found {
         Ok(presence) => presence.refusal(),
         // The question itself may have ended the connection. This outcome makes the event back off if that repeats.

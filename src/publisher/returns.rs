@@ -20,13 +20,13 @@ const BCC: &str = "BCC";
 
 /// Marks the unconfirmed message that is most like the returned one. A tie marks them all, so no return is ever missed.
 pub(super) fn mark(ledger: &mut Ledger<Job>, returned: &Return) {
-    let best = ledger.outstanding().map(|job| likeness(returned, &job.message)).max();
+    let best = ledger.outstanding().map(|job| similarity(returned, &job.message)).max();
     let reply = format!("{} ({})", returned.reply_text, returned.reply_code);
-    ledger.returned(|job| Some(likeness(returned, &job.message)) == best, &reply);
+    ledger.returned(|job| Some(similarity(returned, &job.message)) == best, &reply);
 }
 
 /// How many tests the message passes before it fails one. Headers come last, because the broker may add some.
-fn likeness(returned: &Return, message: &Message) -> u8 {
+fn similarity(returned: &Return, message: &Message) -> u8 {
     let properties = &returned.properties;
     if !message.mandatory || properties.message_id().as_ref() != Some(&message.message_id) {
         return 0;
@@ -37,15 +37,15 @@ fn likeness(returned: &Return, message: &Message) -> u8 {
     if properties.type_().as_ref() != Some(&message.event_type) || returned.content != message.body {
         return 2;
     }
-    let (mut theirs, mut ours) =
-        (properties.headers().clone().unwrap_or_default(), convert::table(message.plain_headers()));
-    theirs.remove(BCC);
-    ours.remove(BCC);
-    if theirs == ours { 4 } else { 3 }
+    let mut returned_headers = properties.headers().clone().unwrap_or_default();
+    let mut sent_headers = convert::table(message.plain_headers());
+    returned_headers.remove(BCC);
+    sent_headers.remove(BCC);
+    if returned_headers == sent_headers { 4 } else { 3 }
 }
 
 /// Lets twins with a `BCC` header go alone. They may differ in nothing else, and a return does not show it.
-pub(super) fn separate_twins(jobs: &mut [Job]) {
+pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
     let has_bcc = |job: &Job| job.message.mandatory && job.message.headers.contains_key(BCC);
     if !jobs.iter().any(has_bcc) {
         return;
@@ -55,7 +55,7 @@ pub(super) fn separate_twins(jobs: &mut [Job]) {
     for job in jobs {
         groups.entry(key(&job.message)).or_default().push(job);
     }
-    for job in groups.into_values().filter(|twins| twins.len() > 1).flatten() {
+    for job in groups.into_values().filter(|same_id_jobs| same_id_jobs.len() > 1).flatten() {
         job.alone |= has_bcc(job);
     }
 }

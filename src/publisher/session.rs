@@ -15,11 +15,11 @@ use crossbeam_channel::{Receiver, Sender, select_biased};
 use crate::event::Reason;
 
 use super::amiquip::client::Client;
-use super::dispatcher::Desk;
+use super::dispatcher::Dispatcher;
 use super::nacks::Nacks;
-use super::preflight::Exchanges;
+use super::preflight::ExchangeCache;
 use super::window::Window;
-use super::worker::{LaneShared, Update, attempt};
+use super::worker::{WorkerShared, WorkerUpdate, attempt};
 use super::{ConnectedNode, Job, JobResult, News, State, TokenExpiry};
 use crate::config::Settings;
 
@@ -27,6 +27,7 @@ use crate::config::Settings;
 const ANSWERS_MAX: usize = 20_000;
 
 /// A connection to the broker with its lanes: workers that have a channel each.
+#[doc(alias = "Connection")]
 pub struct Session {
     pub(super) config: Settings,
     pub(crate) site: ConnectedNode,
@@ -34,21 +35,21 @@ pub struct Session {
     pub(crate) token_expiry: Option<TokenExpiry>,
     pub(super) state: State,
     pub(super) client: Client,
-    pub(super) exchanges: Exchanges,
-    pub(super) desk: Desk,
+    pub(super) exchanges: ExchangeCache,
+    pub(super) dispatcher: Dispatcher,
     pub(super) nacks: Nacks,
     pub(super) window: Window,
     pub(super) pool: rayon::ThreadPool,
     /// How many lanes are running, and the number of the last that was started.
-    pub(super) lanes: usize,
-    pub(super) last_lane: u64,
-    pub(super) shared: Arc<LaneShared>,
+    pub(super) running_workers: usize,
+    pub(super) last_worker: u64,
+    pub(super) shared: Arc<WorkerShared>,
     /// Both ends of the queue that the lanes take jobs from. Dropping the sender ends the lanes.
-    pub(super) feed: Option<Sender<Job>>,
-    pub(super) fed: Receiver<Job>,
+    pub(super) job_sender: Option<Sender<Job>>,
+    pub(super) job_receiver: Receiver<Job>,
     /// The queue of the lane that sends suspects, while there is one.
-    pub(super) trial: Option<Receiver<Job>>,
-    pub(super) updates: Receiver<Update>,
+    pub(super) suspect_queue: Option<Receiver<Job>>,
+    pub(super) updates: Receiver<WorkerUpdate>,
     pub(super) last_update: Instant,
     pub(super) answers: Vec<Duration>,
 }
@@ -56,33 +57,33 @@ pub struct Session {
 impl Session {
     /// Takes messages over, and refuses those for a missing exchange. Each comes out of [`Session::receive`] once.
     pub(crate) fn publish(&mut self, mut jobs: Vec<Job>) {
-        self.screen_exchanges(&mut jobs);
+        self.preflight_exchanges(&mut jobs);
         self.send(jobs);
     }
 
     /// Takes messages over without asking for their exchanges. Each comes out of [`Session::wait`] once.
     pub fn send(&mut self, mut jobs: Vec<Job>) {
-        if !self.desk.is_sending() {
+        if !self.dispatcher.is_sending() {
             self.last_update = Instant::now(); // the lanes were idle, not stuck
         }
-        self.nacks.is_recalled = false;
-        self.screen_headers(&mut jobs);
-        self.desk.take(jobs);
-        if self.desk.is_careful() {
+        self.nacks.is_cancelled = false;
+        self.preflight_headers(&mut jobs);
+        self.dispatcher.accept(jobs);
+        if self.dispatcher.is_suspects_only() {
             self.take_back_unsent();
         }
         match self.state {
             State::Lost(_) => self.recall(),
-            _ => self.flow(),
+            _ => self.dispatch(),
         }
     }
 
     /// Feeds the lanes every job that the desk lets go now.
-    pub(super) fn flow(&mut self) {
-        self.try_suspects();
-        let Some(feed) = &self.feed else { return };
-        while let Some(job) = self.desk.next(|exchange| self.exchanges.refusal(exchange)) {
-            let _ = feed.send(job); // cannot fail: we hold a receiver
+    pub(super) fn dispatch(&mut self) {
+        self.resend_suspects();
+        let Some(job_sender) = &self.job_sender else { return };
+        while let Some(job) = self.dispatcher.next_job(|exchange| self.exchanges.refusal(exchange)) {
+            let _ = job_sender.send(job); // cannot fail: we hold a receiver
         }
     }
 
@@ -90,14 +91,14 @@ impl Session {
     pub(crate) fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
         let before = discriminant(&self.state);
         loop {
-            if let Some(heard) = self.desk.heard() {
-                return Some(heard);
+            if let Some(result) = self.dispatcher.next_result() {
+                return Some(result);
             }
             if before != discriminant(&self.state) || matches!(self.state, State::Lost(_)) {
                 return None;
             }
             if self.updates.is_empty() && self.client.alarms.is_empty() {
-                if self.replace_nacking_lanes() {
+                if self.replace_nacking_workers() {
                     continue;
                 }
                 if deadline <= Instant::now() {
@@ -110,7 +111,7 @@ impl Session {
                 recv(self.updates) -> update => self.apply(update.ok()?),
                 recv(self.client.alarms) -> alarm => self.on_alarm(alarm.ok()),
                 default(stuck_at.unwrap_or(wake_at).saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
-                    self.give_up(Reason::NoConfirm, "its workers are stuck".into());
+                    self.kill_connection(Reason::NoConfirm, "its workers are stuck".into());
                 },
             }
         }
@@ -118,29 +119,29 @@ impl Session {
 
     /// The next outcome; none when `deadline` passes, the state changes, or the connection is lost.
     pub fn wait(&mut self, deadline: Instant) -> Option<News> {
-        self.receive(deadline).map(|heard| match heard {
+        self.receive(deadline).map(|result| match result {
             JobResult::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
             JobResult::Late(id, receipt) => News::Late(id, receipt),
         })
     }
 
-    pub(super) fn apply(&mut self, update: Update) {
+    pub(super) fn apply(&mut self, update: WorkerUpdate) {
         self.last_update = Instant::now();
         match update {
-            Update::Answered(lane, verdicts, times) => {
+            WorkerUpdate::Answered(worker, verdicts, times) => {
                 times.iter().for_each(|took| self.window.confirmed(*took));
                 self.shared.window.store(self.window.size, Ordering::Relaxed);
                 let room = ANSWERS_MAX.saturating_sub(self.answers.len());
                 self.answers.extend(times.into_iter().take(room));
                 let outcome = |(job, verdict)| {
-                    self.unless_held(lane, job, &verdict).map(|job| (job.id, attempt(&job, verdict)))
+                    self.unless_held(worker, job, &verdict).map(|job| (job.id, attempt(&job, verdict)))
                 };
                 let attempts = verdicts.into_iter().filter_map(outcome).collect();
-                self.desk.answered(attempts);
+                self.dispatcher.record_answers(attempts);
             }
-            Update::Exited(exit) => self.on_lane_exit(*exit),
+            WorkerUpdate::Exited(exit) => self.on_worker_exit(*exit),
         }
-        self.flow();
+        self.dispatch();
     }
 
     /// How many messages fill the windows of all lanes now.

@@ -77,9 +77,9 @@ impl Session {
     pub fn probe(&mut self) -> Result<Alarms> {
         // Claims are numbered from 1, so no event has this id.
         self.send(vec![Job::new(JobId { claim: 0, row: 0 }, Message::probe())]);
-        let heard = self.wait(Instant::now() + PROBE_MAX);
+        let answer = self.wait(Instant::now() + PROBE_MAX);
         match self.state() {
-            State::Open => match heard {
+            State::Open => match answer {
                 Some(News::Outcome(_, Outcome::Confirmed(_))) => Ok(Alarms::None),
                 Some(_) => Ok(Alarms::NotKnown),
                 None => Err(Error::new(
@@ -104,11 +104,11 @@ impl Session {
         self.last_update = Instant::now(); // the lanes' deadlines start over
         let blocked = self.state != State::Open;
         self.shared.blocked.store(blocked, Ordering::Relaxed);
-        self.desk.set_open(!blocked);
+        self.dispatcher.set_open(!blocked);
         if blocked {
             self.take_back_unsent();
         } else {
-            self.flow();
+            self.dispatch();
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// How often to look whether the next session is open.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TokenExpiry {
@@ -23,7 +23,7 @@ impl TokenExpiry {
 
     /// The next session is being opened.
     pub(crate) fn look_again(&mut self, now: Instant) {
-        self.renew_at = self.ends.min(now + LOOK_EVERY);
+        self.renew_at = self.ends.min(now + CHECK_INTERVAL);
     }
 
     /// The session could not be replaced now.
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tries_come_closer_towards_the_end_and_never_at_once() {
+    fn renewal_attempts_get_more_frequent_towards_expiry_but_stay_a_second_apart() {
         let now = Instant::now();
         let (mut token_expiry, mut tries) =
             (TokenExpiry::new(now, now + Duration::from_secs(27)), Vec::new());

@@ -9,10 +9,10 @@ use crate::config::Settings;
 const GROWN_MAX: usize = 2000;
 
 /// It grows by so many messages for each quick confirm, and shrinks by one for each slow one.
-const STEP: usize = 4;
+const GROWTH_STEP: usize = 4;
 
 /// Below this round trip the window stays as it is.
-const NEAR: Duration = Duration::from_millis(3);
+const NEAR_ROUND_TRIP: Duration = Duration::from_millis(3);
 
 /// A confirm that takes more round trips than this has mostly waited in the broker. A larger window would not help.
 const ROUND_TRIPS_MAX: u32 = 8;
@@ -28,8 +28,8 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new(config: &Settings) -> Self {
         // A host's `Config` does not tell whether a field was set.
-        let is_bound = config.is_window_given || config.window != Settings::defaults().window;
-        let size_max = if is_bound { config.window } else { GROWN_MAX };
+        let is_fixed = config.is_window_given || config.window != Settings::defaults().window;
+        let size_max = if is_fixed { config.window } else { GROWN_MAX };
         Self { size: config.window, size_min: config.window, size_max, round_trip: Duration::MAX }
     }
 
@@ -41,8 +41,13 @@ impl Window {
     /// A message was confirmed after this time.
     pub(super) fn confirmed(&mut self, took: Duration) {
         self.answered(took);
-        let is_limit = self.round_trip >= NEAR && took <= self.round_trip * ROUND_TRIPS_MAX;
-        let size = if is_limit { self.size.saturating_add(STEP) } else { self.size.saturating_sub(1) };
+        let is_round_trip_the_limit =
+            self.round_trip >= NEAR_ROUND_TRIP && took <= self.round_trip * ROUND_TRIPS_MAX;
+        let size = if is_round_trip_the_limit {
+            self.size.saturating_add(GROWTH_STEP)
+        } else {
+            self.size.saturating_sub(1)
+        };
         self.size = size.min(self.size_max).max(self.size_min);
     }
 }

@@ -1,5 +1,5 @@
 //! A lane is a worker with one channel in confirm mode. It publishes jobs while its window has room, and turns the
-//! broker's confirms into verdicts. How it starts, stalls and exits is in `lane/life.rs`.
+//! broker's confirms into verdicts. How it starts, stalls and exits is in `worker/life.rs`.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -19,35 +19,35 @@ use super::suspects::SuspectWindow;
 use super::{Job, Session, returns};
 
 /// How often a waiting lane checks its deadline.
-const PATROL: Duration = Duration::from_millis(100);
+const WAKE_UP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many timeouts a lane waits for a confirm while other lanes get theirs.
-const PATIENCE: u32 = 8;
+const STALL_TIMEOUTS_MAX: u32 = 8;
 
 /// What a lane is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Duty {
+pub(super) enum WorkerRole {
     /// It keeps a window of messages in flight.
-    Window,
+    Ordinary,
     /// It sends suspects, within a window of their own.
-    Trial(SuspectWindow),
+    IsolatedResend(SuspectWindow),
 }
 
 /// What a lane tells its session.
-pub(super) enum Update {
+pub(super) enum WorkerUpdate {
     /// The lane's number, the broker's verdicts, and how long it took for each.
     Answered(u64, Vec<(Job, Verdict)>, Vec<Duration>),
-    Exited(Box<LaneExit>),
+    Exited(Box<WorkerExit>),
 }
 
 /// Why a lane exited, and the jobs that it still had.
-pub(super) struct LaneExit {
-    pub(super) duty: Duty,
+pub(super) struct WorkerExit {
+    pub(super) role: WorkerRole,
     pub(super) cause: ExitCause,
     /// Published, without a verdict.
     pub(super) in_flight: Vec<Job>,
     /// Taken from the feed, not published.
-    pub(super) held: Option<Job>,
+    pub(super) next_job: Option<Job>,
 }
 
 pub(super) enum ExitCause {
@@ -63,22 +63,28 @@ pub(super) enum ExitCause {
 }
 
 /// What a session shares with all its lanes.
-pub(super) struct LaneShared {
-    updates: Sender<Update>,
+pub(super) struct WorkerShared {
+    updates: Sender<WorkerUpdate>,
     /// While the broker blocks the connection, no confirm is overdue.
     pub(super) blocked: AtomicBool,
     /// Claims numbered below this are given up: nothing of them may be published any more.
-    pub(super) void_below: AtomicU64,
+    pub(super) abandoned_below: AtomicU64,
     /// The most unconfirmed messages of a lane.
     pub(super) window: AtomicUsize,
     /// When any lane last heard a confirm.
     last_confirm: Mutex<Instant>,
 }
 
-impl LaneShared {
-    pub(super) fn new(updates: Sender<Update>, window: usize) -> Self {
+impl WorkerShared {
+    pub(super) fn new(updates: Sender<WorkerUpdate>, window: usize) -> Self {
         let last_confirm = Instant::now().into();
-        Self { updates, blocked: false.into(), void_below: 0.into(), window: window.into(), last_confirm }
+        Self {
+            updates,
+            blocked: false.into(),
+            abandoned_below: 0.into(),
+            window: window.into(),
+            last_confirm,
+        }
     }
 
     fn last_confirm(&self) -> MutexGuard<'_, Instant> {
@@ -86,76 +92,76 @@ impl LaneShared {
     }
 }
 
-struct Lane {
+struct ChannelWorker {
     number: u64,
     channel: Channel,
     confirms: Receiver<Confirm>,
     returns: Receiver<Return>,
-    feed: Receiver<Job>,
-    feed_ended: bool,
-    shared: Arc<LaneShared>,
-    duty: Duty,
+    job_queue: Receiver<Job>,
+    is_queue_closed: bool,
+    shared: Arc<WorkerShared>,
+    role: WorkerRole,
     /// The most bytes of unconfirmed bodies. A single larger message goes alone.
     window_bytes: usize,
     /// The unconfirmed messages, and the bytes of their bodies.
     ledger: Ledger<Job>,
-    bytes: usize,
+    unconfirmed_bytes: usize,
     /// Taken from the feed, and waiting for room in the window.
-    held: Option<Job>,
+    next_job: Option<Job>,
     /// How long it may wait for the next confirm, and since when it does.
     timeout: Duration,
     waiting_since: Instant,
     /// How long it has waited for nacks since its feed ended: see `nacks.rs`.
-    nacking: Duration,
+    slow_nack_time: Duration,
 }
 
 impl Session {
     /// Opens a channel within `limit`, and starts a lane on it.
-    pub(super) fn start_lane(
+    pub(super) fn start_worker(
         &mut self,
-        duty: Duty,
-        feed: Receiver<Job>,
+        role: WorkerRole,
+        job_queue: Receiver<Job>,
         limit: Duration,
     ) -> amiquip::Result<()> {
-        let timeout = match duty {
-            Duty::Window => self.config.publish_timeout,
+        let timeout = match role {
+            WorkerRole::Ordinary => self.config.publish_timeout,
             // Twice the time, so that a slow message is not taken for the guilty one.
-            Duty::Trial(_) => 2 * self.config.publish_timeout,
+            WorkerRole::IsolatedResend(_) => 2 * self.config.publish_timeout,
         };
-        self.last_lane += 1;
+        self.last_worker += 1;
         let asked = Instant::now();
-        let lane = self.client.on_new_channel(limit, |channel| {
+        let worker = self.client.on_new_channel(limit, |channel| {
             self.window.answered(asked.elapsed());
             // Both listeners come before the first publish: the client logs what nobody listens for.
             let confirms = channel.listen_for_publisher_confirms()?;
             let returns = channel.listen_for_returns()?;
             // Saves a round trip. The broker handles a channel's frames in order, so it confirms the first message too.
             channel.enable_publisher_confirms_nowait()?;
-            Ok(Lane {
-                number: self.last_lane,
+            Ok(ChannelWorker {
+                number: self.last_worker,
                 confirms,
                 returns,
                 channel,
-                feed,
-                feed_ended: false,
+                job_queue,
+                is_queue_closed: false,
                 shared: Arc::clone(&self.shared),
-                duty,
+                role,
                 window_bytes: self.config.window_bytes,
                 ledger: Ledger::default(),
-                bytes: 0,
-                held: None,
+                unconfirmed_bytes: 0,
+                next_job: None,
                 timeout,
                 waiting_since: Instant::now(),
-                nacking: Duration::ZERO,
+                slow_nack_time: Duration::ZERO,
             })
         })?;
-        self.pool.spawn(move || lane.run());
-        self.lanes += 1;
+        self.pool.spawn(move || worker.run());
+        self.running_workers += 1;
         Ok(())
     }
 }
 
-impl Lane {
+impl ChannelWorker {
     /// Works until it must exit. Then it hands back every job that has no outcome, even after a panic.
     fn run(mut self) {
         let worked = catch_unwind(AssertUnwindSafe(|| {
@@ -174,38 +180,39 @@ impl Lane {
                 Ok(Err(error)) => *closed = Closed::of(&error),
                 Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
             }
-        } else if matches!((&cause, self.duty), (ExitCause::Finished, Duty::Window)) {
+        } else if matches!((&cause, self.role), (ExitCause::Finished, WorkerRole::Ordinary)) {
             // Closed before its successor is opened, to stay within the broker's limit on channels.
             let _ = catch_unwind(AssertUnwindSafe(|| self.channel.close()));
         }
         // Sent before an open channel is dropped, because the drop waits for the broker.
-        let exit = LaneExit { duty: self.duty, cause, in_flight: self.ledger.abandon(), held: self.held };
-        let _ = self.shared.updates.send(Update::Exited(Box::new(exit)));
+        let exit =
+            WorkerExit { role: self.role, cause, in_flight: self.ledger.abandon(), next_job: self.next_job };
+        let _ = self.shared.updates.send(WorkerUpdate::Exited(Box::new(exit)));
     }
 
     fn work(&mut self) -> ExitCause {
         let nothing = never();
         while !self.is_stalled() {
-            if let Err(error) = self.fill() {
+            if let Err(error) = self.fill_window() {
                 return ExitCause::Closed(Closed::of(&error));
             }
-            if self.feed_ended && self.held.is_none() && self.ledger.is_empty() {
+            if self.is_queue_closed && self.next_job.is_none() && self.ledger.is_empty() {
                 return ExitCause::Finished;
             }
-            if self.nacking > ANSWER_LIMIT {
+            if self.slow_nack_time > ANSWER_LIMIT {
                 return ExitCause::SlowNacks;
             }
-            let feed = if self.wants_more() { &self.feed } else { &nothing };
+            let job_queue = if self.can_take_job() { &self.job_queue } else { &nothing };
             select! {
-                recv(feed) -> job => match job {
-                    Ok(job) => self.held = Some(job),
-                    Err(_) => self.feed_ended = true,
+                recv(job_queue) -> job => match job {
+                    Ok(job) => self.next_job = Some(job),
+                    Err(_) => self.is_queue_closed = true,
                 },
                 recv(self.confirms) -> confirm => match confirm {
                     Ok(confirm) => self.confirm(confirm),
                     Err(_) => return ExitCause::Closed(Closed::Connection("the connection ended".into())),
                 },
-                default(PATROL) => {}
+                default(WAKE_UP_INTERVAL) => {}
             }
         }
         ExitCause::Stalled
@@ -219,32 +226,32 @@ impl Lane {
         // On a slow link our messages queue behind those of other lanes, so their confirms count as progress. But not
         // for ever: our destination may never confirm.
         let is_silent = waited > self.timeout && self.shared.last_confirm().elapsed() > self.timeout;
-        !self.ledger.is_empty() && (is_silent || waited > PATIENCE * self.timeout)
+        !self.ledger.is_empty() && (is_silent || waited > STALL_TIMEOUTS_MAX * self.timeout)
     }
 
     /// Publishes while there are jobs and the window has room for them.
-    fn fill(&mut self) -> amiquip::Result<()> {
+    fn fill_window(&mut self) -> amiquip::Result<()> {
         loop {
-            if self.wants_more() {
-                match self.feed.try_recv() {
-                    Ok(job) => self.held = Some(job),
+            if self.can_take_job() {
+                match self.job_queue.try_recv() {
+                    Ok(job) => self.next_job = Some(job),
                     Err(TryRecvError::Empty) => return Ok(()),
-                    Err(TryRecvError::Disconnected) => self.feed_ended = true,
+                    Err(TryRecvError::Disconnected) => self.is_queue_closed = true,
                 }
             }
             let fits = |job: &mut Job| {
-                let has_room =
-                    self.ledger.is_empty() || self.bytes + job.message.body.len() <= self.window_bytes;
+                let has_room = self.ledger.is_empty()
+                    || self.unconfirmed_bytes + job.message.body.len() <= self.window_bytes;
                 has_room && job.may_join(&self.ledger)
             };
-            let Some(mut job) = self.held.take_if(fits) else { return Ok(()) };
-            if job.id.claim < self.shared.void_below.load(Ordering::Relaxed) {
+            let Some(mut job) = self.next_job.take_if(fits) else { return Ok(()) };
+            if job.id.claim < self.shared.abandoned_below.load(Ordering::Relaxed) {
                 continue; // its claim was given up, so it has its outcome
             }
             if self.ledger.is_empty() {
                 self.waiting_since = Instant::now();
             }
-            self.bytes += job.message.body.len();
+            self.unconfirmed_bytes += job.message.body.len();
             job.sent_at = Some(Instant::now());
             let published = convert::publish(&self.channel, &job.message);
             // Into the ledger even after an error: a part of it may be on its way.
@@ -253,20 +260,20 @@ impl Lane {
         }
     }
 
-    fn wants_more(&self) -> bool {
+    fn can_take_job(&self) -> bool {
         let ordinary = self.shared.window.load(Ordering::Relaxed);
-        let window = match self.duty {
-            Duty::Window => ordinary,
-            Duty::Trial(window) => window.limit(ordinary),
+        let window = match self.role {
+            WorkerRole::Ordinary => ordinary,
+            WorkerRole::IsolatedResend(window) => window.limit(ordinary),
         };
-        !self.feed_ended && self.held.is_none() && self.ledger.len() < window
+        !self.is_queue_closed && self.next_job.is_none() && self.ledger.len() < window
     }
 
     /// Turns this confirm, and all that wait behind it, into verdicts for the session.
     fn confirm(&mut self, first: Confirm) {
         let (mut answered, mut times) = (Vec::new(), Vec::new());
-        if self.feed_ended && matches!(first, Confirm::Nack(_)) {
-            self.nacking += self.waiting_since.elapsed();
+        if self.is_queue_closed && matches!(first, Confirm::Nack(_)) {
+            self.slow_nack_time += self.waiting_since.elapsed();
         }
         self.waiting_since = Instant::now();
         for confirm in std::iter::once(first).chain(self.confirms.try_iter()) {
@@ -275,21 +282,21 @@ impl Lane {
                 returns::mark(&mut self.ledger, &returned);
             }
             let verdicts = match confirm {
-                Confirm::Ack(it) => self.ledger.ack(it.delivery_tag, it.multiple),
-                Confirm::Nack(it) => self.ledger.nack(it.delivery_tag, it.multiple),
+                Confirm::Ack(ack) => self.ledger.ack(ack.delivery_tag, ack.multiple),
+                Confirm::Nack(nack) => self.ledger.nack(nack.delivery_tag, nack.multiple),
             };
             for (job, verdict) in verdicts {
-                self.bytes = self.bytes.saturating_sub(job.message.body.len());
+                self.unconfirmed_bytes = self.unconfirmed_bytes.saturating_sub(job.message.body.len());
                 times.extend(job.sent_at.map(|at| self.waiting_since.saturating_duration_since(at)));
                 answered.push((job, verdict));
             }
         }
         *self.shared.last_confirm() = self.waiting_since;
-        if let Duty::Trial(window) = &mut self.duty {
+        if let WorkerRole::IsolatedResend(window) = &mut self.role {
             *window = window.after_answers(answered.len());
         }
         if !answered.is_empty() {
-            let _ = self.shared.updates.send(Update::Answered(self.number, answered, times));
+            let _ = self.shared.updates.send(WorkerUpdate::Answered(self.number, answered, times));
         }
     }
 }

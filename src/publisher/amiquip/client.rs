@@ -63,7 +63,7 @@ impl Client {
         call: impl FnOnce(Channel) -> amiquip::Result<T>,
     ) -> amiquip::Result<T> {
         let connection = self.connection.as_mut().ok_or(amiquip::Error::EventLoopDropped)?;
-        within(limit, &self.switch, || call(connection.open_channel(None)?))
+        with_deadline(limit, &self.switch, || call(connection.open_channel(None)?))
     }
 
     /// Asks the broker whether an exchange exists, without creating it.
@@ -109,7 +109,7 @@ impl Client {
     pub(in crate::publisher) fn close(&mut self, limit: Duration) {
         if let Some(connection) = self.connection.take() {
             // An error changes nothing: every outcome is known.
-            let _ = within(limit, &self.switch, || connection.close());
+            let _ = with_deadline(limit, &self.switch, || connection.close());
         }
     }
 
@@ -117,7 +117,7 @@ impl Client {
     pub(in crate::publisher) fn end_reason(&mut self) -> Option<amiquip::Error> {
         let connection = self.connection.take()?;
         // On a thread of its own, because closing joins the client's thread, which may hang.
-        let closed = aside("outboxd-broker-close", || connection.close()).ok()?;
+        let closed = spawn_with_result("outboxd-broker-close", || connection.close()).ok()?;
         closed.recv_timeout(REASON_LIMIT).ok()?.err()
     }
 
@@ -144,14 +144,20 @@ impl Drop for Client {
 }
 
 /// Makes `call`, and ends the connection under it should it take longer than `limit`.
-fn within<T>(
+fn with_deadline<T>(
     limit: Duration,
     switch: &Arc<KillSwitch>,
     call: impl FnOnce() -> amiquip::Result<T>,
 ) -> amiquip::Result<T> {
-    let ((_calling, returned), watched) = (bounded::<()>(0), Arc::clone(switch));
-    let watch = move || returned.recv_timeout(limit).is_err_and(|it| it.is_timeout()).then(|| watched.pull());
-    if let Err(source) = aside("outboxd-watchdog", watch) {
+    // Returning from this function drops `_calling`, which wakes the watchdog and ends it.
+    let (_calling, returned) = bounded::<()>(0);
+    let watched = Arc::clone(switch);
+    let watch = move || {
+        if returned.recv_timeout(limit).is_err_and(|error| error.is_timeout()) {
+            watched.pull();
+        }
+    };
+    if let Err(source) = spawn_with_result("outboxd-watchdog", watch) {
         switch.pull();
         return Err(amiquip::Error::ForkFailed { source });
     }
@@ -159,7 +165,7 @@ fn within<T>(
 }
 
 /// Runs `work` on a thread of its own, so that the wait for its result can have a deadline.
-pub(in crate::publisher) fn aside<T: Send + 'static>(
+pub(in crate::publisher) fn spawn_with_result<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<Receiver<T>> {

@@ -89,12 +89,12 @@ impl Closed {
             amiquip::Error::ServerClosedChannel { code: 403, message, .. }
                 if names_backend_error(message) =>
             {
-                Self::Connection(in_words(error))
+                Self::Connection(describe(error))
             }
             amiquip::Error::ServerClosedChannel { code, message, .. } => {
                 Self::Channel(ChannelError { code: *code, text: message.clone() })
             }
-            other => Self::Connection(in_words(other)),
+            other => Self::Connection(describe(other)),
         }
     }
 }
@@ -137,7 +137,7 @@ impl std::fmt::Display for ChannelError {
 }
 
 /// The client's error as a text. It holds no URL, because the client is never given one.
-pub(in crate::publisher) fn in_words(error: &amiquip::Error) -> String {
+pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
     match error {
         amiquip::Error::ServerClosedConnection { code, message } => format!("{message} ({code})"),
         amiquip::Error::ServerClosedChannel { code, message, .. } => format!("{message} ({code})"),
@@ -178,7 +178,7 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         {
             failed(unavailable, message).with_remedy("see the node's log")
         }
-        ExhaustedChannelIds => failed(unavailable, &in_words(error)).with_remedy(AT_LIMIT),
+        ExhaustedChannelIds => failed(unavailable, &describe(error)).with_remedy(AT_LIMIT),
         ServerClosedConnection { code: 530 | 403, message } => failed(denied, message).with_remedy(format!(
             "check the virtual host in AMQP_URL, read as {vhost:?}, and the user's permissions on it"
         )),
@@ -198,10 +198,10 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
             )
         }
         UnexpectedSocketClose | MalformedFrame => {
-            failed(unavailable, &in_words(error)).with_remedy("is it RabbitMQ's port, and one without TLS?")
+            failed(unavailable, &describe(error)).with_remedy("is it RabbitMQ's port, and one without TLS?")
         }
-        ForkFailed { .. } => failed(Kind::Internal, &in_words(error)),
-        _ => failed(unavailable, &in_words(error)),
+        ForkFailed { .. } => failed(Kind::Internal, &describe(error)),
+        _ => failed(unavailable, &describe(error)),
     }
 }
 

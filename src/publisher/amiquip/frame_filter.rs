@@ -31,17 +31,17 @@ const HEARTBEAT: u8 = 8;
 const END_MARK: u8 = 0xCE;
 
 /// Frames up to this many bytes are held back until they are complete. Every frame that needs mending is shorter.
-const KEPT_MAX: usize = 512;
+const BUFFERED_FRAME_MAX: usize = 512;
 
 /// What a frame begins with: AMQP 0-9-1, section 4.2.3.
-struct Head {
+struct FrameHead {
     kind: u8,
     channel: u16,
     /// The bytes of its payload.
     size: u32,
 }
 
-impl Head {
+impl FrameHead {
     const LENGTH: usize = 7;
 
     /// A frame's head, and the bytes after it.
@@ -58,71 +58,71 @@ impl Head {
 }
 
 /// The socket, or TLS over it.
-pub(super) trait Plain: Read + Write + Send + 'static {}
+pub(super) trait ByteStream: Read + Write + Send + 'static {}
 
-impl<T: Read + Write + Send + 'static> Plain for T {}
+impl<T: Read + Write + Send + 'static> ByteStream for T {}
 
 /// What the broker has said in the handshake so far.
-pub(super) struct Greeting {
+pub(super) struct HandshakeProgress {
     /// It has asked for our login, and not accepted it yet.
     pub(super) checks_login: AtomicBool,
     /// The largest frame that both sides take.
     pub(super) frame_max: AtomicU32,
 }
 
-impl Greeting {
+impl HandshakeProgress {
     pub(super) fn new() -> Self {
         Self { checks_login: AtomicBool::new(false), frame_max: AtomicU32::new(FRAME_MAX) }
     }
 }
 
-pub(super) struct Guard {
-    stream: Box<dyn Plain>,
+pub(super) struct FrameFilter {
+    stream: Box<dyn ByteStream>,
     /// The socket under `stream`, for the client to poll.
     socket: TcpStream,
     heartbeat_s: u16,
-    greeting: Arc<Greeting>,
+    progress: Arc<HandshakeProgress>,
     /// The bytes still to come of a frame that is handed on in parts.
     left: usize,
     /// What was read and is not handed on yet.
-    kept: Vec<u8>,
-    outgoing: Contents,
+    buffered: Vec<u8>,
+    outgoing: MessageCompleter,
 }
 
-impl Guard {
-    /// `greeting` is filled in during the handshake. `heartbeat_s` counts if the broker proposes none.
+impl FrameFilter {
+    /// `progress` is filled in during the handshake. `heartbeat_s` counts if the broker proposes none.
     pub(super) fn new(
-        stream: Box<dyn Plain>,
+        stream: Box<dyn ByteStream>,
         socket: TcpStream,
         heartbeat_s: u16,
-        greeting: Arc<Greeting>,
+        progress: Arc<HandshakeProgress>,
     ) -> Self {
-        let outgoing = Contents::default();
-        Self { stream, socket, heartbeat_s, greeting, left: 0, kept: Vec::new(), outgoing }
+        let outgoing = MessageCompleter::default();
+        Self { stream, socket, heartbeat_s, progress, left: 0, buffered: Vec::new(), outgoing }
     }
 
     /// Checks and mends these bytes. Returns how many may be handed on; the others wait for the rest of their frame.
-    fn follow(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let refused = |reason| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    fn filter(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let invalid = |reason| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         let mut at = self.left.min(bytes.len());
         self.left -= at;
         while let Some(rest) = bytes.get_mut(at..).filter(|rest| !rest.is_empty()) {
             if !matches!(rest.first(), Some(&(METHOD | HEADER | BODY | HEARTBEAT))) {
-                return refused("the server does not speak AMQP 0-9-1");
+                return invalid("the server does not speak AMQP 0-9-1");
             }
-            let Some((head, _)) = Head::read(rest) else { break };
+            let Some((head, _)) = FrameHead::read(rest) else { break };
             if head.size > FRAME_MAX {
-                return refused("a frame is larger than was agreed on");
+                return invalid("a frame is larger than was agreed on");
             }
             // connection.start, which may be too long to be kept until it is complete.
             if let [METHOD, _, _, _, _, _, _, 0, 10, 0, 10, ..] = rest {
-                self.greeting.checks_login.store(true, Ordering::Relaxed);
+                self.progress.checks_login.store(true, Ordering::Relaxed);
             }
             let length = head.frame_length();
-            match rest.get_mut(Head::LENGTH..length) {
-                Some(payload) if head.kind == METHOD => self.mend(payload),
+            match rest.get_mut(FrameHead::LENGTH..length) {
+                Some(payload) if head.kind == METHOD => self.patch(payload),
                 Some(_) => {}
-                None if length <= KEPT_MAX => break,
+                None if length <= BUFFERED_FRAME_MAX => break,
                 None => {
                     self.left = length - rest.len();
                     return Ok(bytes.len());
@@ -134,14 +134,14 @@ impl Guard {
     }
 
     /// Mends a method: AMQP 0-9-1, sections 1.4 and 1.5.
-    fn mend(&self, method: &mut [u8]) {
+    fn patch(&self, method: &mut [u8]) {
         match method {
             // connection.tune: the limits of channels and frames, and the heartbeat.
             [0, 10, 0, 30, _, _, a, b, c, d, heartbeat @ .., _] => {
-                self.greeting.checks_login.store(false, Ordering::Relaxed);
+                self.progress.checks_login.store(false, Ordering::Relaxed);
                 let offered = u32::from_be_bytes([*a, *b, *c, *d]);
                 if (1..FRAME_MAX).contains(&offered) {
-                    self.greeting.frame_max.store(offered, Ordering::Relaxed);
+                    self.progress.frame_max.store(offered, Ordering::Relaxed);
                 }
                 // The broker's own clients take the larger value when one of them is 0.
                 if heartbeat == [0, 0] {
@@ -160,21 +160,21 @@ impl Guard {
     }
 }
 
-impl Read for Guard {
+impl Read for FrameFilter {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             // The client always has more room than is ever kept.
-            let (before, room) = buffer.split_at_mut(self.kept.len().min(buffer.len()));
+            let (before, room) = buffer.split_at_mut(self.buffered.len().min(buffer.len()));
             let count = self.stream.read(room)?;
             if count == 0 {
                 return Ok(0);
             }
-            before.iter_mut().zip(&self.kept).for_each(|(to, from)| *to = *from);
+            before.iter_mut().zip(&self.buffered).for_each(|(to, from)| *to = *from);
             let filled = before.len() + count;
             let bytes = buffer.get_mut(..filled).unwrap_or_default();
-            let passed = self.follow(bytes)?;
-            self.kept.clear();
-            self.kept.extend(bytes.iter().skip(passed));
+            let passed = self.filter(bytes)?;
+            self.buffered.clear();
+            self.buffered.extend(bytes.iter().skip(passed));
             if passed > 0 {
                 return Ok(passed);
             }
@@ -182,7 +182,7 @@ impl Read for Guard {
     }
 }
 
-impl Write for Guard {
+impl Write for FrameFilter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.outgoing.write(bytes, &mut self.stream)
     }
@@ -192,9 +192,9 @@ impl Write for Guard {
     }
 }
 
-impl amiquip::IoStream for Guard {}
+impl amiquip::IoStream for FrameFilter {}
 
-impl Evented for Guard {
+impl Evented for FrameFilter {
     fn register(&self, poll: &Poll, token: Token, interest: Ready, options: PollOpt) -> io::Result<()> {
         self.socket.register(poll, token, interest, options)
     }
@@ -210,7 +210,7 @@ impl Evented for Guard {
 
 /// What a channel has announced and not sent yet.
 #[derive(Clone, Copy)]
-enum Missing {
+enum UnwrittenPart {
     Header,
     /// So many bytes of a body.
     Body(u64),
@@ -218,53 +218,56 @@ enum Missing {
 
 /// Follows the frames that the client writes. The client offers whole frames, and offers again what was not taken.
 #[derive(Default)]
-struct Contents {
+struct MessageCompleter {
     /// By channel.
-    missing: HashMap<u16, Missing>,
+    unwritten: HashMap<u16, UnwrittenPart>,
     /// How many of the next bytes may go as they are.
-    cleared: usize,
+    checked: usize,
     /// The unwritten rest of a frame that we insert.
-    ours: Vec<u8>,
+    inserted: Vec<u8>,
 }
 
-impl Contents {
+impl MessageCompleter {
     /// Writes as many of these bytes as the stream takes, and before them what is missing.
     fn write(&mut self, bytes: &[u8], stream: &mut impl Write) -> io::Result<usize> {
-        while self.cleared == 0 {
-            while !self.ours.is_empty() {
-                let count = stream.write(&self.ours)?;
-                self.ours.drain(..count);
+        while self.checked == 0 {
+            while !self.inserted.is_empty() {
+                let count = stream.write(&self.inserted)?;
+                self.inserted.drain(..count);
             }
-            self.cleared = self.clear(bytes);
+            self.checked = self.check(bytes);
         }
-        let count = stream.write(bytes.get(..self.cleared).unwrap_or(bytes))?;
-        self.cleared = self.cleared.saturating_sub(count);
+        let count = stream.write(bytes.get(..self.checked).unwrap_or(bytes))?;
+        self.checked = self.checked.saturating_sub(count);
         Ok(count)
     }
 
     /// How many of these bytes may go as they are; none when a frame of ours goes first.
-    fn clear(&mut self, bytes: &[u8]) -> usize {
+    fn check(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
-        while let Some((head, payload)) = bytes.get(at..).and_then(Head::read) {
-            let missing = self.missing.get(&head.channel).copied();
-            match (head.kind, payload, missing) {
+        while let Some((head, payload)) = bytes.get(at..).and_then(FrameHead::read) {
+            let unwritten = self.unwritten.get(&head.channel).copied();
+            match (head.kind, payload, unwritten) {
                 // channel.close-ok
-                (METHOD, [0, 20, 0, 41, ..], Some(missing)) => {
+                (METHOD, [0, 20, 0, 41, ..], Some(unwritten)) => {
                     if at == 0 {
-                        let frame = missing.frame(head.channel);
-                        self.clear(&frame);
-                        self.ours = frame;
+                        let frame = unwritten.frame(head.channel);
+                        self.check(&frame);
+                        self.inserted = frame;
                     }
                     return at;
                 }
                 // basic.publish
-                (METHOD, [0, 60, 0, 40, ..], _) => self.set_missing(head.channel, Missing::Header),
+                (METHOD, [0, 60, 0, 40, ..], _) => self.set_unwritten(head.channel, UnwrittenPart::Header),
                 (HEADER, [_, _, _, _, size @ ..], _) => {
                     let size = size.first_chunk().copied().map_or(0, u64::from_be_bytes);
-                    self.set_missing(head.channel, Missing::Body(size));
+                    self.set_unwritten(head.channel, UnwrittenPart::Body(size));
                 }
-                (BODY, _, Some(Missing::Body(left))) => {
-                    self.set_missing(head.channel, Missing::Body(left.saturating_sub(head.size.into())));
+                (BODY, _, Some(UnwrittenPart::Body(left))) => {
+                    self.set_unwritten(
+                        head.channel,
+                        UnwrittenPart::Body(left.saturating_sub(head.size.into())),
+                    );
                 }
                 _ => {}
             }
@@ -273,15 +276,15 @@ impl Contents {
         bytes.len()
     }
 
-    fn set_missing(&mut self, channel: u16, missing: Missing) {
-        match missing {
-            Missing::Body(0) => self.missing.remove(&channel),
-            _ => self.missing.insert(channel, missing),
+    fn set_unwritten(&mut self, channel: u16, unwritten: UnwrittenPart) {
+        match unwritten {
+            UnwrittenPart::Body(0) => self.unwritten.remove(&channel),
+            _ => self.unwritten.insert(channel, unwritten),
         };
     }
 }
 
-impl Missing {
+impl UnwrittenPart {
     /// The next frame that fills the gap.
     fn frame(self, channel: u16) -> Vec<u8> {
         /// Every broker takes frames of 4,096 bytes.

@@ -11,14 +11,14 @@ use amiquip::{Auth, Connection, ConnectionOptions, ConnectionTuning};
 use crate::error::{Error, Result};
 use crate::message::FRAME_MAX;
 
-use super::client::{Client, aside};
+use super::client::{Client, spawn_with_result};
 use super::convert::opening_failed;
-use super::frame_filter::{Greeting, Guard, Plain};
+use super::frame_filter::{ByteStream, FrameFilter, HandshakeProgress};
 use super::socket::KillSwitch;
 #[cfg(feature = "tls")]
 use super::tls;
 use crate::config::url::broker::{BrokerAddress, Host};
-use crate::publisher::nodes::{Share, no_thread, unavailable};
+use crate::publisher::nodes::{TimeShare, no_thread, unavailable};
 
 /// Frames that a lane may queue for the client's I/O thread: three for each message of a window. With the client's default
 /// of 16 the two threads wake each other every five messages, which is a quarter of the relay's CPU.
@@ -31,8 +31,8 @@ const CHANNEL_MAX: u16 = 64;
 const CLIENT_MARGIN: Duration = Duration::from_secs(5);
 
 /// RabbitMQ refuses a login by closing the connection after three silent seconds.
-const REFUSAL_MIN: Duration = Duration::from_millis(2500);
-const REFUSAL_MAX: Duration = Duration::from_secs(4);
+const LOGIN_FAILURE_DELAY_MIN: Duration = Duration::from_millis(2500);
+const LOGIN_FAILURE_DELAY_MAX: Duration = Duration::from_secs(4);
 
 /// What is the same for every node.
 #[derive(Clone)]
@@ -57,22 +57,23 @@ impl Handshake {
         &self,
         host: &Host,
         socket: TcpStream,
-        share: &mut Share,
+        share: &mut TimeShare,
     ) -> Result<Client> {
-        let refused_by = Instant::now() + REFUSAL_MAX;
+        let login_fails_by = Instant::now() + LOGIN_FAILURE_DELAY_MAX;
         let kill = Arc::new(KillSwitch::new(&socket).map_err(broken)?);
-        let greeting = Arc::new(Greeting::new());
+        let progress = Arc::new(HandshakeProgress::new());
         let work = {
             let (this, host, share) = (self.clone(), host.clone(), *share);
-            let (kill, greeting) = (Arc::clone(&kill), Arc::clone(&greeting));
-            move || this.log_in(&host, socket, kill, &greeting, share)
+            let (kill, progress) = (Arc::clone(&kill), Arc::clone(&progress));
+            move || this.log_in(&host, socket, kill, &progress, share)
         };
-        let connected = aside("outboxd-broker-open", work).map_err(no_thread)?;
+        let connected = spawn_with_result("outboxd-broker-open", work).map_err(no_thread)?;
         let mut result = connected.recv_deadline(share.until);
         // With many nodes a share is short. A refusal must not pass for a hang, or every node would be asked.
-        if result.is_err() && greeting.checks_login.load(Ordering::Relaxed) && refused_by < share.deadline {
-            share.until = refused_by;
-            result = connected.recv_deadline(refused_by);
+        if result.is_err() && progress.checks_login.load(Ordering::Relaxed) && login_fails_by < share.deadline
+        {
+            share.until = login_fails_by;
+            result = connected.recv_deadline(login_fails_by);
         }
         result
             .unwrap_or_else(|_| Err(share.timed_out("the broker's answer to the connection")))
@@ -84,11 +85,11 @@ impl Handshake {
         #[cfg_attr(not(feature = "tls"), allow(unused_variables))] host: &Host,
         socket: TcpStream,
         kill: Arc<KillSwitch>,
-        greeting: &Arc<Greeting>,
-        share: Share,
+        progress: &Arc<HandshakeProgress>,
+        share: TimeShare,
     ) -> Result<Client> {
         let (address, began) = (&self.address, Instant::now());
-        let stream: Box<dyn Plain> = Box::new(socket.try_clone().map_err(broken)?);
+        let stream: Box<dyn ByteStream> = Box::new(socket.try_clone().map_err(broken)?);
         // Our stream has to stand above TLS, so the handshake is ours too. It may block here.
         #[cfg(feature = "tls")]
         let stream = match &self.connector {
@@ -100,7 +101,7 @@ impl Handshake {
         };
         // From here on nothing blocks on the socket.
         let socket = mio::net::TcpStream::from_stream(socket).map_err(broken)?;
-        let guard = Guard::new(stream, socket, address.heartbeat_s, Arc::clone(greeting));
+        let filter = FrameFilter::new(stream, socket, address.heartbeat_s, Arc::clone(progress));
         let options = ConnectionOptions::default()
             .auth(auth(address))
             .virtual_host(address.vhost.clone())
@@ -110,12 +111,12 @@ impl Handshake {
             // Our deadline must come first: the client would report a silent broker as a refused login.
             .connection_timeout(Some(share.deadline.saturating_duration_since(began) + CLIENT_MARGIN));
         let tuning = ConnectionTuning::default().mem_channel_bound(FRAMES_QUEUED_MAX);
-        Connection::insecure_open_stream(guard, options, tuning)
-            .and_then(|connection| Client::new(connection, kill, greeting.frame_max.load(Ordering::Relaxed)))
+        Connection::insecure_open_stream(filter, options, tuning)
+            .and_then(|connection| Client::new(connection, kill, progress.frame_max.load(Ordering::Relaxed)))
             .map_err(|error| match error {
                 // Too soon for a refusal: this node is going down, and another may work.
                 amiquip::Error::InvalidCredentials
-                    if !share.is_only_node && began.elapsed() < REFUSAL_MIN =>
+                    if !share.is_only_node && began.elapsed() < LOGIN_FAILURE_DELAY_MIN =>
                 {
                     unavailable("failed: it ended the connection during the login".into())
                 }

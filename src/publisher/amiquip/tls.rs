@@ -5,7 +5,7 @@ use native_tls::{HandshakeError, TlsConnector};
 use crate::config::tls::TlsFile;
 use crate::error::{Error, Kind, Result};
 
-use super::frame_filter::Plain;
+use super::frame_filter::ByteStream;
 use crate::config::url::broker::TlsFiles;
 
 /// A connector that trusts every CA in `cacertfile`, or the system's CAs without that file. It always verifies.
@@ -28,8 +28,8 @@ pub(super) fn connector(files: &TlsFiles) -> Result<TlsConnector> {
 pub(super) fn shake_hands(
     connector: &TlsConnector,
     name: &str,
-    stream: Box<dyn Plain>,
-) -> amiquip::Result<Box<dyn Plain>> {
+    stream: Box<dyn ByteStream>,
+) -> amiquip::Result<Box<dyn ByteStream>> {
     match connector.connect(name, stream) {
         Ok(stream) => Ok(Box::new(stream)),
         Err(HandshakeError::Failure(source)) => Err(amiquip::Error::TlsHandshake { source }),

@@ -5,65 +5,66 @@ mod scenario;
 use super::*;
 use crate::message::Message;
 use crate::publisher::tests::broker::Nature;
-use scenario::World;
+use scenario::Scenario;
 
 /// How many histories are played. Each is a few hundred steps, so that all take a second or two.
 const SEEDS: u64 = 20_000;
 
 /// Plays one history: claims are handed over while the broker blocks, unblocks, and the caller recalls and forsakes;
 /// then either everything is left to come to rest, or the connection is lost.
-fn play(seed: u64) -> World {
-    let mut world = World::new(seed);
-    let disturbed = world.chance.one_in(2);
+fn play(seed: u64) -> Scenario {
+    let mut scenario = Scenario::new(seed);
+    let disturbed = scenario.chance.one_in(2);
     for claim in 1..=4 {
-        world.hand_over(claim);
-        for _ in 0..world.chance.below(40) {
-            world.step();
+        scenario.send_claim(claim);
+        for _ in 0..scenario.chance.below(40) {
+            scenario.step();
             if disturbed {
-                match world.chance.below(60) {
-                    0 => world.set_blocked(true),
-                    1 => world.set_blocked(false),
-                    2 => world.recall(),
-                    3 => world.forsake(),
+                match scenario.chance.below(60) {
+                    0 => scenario.set_blocked(true),
+                    1 => scenario.set_blocked(false),
+                    2 => scenario.recall(),
+                    3 => scenario.forsake(),
                     _ => {}
                 }
             }
         }
     }
-    if world.chance.one_in(3) {
-        world.lose();
+    if scenario.chance.one_in(3) {
+        scenario.lose();
     } else {
-        world.set_blocked(false);
+        scenario.set_blocked(false);
     }
-    world.come_to_rest();
-    world
+    scenario.run_until_idle();
+    scenario
 }
 
 #[test]
 fn every_job_has_exactly_one_true_outcome_whatever_happens() {
     let mut late = 0;
     for seed in 1..=SEEDS {
-        let world = std::panic::catch_unwind(|| play(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
-        let without: Vec<_> = world.natures.keys().filter(|key| !world.outcomes.contains_key(key)).collect();
+        let scenario = std::panic::catch_unwind(|| play(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
+        let without: Vec<_> =
+            scenario.natures.keys().filter(|key| !scenario.outcomes.contains_key(key)).collect();
         assert!(without.is_empty(), "seed {seed}: no outcome for {without:?}");
-        late += world.late;
+        late += scenario.late;
     }
     assert!(late > 0, "no confirm came late in any history");
 }
 
 #[test]
-fn undisturbed_only_the_guilty_pay() {
+fn without_faults_only_faulty_messages_fail() {
     for seed in 1..=SEEDS / 4 {
-        let mut world = World::new(seed);
+        let mut scenario = Scenario::new(seed);
         for claim in 1..=3 {
-            world.hand_over(claim);
-            for _ in 0..world.chance.below(30) {
-                world.step();
+            scenario.send_claim(claim);
+            for _ in 0..scenario.chance.below(30) {
+                scenario.step();
             }
         }
-        world.come_to_rest();
-        for (key, nature) in &world.natures {
-            let outcome = world.outcomes.get(key);
+        scenario.run_until_idle();
+        for (key, nature) in &scenario.natures {
+            let outcome = scenario.outcomes.get(key);
             let expected = match nature {
                 Nature::Fine => matches!(outcome, Some(Outcome::Confirmed(_))),
                 Nature::Full => matches!(outcome, Some(Outcome::Busy(_))),
@@ -78,14 +79,14 @@ fn undisturbed_only_the_guilty_pay() {
 
 #[test]
 fn the_first_job_of_a_connection_goes_alone() {
-    let mut desk = Desk::new();
+    let mut dispatcher = Dispatcher::new();
     let job = |id| Job::new(JobId { claim: 1, row: id }, Message::probe());
-    desk.take((1..=3).map(job).collect());
-    assert_eq!(desk.next(|_| None).map(|job| job.id.row), Some(1));
-    assert!(desk.next(|_| None).is_none());
-    desk.answered(vec![(JobId { claim: 1, row: 1 }, Attempt::busy("nacked"))]);
-    assert_eq!(desk.next(|_| None).map(|job| job.id.row), Some(2));
-    assert_eq!(desk.next(|_| None).map(|job| job.id.row), Some(3));
+    dispatcher.accept((1..=3).map(job).collect());
+    assert_eq!(dispatcher.next_job(|_| None).map(|job| job.id.row), Some(1));
+    assert!(dispatcher.next_job(|_| None).is_none());
+    dispatcher.record_answers(vec![(JobId { claim: 1, row: 1 }, Attempt::busy("nacked"))]);
+    assert_eq!(dispatcher.next_job(|_| None).map(|job| job.id.row), Some(2));
+    assert_eq!(dispatcher.next_job(|_| None).map(|job| job.id.row), Some(3));
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub(crate) enum Nature {
 }
 
 #[derive(Debug)]
-pub(crate) struct Broker {
+pub(crate) struct ModelledBroker {
     pub(crate) chance: Chance,
     pub(crate) is_up: bool,
     /// It reads nothing from those who publish.
@@ -52,7 +52,7 @@ pub(crate) struct Broker {
     pub(crate) copies_max: u64,
 }
 
-impl Broker {
+impl ModelledBroker {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             chance: Chance::new(seed ^ 0xB0),
@@ -82,7 +82,7 @@ impl Broker {
     }
 
     /// Looks at a message; what it makes of it.
-    pub(super) fn look_at(&mut self, message: &Message) -> Nature {
+    pub(super) fn process(&mut self, message: &Message) -> Nature {
         let nature = self.nature(message);
         match nature {
             Nature::Fine if self.answers_to(&message.routing_key) => {
@@ -122,7 +122,7 @@ impl Broker {
         } else if !self.ghosts.is_empty() {
             let message = self.ghosts.remove(0);
             if self.nature(&message) == Nature::Fine {
-                self.look_at(&message);
+                self.process(&message);
             }
         }
     }

@@ -1,5 +1,5 @@
 //! A connection to the modelled broker, with the real desk and a real ledger for each of its lanes. What lanes and
-//! session do with them, in `lane.rs`, `session.rs` and `recover.rs`, is modelled here without threads and sockets.
+//! session do with them, in `worker.rs`, `session.rs` and `recover.rs`, is modelled here without threads and sockets.
 
 use std::collections::VecDeque;
 
@@ -7,19 +7,19 @@ use crate::confirm::Ledger;
 use crate::event::{Attempt, Reason};
 use crate::message::Message;
 
-use super::broker::{Broker, Nature};
+use super::broker::{ModelledBroker, Nature};
 use crate::publisher::amiquip::convert::ChannelError;
-use crate::publisher::dispatcher::Desk;
-use crate::publisher::preflight::{Exchanges, Presence};
+use crate::publisher::dispatcher::Dispatcher;
+use crate::publisher::preflight::{ExchangeCache, Presence};
 use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::worker::attempt;
 use crate::publisher::{Job, JobResult, State};
 
-/// How many times its timeout a lane waits while others have confirms; as in `lane/life.rs`.
-const PATIENCE: u64 = 8;
+/// How many times its timeout a lane waits while others have confirms; as in `worker/life.rs`.
+const STALL_TIMEOUTS_MAX: u64 = 8;
 
 /// A lane: what it published, what the broker has not looked at, and what it has decided and not told.
-pub(crate) struct Lane {
+pub(crate) struct ModelledWorker {
     ledger: Ledger<Job>,
     wire: VecDeque<(u64, Message)>,
     last_tag: u64,
@@ -27,10 +27,10 @@ pub(crate) struct Lane {
     returns: Vec<(u64, String)>,
     /// The window of the lane that sends suspects; `None` on an ordinary lane.
     suspect_window: Option<SuspectWindow>,
-    last_news: u64,
+    waiting_since: u64,
 }
 
-impl Lane {
+impl ModelledWorker {
     fn new(suspect_window: Option<SuspectWindow>, now: u64) -> Self {
         Self {
             ledger: Ledger::default(),
@@ -39,13 +39,13 @@ impl Lane {
             verdicts: Vec::new(),
             returns: Vec::new(),
             suspect_window,
-            last_news: now,
+            waiting_since: now,
         }
     }
 
     fn publish(&mut self, job: Job, now: u64) {
         if self.ledger.is_empty() {
-            self.last_news = now;
+            self.waiting_since = now;
         }
         self.last_tag += 1;
         self.wire.push_back((self.last_tag, job.message.clone()));
@@ -53,19 +53,19 @@ impl Lane {
     }
 }
 
-pub(crate) struct Connection {
+pub(crate) struct ModelledConnection {
     pub(crate) relay: usize,
-    pub(in crate::publisher) desk: Desk,
+    pub(in crate::publisher) dispatcher: Dispatcher,
     news: VecDeque<JobResult>,
     /// The state has changed since somebody waited last.
     pub(crate) has_changed: bool,
     pub(crate) state: State,
     /// What is known of exchanges.
-    pub(super) exchanges: Exchanges,
-    feed: VecDeque<Job>,
-    lanes: Vec<Lane>,
-    trial: Option<(Lane, VecDeque<Job>)>,
-    void_below: u64,
+    pub(super) exchanges: ExchangeCache,
+    job_queue: VecDeque<Job>,
+    workers: Vec<ModelledWorker>,
+    resend: Option<(ModelledWorker, VecDeque<Job>)>,
+    abandoned_below: u64,
     window: usize,
     /// In microseconds.
     publish_timeout: u64,
@@ -73,19 +73,19 @@ pub(crate) struct Connection {
     has_published: bool,
 }
 
-impl Connection {
+impl ModelledConnection {
     pub(crate) fn new(relay: usize, workers: usize, window: usize, publish_timeout: u64, now: u64) -> Self {
         Self {
             relay,
-            desk: Desk::new(),
+            dispatcher: Dispatcher::new(),
             news: VecDeque::new(),
             has_changed: false,
             state: State::Open,
-            exchanges: Exchanges::default(),
-            feed: VecDeque::new(),
-            lanes: (0..workers).map(|_| Lane::new(None, now)).collect(),
-            trial: None,
-            void_below: 0,
+            exchanges: ExchangeCache::default(),
+            job_queue: VecDeque::new(),
+            workers: (0..workers).map(|_| ModelledWorker::new(None, now)).collect(),
+            resend: None,
+            abandoned_below: 0,
             window,
             publish_timeout,
             last_confirm: now,
@@ -98,69 +98,70 @@ impl Connection {
     }
 
     /// Whether anything may happen on it without anyone's doing.
-    pub(crate) fn is_busy(&self, broker: &Broker) -> bool {
+    pub(crate) fn is_busy(&self, broker: &ModelledBroker) -> bool {
         if matches!(self.state, State::Blocked { .. }) {
-            return !broker.has_alarm || self.lanes.iter().any(|it| !it.verdicts.is_empty());
+            return !broker.has_alarm || self.workers.iter().any(|it| !it.verdicts.is_empty());
         }
         !self.is_lost()
-            && (!self.feed.is_empty()
-                || self.trial.is_some()
-                || self.lanes.iter().any(|it| !it.ledger.is_empty()))
+            && (!self.job_queue.is_empty()
+                || self.resend.is_some()
+                || self.workers.iter().any(|it| !it.ledger.is_empty()))
     }
 
     /// Whether the broker has something to do or to tell, and does it soon.
-    pub(crate) fn is_quick(&self, broker: &Broker) -> bool {
-        let tells = |it: &Lane| it.verdicts.iter().any(|(_, _, key)| broker.answers_to(key));
-        let is_quick = |it: &Lane| tells(it) || (!it.wire.is_empty() && !broker.has_alarm);
-        !self.feed.is_empty() || self.lanes.iter().chain(self.trial.iter().map(|(it, _)| it)).any(is_quick)
+    pub(crate) fn is_quick(&self, broker: &ModelledBroker) -> bool {
+        let can_confirm = |it: &ModelledWorker| it.verdicts.iter().any(|(_, _, key)| broker.answers_to(key));
+        let is_quick = |it: &ModelledWorker| can_confirm(it) || (!it.wire.is_empty() && !broker.has_alarm);
+        !self.job_queue.is_empty()
+            || self.workers.iter().chain(self.resend.iter().map(|(it, _)| it)).any(is_quick)
     }
 
     /// How many messages are without a verdict that was told.
     pub(crate) fn in_flight(&self) -> u64 {
-        let lanes = self.lanes.iter().chain(self.trial.iter().map(|(lane, _)| lane));
-        lanes.map(|it| u64::try_from(it.ledger.len()).unwrap()).sum()
+        let workers = self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker));
+        workers.map(|it| u64::try_from(it.ledger.len()).unwrap()).sum()
     }
 
-    pub(crate) fn send(&mut self, broker: &mut Broker, jobs: Vec<Job>, now: u64) {
-        self.desk.take(jobs);
+    pub(crate) fn send(&mut self, broker: &mut ModelledBroker, jobs: Vec<Job>, now: u64) {
+        self.dispatcher.accept(jobs);
         if let State::Lost(reason) = &self.state {
-            self.desk.withdraw(Vec::new());
-            return self.desk.lose(Reason::Connection, reason);
+            self.dispatcher.cancel_unsent(Vec::new());
+            return self.dispatcher.on_connection_lost(Reason::Connection, reason);
         }
-        if self.desk.is_careful() {
+        if self.dispatcher.is_suspects_only() {
             self.take_back_unsent();
         }
-        self.flow(broker, now);
+        self.dispatch(broker, now);
     }
 
     pub(crate) fn take_back_unsent(&mut self) {
-        let unsent = self.feed.drain(..).collect();
-        self.desk.put_back(unsent);
+        let unsent = self.job_queue.drain(..).collect();
+        self.dispatcher.put_back(unsent);
     }
 
     /// What `session.rs` does after everything that may have changed something.
-    pub(crate) fn flow(&mut self, broker: &mut Broker, now: u64) {
-        while let Some((jobs, window)) = self.desk.begin_trial() {
+    pub(crate) fn dispatch(&mut self, broker: &mut ModelledBroker, now: u64) {
+        while let Some((jobs, window)) = self.dispatcher.begin_isolated_resend() {
             let mut queue = VecDeque::new();
             for job in jobs {
                 match self.find_exchange(broker, &job.message).refusal() {
-                    Some(refusal) => self.desk.decide(job.id, refusal),
+                    Some(refusal) => self.dispatcher.record_outcome(job.id, refusal),
                     None => queue.push_back(job),
                 }
             }
             if !queue.is_empty() {
-                self.trial = Some((Lane::new(Some(window), now), queue));
+                self.resend = Some((ModelledWorker::new(Some(window), now), queue));
                 break;
             }
-            self.desk.end_trial(Vec::new(), SuspectWindow::default());
+            self.dispatcher.end_isolated_resend(Vec::new(), SuspectWindow::default());
         }
-        while let Some(job) = self.desk.next(|exchange| self.exchanges.refusal(exchange)) {
-            self.feed.push_back(job);
+        while let Some(job) = self.dispatcher.next_job(|exchange| self.exchanges.refusal(exchange)) {
+            self.job_queue.push_back(job);
         }
     }
 
     /// What the broker says of a message's exchange, unless that is known.
-    pub(crate) fn find_exchange(&mut self, broker: &Broker, message: &Message) -> Presence {
+    pub(crate) fn find_exchange(&mut self, broker: &ModelledBroker, message: &Message) -> Presence {
         let exchange = &message.exchange;
         if exchange.is_empty() {
             return Presence::There;
@@ -178,19 +179,19 @@ impl Connection {
 
     /// Each lane may publish, be looked at, and hear something, or not. A relay that is frozen does nothing; its broker
     /// goes on.
-    pub(crate) fn step(&mut self, broker: &mut Broker, now: u64, is_frozen: bool) {
+    pub(crate) fn step(&mut self, broker: &mut ModelledBroker, now: u64, is_frozen: bool) {
         if self.is_lost() {
             return;
         }
         if !is_frozen && self.has_published && !broker.chance.one_in(4) {
-            self.hear_of_alarm(broker, now);
+            self.receive_alarm(broker, now);
         }
-        for number in 0..=self.lanes.len() {
+        for number in 0..=self.workers.len() {
             // Publishing is the most frequent, so that windows fill up.
             match broker.chance.below(6) {
                 0..=2 if !is_frozen => self.publish(broker, number, now),
-                3 => self.broker_works(broker, number, now),
-                4 if !is_frozen => self.broker_tells(broker, number, now),
+                3 => self.broker_reads(broker, number, now),
+                4 if !is_frozen => self.broker_confirms(broker, number, now),
                 _ => {}
             }
             if self.is_lost() {
@@ -198,87 +199,87 @@ impl Connection {
             }
         }
         if !is_frozen {
-            self.look_for_stalls(broker, now);
+            self.check_for_stalls(broker, now);
         }
     }
 
-    fn hear_of_alarm(&mut self, broker: &mut Broker, now: u64) {
+    fn receive_alarm(&mut self, broker: &mut ModelledBroker, now: u64) {
         if broker.has_alarm != matches!(self.state, State::Blocked { .. }) {
             self.set_blocked(broker, broker.has_alarm, now);
         }
     }
 
-    pub(crate) fn set_blocked(&mut self, broker: &mut Broker, blocked: bool, now: u64) {
+    pub(crate) fn set_blocked(&mut self, broker: &mut ModelledBroker, blocked: bool, now: u64) {
         self.state = match blocked {
             true => State::Blocked { since: crate::clock::now(), reason: "low on memory".into() },
             false => State::Open,
         };
         self.has_changed = true;
-        self.desk.set_open(!blocked);
-        self.lanes.iter_mut().for_each(|it| it.last_news = now);
+        self.dispatcher.set_open(!blocked);
+        self.workers.iter_mut().for_each(|worker| worker.waiting_since = now);
         if blocked {
             self.take_back_unsent();
         } else {
-            self.flow(broker, now);
+            self.dispatch(broker, now);
         }
     }
 
-    fn publish(&mut self, broker: &mut Broker, number: usize, now: u64) {
-        let void_below = self.void_below;
-        if let Some(lane) = self.lanes.get_mut(number) {
-            if lane.ledger.len() < self.window {
-                if let Some(job) = self.feed.pop_front().filter(|job| job.id.claim >= void_below) {
+    fn publish(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
+        let abandoned_below = self.abandoned_below;
+        if let Some(worker) = self.workers.get_mut(number) {
+            if worker.ledger.len() < self.window {
+                if let Some(job) = self.job_queue.pop_front().filter(|job| job.id.claim >= abandoned_below) {
                     self.has_published = true;
                     broker.sent.push((self.relay, job.message.message_id.clone()));
-                    lane.publish(job, now);
+                    worker.publish(job, now);
                 }
             }
             return;
         }
-        let Some((lane, queue)) = &mut self.trial else { return };
-        let window = lane.suspect_window.unwrap();
-        let has_room = lane.ledger.len() < window.limit(self.window);
-        if queue.front().map_or(lane.ledger.is_empty(), |job| has_room && job.may_join(&lane.ledger)) {
+        let Some((worker, queue)) = &mut self.resend else { return };
+        let window = worker.suspect_window.unwrap();
+        let has_room = worker.ledger.len() < window.limit(self.window);
+        if queue.front().map_or(worker.ledger.is_empty(), |job| has_room && job.may_join(&worker.ledger)) {
             match queue.pop_front() {
-                Some(job) if job.id.claim >= void_below => {
+                Some(job) if job.id.claim >= abandoned_below => {
                     self.has_published = true;
                     broker.sent.push((self.relay, job.message.message_id.clone()));
-                    lane.publish(job, now);
+                    worker.publish(job, now);
                 }
                 Some(_) => {}
                 None => {
-                    self.trial = None;
-                    self.desk.end_trial(Vec::new(), window);
-                    self.flow(broker, now);
+                    self.resend = None;
+                    self.dispatcher.end_isolated_resend(Vec::new(), window);
+                    self.dispatch(broker, now);
                 }
             }
         }
     }
 
-    fn lane(&mut self, number: usize) -> Option<&mut Lane> {
-        match self.lanes.get_mut(number) {
-            Some(lane) => Some(lane),
-            None => self.trial.as_mut().map(|(lane, _)| lane),
+    fn worker(&mut self, number: usize) -> Option<&mut ModelledWorker> {
+        match self.workers.get_mut(number) {
+            Some(worker) => Some(worker),
+            None => self.resend.as_mut().map(|(worker, _)| worker),
         }
     }
 
     /// The broker looks at the lane's next message.
-    fn broker_works(&mut self, broker: &mut Broker, number: usize, now: u64) {
+    fn broker_reads(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
         if broker.has_alarm {
             return;
         }
-        let Some((tag, message)) = self.lane(number).and_then(|lane| lane.wire.pop_front()) else {
+        let Some((tag, message)) = self.worker(number).and_then(|worker| worker.wire.pop_front()) else {
             return;
         };
-        let nature = broker.look_at(&message);
-        let Some(lane) = self.lane(number) else { return };
+        let nature = broker.process(&message);
+        let Some(worker) = self.worker(number) else { return };
         match nature {
             Nature::Fine | Nature::Full => {
-                lane.verdicts.push((tag, nature == Nature::Fine, message.routing_key));
+                worker.verdicts.push((tag, nature == Nature::Fine, message.routing_key));
             }
             Nature::Unroutable => {
-                lane.returns.push((tag, message.message_id));
-                lane.verdicts.push((tag, true, message.routing_key));
+                worker.returns.push((tag, message.message_id));
+                worker.verdicts.push((tag, true, message.routing_key));
             }
             Nature::NoExchange => {
                 let text = format!("NOT_FOUND - no exchange '{}' in vhost '/'", message.exchange);
@@ -290,119 +291,123 @@ impl Connection {
     }
 
     /// What the broker had decided on the channel and not told is never told.
-    fn close_channel(&mut self, broker: &mut Broker, number: usize, code: u16, text: &str, now: u64) {
-        let (mut lane, queue) = match self.lanes.get_mut(number) {
-            Some(lane) => (std::mem::replace(lane, Lane::new(None, now)), None),
-            None => match self.trial.take() {
-                Some((lane, queue)) => (lane, Some(queue)),
+    fn close_channel(&mut self, broker: &mut ModelledBroker, number: usize, code: u16, text: &str, now: u64) {
+        let (mut worker, queue) = match self.workers.get_mut(number) {
+            Some(worker) => (std::mem::replace(worker, ModelledWorker::new(None, now)), None),
+            None => match self.resend.take() {
+                Some((worker, queue)) => (worker, Some(queue)),
                 None => return,
             },
         };
-        broker.copies_max += u64::try_from(lane.ledger.len()).unwrap();
-        if let (Some(queue), Some(window)) = (queue, lane.suspect_window) {
-            self.desk.end_trial(queue.into(), window.after_close(lane.ledger.len()));
+        broker.copies_max += u64::try_from(worker.ledger.len()).unwrap();
+        if let (Some(queue), Some(window)) = (queue, worker.suspect_window) {
+            self.dispatcher.end_isolated_resend(queue.into(), window.after_close(worker.ledger.len()));
         }
-        self.desk.blame(
-            lane.ledger.abandon(),
+        self.dispatcher.on_channel_closed(
+            worker.ledger.abandon(),
             &ChannelError { code, text: text.into() },
             &mut self.exchanges,
         );
         self.take_back_unsent();
-        self.flow(broker, now);
+        self.dispatch(broker, now);
     }
 
     /// The broker tells one of its verdicts, or with one all up to it that are of its kind.
-    fn broker_tells(&mut self, broker: &mut Broker, number: usize, now: u64) {
+    fn broker_confirms(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
         let (pick, multiple) = (broker.chance.below(1 << 20), broker.chance.one_in(3));
-        let Some(lane) = self.lane(number) else { return };
-        if lane.verdicts.is_empty() {
+        let Some(worker) = self.worker(number) else { return };
+        if worker.verdicts.is_empty() {
             return;
         }
-        let at = usize::try_from(pick).unwrap() % lane.verdicts.len();
-        if !broker.answers_to(&lane.verdicts[at].2) {
+        let at = usize::try_from(pick).unwrap() % worker.verdicts.len();
+        if !broker.answers_to(&worker.verdicts[at].2) {
             return;
         }
-        let (tag, ack, _) = lane.verdicts.remove(at);
+        let (tag, ack, _) = worker.verdicts.remove(at);
         // `multiple` speaks for every tag below that is without a verdict, so it must be true of them.
         let is_true = |(other, kind, key): &(u64, bool, String)| {
             *other > tag || (*kind == ack && broker.answers_to(key))
         };
         let true_of_all =
-            lane.verdicts.iter().all(is_true) && lane.wire.iter().all(|(other, _)| *other > tag);
+            worker.verdicts.iter().all(is_true) && worker.wire.iter().all(|(other, _)| *other > tag);
         let multiple = multiple && true_of_all;
         if multiple {
-            lane.verdicts.retain(|(other, _, _)| *other > tag);
+            worker.verdicts.retain(|(other, _, _)| *other > tag);
         }
-        lane.last_news = now;
+        worker.waiting_since = now;
         // Returns come before the acks of what was returned, and are taken in first.
-        let (told, kept) = std::mem::take(&mut lane.returns)
+        let (delivered, kept) = std::mem::take(&mut worker.returns)
             .into_iter()
             .partition::<Vec<_>, _>(|(other, _)| if multiple { *other <= tag } else { *other == tag });
-        lane.returns = kept;
-        for (_, id) in told {
-            lane.ledger.returned(|job| job.message.message_id == id, "NO_ROUTE");
+        worker.returns = kept;
+        for (_, id) in delivered {
+            worker.ledger.returned(|job| job.message.message_id == id, "NO_ROUTE");
         }
-        let verdicts = if ack { lane.ledger.ack(tag, multiple) } else { lane.ledger.nack(tag, multiple) };
-        lane.suspect_window = lane.suspect_window.map(|window| window.after_answers(verdicts.len()));
+        let verdicts = if ack { worker.ledger.ack(tag, multiple) } else { worker.ledger.nack(tag, multiple) };
+        worker.suspect_window = worker.suspect_window.map(|window| window.after_answers(verdicts.len()));
         let outcomes = verdicts.into_iter().map(|(job, verdict)| (job.id, attempt(&job, verdict)));
         self.last_confirm = now;
-        self.desk.answered(outcomes.collect());
-        self.flow(broker, now);
+        self.dispatcher.record_answers(outcomes.collect());
+        self.dispatch(broker, now);
     }
 
-    fn look_for_stalls(&mut self, broker: &mut Broker, now: u64) {
+    fn check_for_stalls(&mut self, broker: &mut ModelledBroker, now: u64) {
         if matches!(self.state, State::Blocked { .. }) {
-            self.lanes.iter_mut().for_each(|it| it.last_news = now);
-            self.trial.iter_mut().for_each(|(lane, _)| lane.last_news = now);
+            self.workers.iter_mut().for_each(|worker| worker.waiting_since = now);
+            self.resend.iter_mut().for_each(|(worker, _)| worker.waiting_since = now);
             return;
         }
         let (timeout, silence) = (self.publish_timeout, now - self.last_confirm);
-        let is_stalled = |lane: &Lane, timeout: u64| {
-            let own = now - lane.last_news;
-            !lane.ledger.is_empty() && ((own > timeout && silence > timeout) || own > PATIENCE * timeout)
+        let is_stalled = |worker: &ModelledWorker, timeout: u64| {
+            let own = now - worker.waiting_since;
+            !worker.ledger.is_empty()
+                && ((own > timeout && silence > timeout) || own > STALL_TIMEOUTS_MAX * timeout)
         };
-        if self.lanes.iter().any(|lane| is_stalled(lane, timeout)) {
+        if self.workers.iter().any(|worker| is_stalled(worker, timeout)) {
             return self.lose(broker, "no confirm within publish_timeout");
         }
-        if let Some((mut lane, queue)) = self.trial.take_if(|(lane, _)| is_stalled(lane, 2 * timeout)) {
-            broker.copies_max += u64::try_from(lane.ledger.len()).unwrap();
-            for job in lane.ledger.abandon() {
-                self.desk
-                    .decide(job.id, Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time"));
+        if let Some((mut worker, queue)) = self.resend.take_if(|(worker, _)| is_stalled(worker, 2 * timeout))
+        {
+            broker.copies_max += u64::try_from(worker.ledger.len()).unwrap();
+            for job in worker.ledger.abandon() {
+                self.dispatcher.record_outcome(
+                    job.id,
+                    Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time"),
+                );
             }
-            broker.ghosts.extend(lane.wire.into_iter().map(|(_, message)| message));
-            self.desk.end_trial(queue.into(), SuspectWindow::default());
-            self.flow(broker, now);
+            broker.ghosts.extend(worker.wire.into_iter().map(|(_, message)| message));
+            self.dispatcher.end_isolated_resend(queue.into(), SuspectWindow::default());
+            self.dispatch(broker, now);
         }
     }
 
     pub(crate) fn recall(&mut self) {
         self.take_back_unsent();
-        let untried = self.trial.as_mut().map(|(_, queue)| queue.drain(..).collect()).unwrap_or_default();
-        self.desk.withdraw(untried);
+        let untried = self.resend.as_mut().map(|(_, queue)| queue.drain(..).collect()).unwrap_or_default();
+        self.dispatcher.cancel_unsent(untried);
     }
 
-    pub(crate) fn forsake(&mut self, broker: &mut Broker, reason: &str) {
+    pub(crate) fn forsake(&mut self, broker: &mut ModelledBroker, reason: &str) {
         broker.copies_max += self.in_flight();
         self.recall();
-        self.void_below = self.void_below.max(self.desk.forsake(reason));
+        self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(reason));
     }
 
     /// The connection ends. What is on the wire may reach the broker yet, in its order.
-    pub(crate) fn lose(&mut self, broker: &mut Broker, reason: &str) {
+    pub(crate) fn lose(&mut self, broker: &mut ModelledBroker, reason: &str) {
         if self.is_lost() {
             return;
         }
         broker.copies_max += self.in_flight();
-        for lane in self.lanes.iter_mut().chain(self.trial.as_mut().map(|(lane, _)| lane)) {
-            let arrive = broker.chance.below(u64::try_from(lane.wire.len()).unwrap() + 1);
+        for worker in self.workers.iter_mut().chain(self.resend.as_mut().map(|(worker, _)| worker)) {
+            let arrive = broker.chance.below(u64::try_from(worker.wire.len()).unwrap() + 1);
             let arrive = usize::try_from(arrive).unwrap();
-            broker.ghosts.extend(lane.wire.drain(..arrive).map(|(_, message)| message));
+            broker.ghosts.extend(worker.wire.drain(..arrive).map(|(_, message)| message));
         }
         self.state = State::Lost(reason.into());
-        self.desk.set_open(false);
+        self.dispatcher.set_open(false);
         self.recall();
-        self.desk.lose(Reason::Connection, reason);
+        self.dispatcher.on_connection_lost(Reason::Connection, reason);
     }
 
     pub(crate) fn news(&mut self) -> Option<JobResult> {
@@ -412,7 +417,7 @@ impl Connection {
 
     /// Whether somebody who waits need not wait any longer.
     pub(crate) fn has_news(&mut self) -> bool {
-        self.news.extend(std::iter::from_fn(|| self.desk.heard()));
+        self.news.extend(std::iter::from_fn(|| self.dispatcher.next_result()));
         !self.news.is_empty() || self.has_changed || self.is_lost()
     }
 }

@@ -12,22 +12,22 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::message::Message;
 use crate::testing::simulated::{Pause, Wish};
 
-use super::broker::Broker;
-use super::connection::Connection;
-use crate::publisher::preflight::{Presence, objection};
+use super::broker::ModelledBroker;
+use super::connection::ModelledConnection;
+use crate::publisher::preflight::{Presence, preflight_failure};
 use crate::publisher::{Job, JobResult, State, lost};
 
 /// The broker with the connections that are open on it.
 pub(crate) struct Hub {
-    pub(crate) broker: Broker,
-    pub(crate) connections: BTreeMap<u64, Connection>,
+    pub(crate) broker: ModelledBroker,
+    pub(crate) connections: BTreeMap<u64, ModelledConnection>,
     last: u64,
     pub(crate) now: u64,
 }
 
 impl Hub {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { broker: Broker::new(seed), connections: BTreeMap::new(), last: 0, now: 0 }
+        Self { broker: ModelledBroker::new(seed), connections: BTreeMap::new(), last: 0, now: 0 }
     }
 
     /// Whether anything may happen without anyone's doing.
@@ -66,7 +66,7 @@ impl<'y> Door<'y> {
         hub.last += 1;
         let timeout = u64::try_from(config.publish_timeout.as_micros()).unwrap();
         let (number, now) = (hub.last, hub.now);
-        let connection = Connection::new(self.relay, config.workers, config.window, timeout, now);
+        let connection = ModelledConnection::new(self.relay, config.workers, config.window, timeout, now);
         hub.connections.insert(number, connection);
         let hub = Rc::clone(&self.hub);
         Ok(Session { hub, pause: self.pause, number, state: State::Open, spins: 0 })
@@ -74,7 +74,7 @@ impl<'y> Door<'y> {
 }
 
 impl Session<'_> {
-    fn with<T>(&self, work: impl FnOnce(&mut Connection, &mut Broker, u64) -> T) -> T {
+    fn with<T>(&self, work: impl FnOnce(&mut ModelledConnection, &mut ModelledBroker, u64) -> T) -> T {
         let mut hub = self.hub.borrow_mut();
         let Hub { broker, connections, now, .. } = &mut *hub;
         work(connections.get_mut(&self.number).unwrap(), broker, *now)
@@ -103,7 +103,7 @@ impl Session<'_> {
             self.with(|it, _, _| it.exchanges.saw_claim(job.id.claim));
             let was_open = *self.state() == State::Open;
             let found = self.find_exchange(&job.message.exchange);
-            self.with(|it, _, _| it.desk.admits(job.id, objection(found, was_open)))
+            self.with(|it, _, _| it.dispatcher.admits(job.id, preflight_failure(found, was_open)))
         });
         self.with(|it, broker, now| it.send(broker, jobs, now));
     }
@@ -136,7 +136,7 @@ impl Session<'_> {
     }
 
     pub(crate) fn awaits_late(&self) -> bool {
-        self.with(|it, _, _| it.desk.awaits_late())
+        self.with(|it, _, _| it.dispatcher.awaits_late())
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::{HashMap, HashSet};
 use crate::event::Attempt;
 use crate::event::Outcome;
 use crate::message::Message;
-use crate::publisher::tests::broker::{Broker, FULL, GONE, MALFORMED, Nature, UNBOUND};
-use crate::publisher::tests::connection::Connection;
+use crate::publisher::tests::broker::{FULL, GONE, MALFORMED, ModelledBroker, Nature, UNBOUND};
+use crate::publisher::tests::connection::ModelledConnection;
 use crate::publisher::{Job, JobId, JobResult};
 use crate::testing::simulated::Chance;
 
@@ -17,21 +17,21 @@ const WINDOW: usize = 4;
 const NOW: u64 = 0;
 const TIMEOUT: u64 = 1;
 
-pub(super) struct World {
-    pub(super) connection: Connection,
-    broker: Broker,
+pub(super) struct Scenario {
+    pub(super) connection: ModelledConnection,
+    broker: ModelledBroker,
     pub(super) chance: Chance,
     pub(super) natures: HashMap<JobId, Nature>,
     pub(super) outcomes: HashMap<JobId, Outcome>,
     pub(super) late: u64,
 }
 
-impl World {
+impl Scenario {
     pub(super) fn new(seed: u64) -> Self {
-        let mut broker = Broker::new(seed);
+        let mut broker = ModelledBroker::new(seed);
         broker.is_well = false;
         Self {
-            connection: Connection::new(0, WORKERS, WINDOW, TIMEOUT, NOW),
+            connection: ModelledConnection::new(0, WORKERS, WINDOW, TIMEOUT, NOW),
             broker,
             chance: Chance::new(seed),
             natures: HashMap::new(),
@@ -40,7 +40,7 @@ impl World {
         }
     }
 
-    pub(super) fn hand_over(&mut self, claim: u64) {
+    pub(super) fn send_claim(&mut self, claim: u64) {
         let count = 1 + self.chance.below(8);
         let jobs = (0..count).map(|n| {
             let key = JobId { claim, row: i64::try_from(n).unwrap() };
@@ -75,9 +75,9 @@ impl World {
     }
 
     /// Goes on until nothing is on its way; what is stuck then is stuck for ever.
-    pub(super) fn come_to_rest(&mut self) {
+    pub(super) fn run_until_idle(&mut self) {
         for _ in 0..5_000 {
-            if !self.connection.desk.is_waiting() {
+            if !self.connection.dispatcher.has_outstanding() {
                 break;
             }
             self.step();
@@ -106,8 +106,8 @@ impl World {
 
     fn receive(&mut self) {
         let taken: HashSet<&str> = self.broker.received.iter().map(String::as_str).collect();
-        while let Some(news) = self.connection.news() {
-            match news {
+        while let Some(result) = self.connection.news() {
+            match result {
                 JobResult::Attempt(key, Attempt { outcome, .. }) => {
                     check(key, self.natures[&key], &outcome, taken.contains(id(key).as_str()));
                     let before = self.outcomes.insert(key, outcome);

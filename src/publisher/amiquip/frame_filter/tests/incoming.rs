@@ -32,20 +32,20 @@ impl Write for Pieces {
 fn read(sent: &[u8], piece: usize) -> io::Result<(Vec<u8>, u32)> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let socket = TcpStream::from_stream(std::net::TcpStream::connect(listener.local_addr()?)?)?;
-    let greeting = Arc::new(Greeting::new());
+    let progress = Arc::new(HandshakeProgress::new());
     let stream = Box::new(Pieces(sent.to_vec(), piece));
-    let mut guard = Guard::new(stream, socket, 300, Arc::clone(&greeting));
-    let (mut heard, mut buffer) = (Vec::new(), vec![0; 4_096]);
+    let mut filter = FrameFilter::new(stream, socket, 300, Arc::clone(&progress));
+    let (mut filtered, mut buffer) = (Vec::new(), vec![0; 4_096]);
     loop {
-        match guard.read(&mut buffer)? {
-            0 => return Ok((heard, greeting.frame_max.load(Ordering::Relaxed))),
-            count => heard.extend(&buffer[..count]),
+        match filter.read(&mut buffer)? {
+            0 => return Ok((filtered, progress.frame_max.load(Ordering::Relaxed))),
+            count => filtered.extend(&buffer[..count]),
         }
     }
 }
 
 /// The same, for pieces of every kind of size.
-fn heard(sent: &[u8]) -> (Vec<u8>, u32) {
+fn filtered(sent: &[u8]) -> (Vec<u8>, u32) {
     let all = read(sent, usize::MAX).unwrap();
     for piece in [1, 2, 6, 7, 8, 19, 100, 4_095] {
         assert!(read(sent, piece).unwrap() == all, "{piece} bytes at a time");
@@ -57,11 +57,11 @@ fn heard(sent: &[u8]) -> (Vec<u8>, u32) {
 fn frames_pass_however_they_are_cut() {
     let sizes = [0, 30, 503, 504, 505, 5_000, FRAME_MAX as usize];
     let frames = sizes.map(|size| [1, 2, 3, 8].map(|kind| frame(kind, &vec![b'x'; size])).concat()).concat();
-    assert!(heard(&frames) == (frames, FRAME_MAX));
+    assert!(filtered(&frames) == (frames, FRAME_MAX));
 }
 
 #[test]
-fn anything_else_is_refused() {
+fn bytes_that_are_no_valid_frame_fail_the_read() {
     let too_large = frame(METHOD, &vec![b'x'; FRAME_MAX as usize + 1]);
     for sent in [&b"HTTP/1.1 400 Bad Request"[..], b"AMQP\0\0\x09\x01", b"\x15\x03\x01\0\x02", &too_large] {
         for piece in [1, 7, usize::MAX] {
@@ -73,16 +73,20 @@ fn anything_else_is_refused() {
 }
 
 #[test]
-fn limits_are_the_brokers_but_its_missing_heartbeat_is_ours() {
+fn the_brokers_frame_max_is_recorded_and_a_heartbeat_of_zero_is_replaced() {
     let tune = |frame_max: u32, heartbeat: u16| {
         let limits = [&[0, 10, 0, 30, 7, 255][..], &frame_max.to_be_bytes(), &heartbeat.to_be_bytes()];
         [frame(METHOD, &[0, 10, 0, 10, 0, 9]), frame(METHOD, &limits.concat())].concat()
     };
-    for (offered, heartbeat, agreed, heard_heartbeat) in
+    for (offered, heartbeat, agreed, patched_heartbeat) in
         [(8_192, 60, 8_192, 60), (0, 0, FRAME_MAX, 300), (1 << 20, 256, FRAME_MAX, 256), (4_096, 1, 4_096, 1)]
     {
-        let (told, frame_max) = heard(&tune(offered, heartbeat));
-        assert_eq!((told, frame_max), (tune(offered, heard_heartbeat), agreed), "{offered} {heartbeat}");
+        let (received, frame_max) = filtered(&tune(offered, heartbeat));
+        assert_eq!(
+            (received, frame_max),
+            (tune(offered, patched_heartbeat), agreed),
+            "{offered} {heartbeat}"
+        );
     }
 }
 
@@ -98,7 +102,7 @@ fn a_reason_that_is_cut_within_a_character_can_be_read() {
         let bytes = whole.as_bytes();
         for (cut, expected) in [(0, whole), (1, "no exchange 'é' ??"), (2, "no exchange 'é' ?")] {
             let sent = close(&bytes[..bytes.len() - cut]);
-            assert!(heard(&sent).0 == close(expected.as_bytes()), "{expected}");
+            assert!(filtered(&sent).0 == close(expected.as_bytes()), "{expected}");
         }
     }
 }

@@ -3,13 +3,13 @@
 use crate::publisher::amiquip::frame_filter::*;
 
 /// A stream that takes so many bytes, then none, and so on.
-struct Stingy {
+struct ShortWriter {
     takes: usize,
     is_full: bool,
     taken: Vec<u8>,
 }
 
-impl Write for Stingy {
+impl Write for ShortWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.is_full = !self.is_full;
         if self.is_full {
@@ -54,8 +54,8 @@ fn open(channel: u16) -> Vec<u8> {
 /// when the ones before it are not all written yet.
 fn written(parts: &[Vec<u8>]) -> Vec<u8> {
     let through = |takes: usize| {
-        let mut stream = Stingy { takes, is_full: false, taken: Vec::new() };
-        let (mut contents, mut queued) = (Contents::default(), Vec::new());
+        let mut stream = ShortWriter { takes, is_full: false, taken: Vec::new() };
+        let (mut completer, mut queued) = (MessageCompleter::default(), Vec::new());
         let mut parts = parts.iter();
         loop {
             match parts.next() {
@@ -63,7 +63,7 @@ fn written(parts: &[Vec<u8>]) -> Vec<u8> {
                 None if queued.is_empty() => return stream.taken,
                 None => {}
             }
-            if let Ok(count) = contents.write(&queued, &mut stream) {
+            if let Ok(count) = completer.write(&queued, &mut stream) {
                 queued.drain(..count);
             }
         }
@@ -76,10 +76,10 @@ fn written(parts: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_finished_goes_as_it_is() {
-    let greeting = b"AMQP\0\0\x09\x01".to_vec();
+fn complete_messages_are_written_unchanged() {
+    let protocol_header = b"AMQP\0\0\x09\x01".to_vec();
     let parts = [
-        greeting,
+        protocol_header,
         open(1),
         publish(1),
         publish(2),
@@ -97,7 +97,7 @@ fn what_is_finished_goes_as_it_is() {
 }
 
 #[test]
-fn a_message_is_finished_before_its_channel_is() {
+fn a_half_written_message_is_completed_before_close_ok() {
     let empty = || frame(HEADER, 1, &[0, 60, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     let zeros = |size| frame(BODY, 1, &vec![0; size]);
     let cases = [
@@ -120,7 +120,7 @@ fn a_message_is_finished_before_its_channel_is() {
 }
 
 #[test]
-fn several_channels_can_end_at_once() {
+fn messages_are_completed_on_several_channels_that_close_at_once() {
     let sent = [publish(1), publish(2), header(2, 5), publish(64)].concat();
     let ends = [close_ok(64), close_ok(1), close_ok(2)];
     let missing = [
