@@ -1,30 +1,35 @@
-//! The ledger of one channel in confirm mode: exactly one verdict for each message published on it.
+//! The ledger of one channel in confirm mode, which gives each message published on the channel exactly one verdict.
 //!
-//! Pure; knows neither the broker's client nor the table. What RabbitMQ promises, and what the ledger is built
-//! on ("Publisher Confirms" in its manual): tags count up from 1 per channel; one confirm may settle a tag or, as
-//! `multiple`, all tags up to it; confirms come in any order; a message that is returned as unroutable is
-//! acknowledged afterwards all the same, so an ack alone proves nothing about routing.
+//! This file does no I/O, and knows neither the AMQP client nor the outbox table. It relies on these promises of
+//! RabbitMQ ("Publisher Confirms" in its manual):
+//!
+//! - Delivery tags count up from 1 on each channel.
+//! - A confirm covers one tag or, with the flag `multiple`, all tags up to that tag.
+//! - Confirms may arrive in any order.
+//! - A message that is returned as unroutable is still acked afterwards, so an ack alone does not prove that it was
+//!   routed.
 
 use std::collections::BTreeMap;
 
-/// Proof that the broker took a message: made here, from an ack that no return came before, and nowhere else.
+/// Proof that the broker accepted a message. Only this file can create a receipt, and only from an ack for a message
+/// that was not returned.
 ///
-/// Whatever marks an event as published asks for one, so no other path can.
+/// Marking an event as published requires a receipt, so no code path can do that without a confirm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt(());
 
-/// What the broker said of one message.
+/// The broker's answer to one published message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Acknowledged, and not returned.
+    /// The broker acked the message and did not return it.
     Confirmed(Receipt),
-    /// Acknowledged after it was returned, with the broker's reason.
+    /// The broker returned the message as unroutable, for the reason given, and then acked it.
     Returned(String),
-    /// Negatively acknowledged: at least one queue did not take it.
+    /// The broker nacked the message, which means that at least one queue did not accept it.
     Nacked,
 }
 
-/// The messages of one channel that are still without a verdict, in the order in which they were published.
+/// Tracks the messages of one channel that have no verdict yet, in the order in which they were published.
 #[derive(Debug)]
 pub struct Ledger<T> {
     last_tag: u64,
@@ -44,27 +49,30 @@ impl<T> Default for Ledger<T> {
 }
 
 impl<T> Ledger<T> {
-    /// Records that `item` is the next message published on the channel.
+    /// Records that `item` is the next message published on the channel, which gives it the next delivery tag.
     pub fn sent(&mut self, item: T) {
         self.last_tag += 1;
         self.outstanding.insert(self.last_tag, Entry { item, returned: None });
     }
 
-    /// The messages without a verdict, in the order in which they were published.
+    /// Returns the messages that have no verdict yet, in the order in which they were published.
     pub(crate) fn outstanding(&self) -> impl Iterator<Item = &T> {
         self.outstanding.values().map(|entry| &entry.item)
     }
 
-    /// Records a return. A return carries no tag; `is_it` recognises the message.
+    /// Records that the broker returned a message. A return carries no delivery tag, so the predicate `is_it` has to
+    /// recognise the message.
     ///
-    /// Should it recognise several, all count as returned: none may pass as published.
+    /// If the predicate matches several messages, all of them count as returned, so that the returned one cannot
+    /// count as published.
     pub fn returned(&mut self, is_it: impl Fn(&T) -> bool, reason: &str) {
         for entry in self.outstanding.values_mut().filter(|entry| is_it(&entry.item)) {
             entry.returned = Some(reason.into());
         }
     }
 
-    /// The verdicts that an ack of `tag` brings. Tags without an outstanding message are skipped.
+    /// Records an ack of `tag`, and returns the messages that it covers with their verdicts. Tags that are unknown or
+    /// already have a verdict are skipped.
     pub fn ack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple)
             .into_iter()
@@ -78,27 +86,30 @@ impl<T> Ledger<T> {
             .collect()
     }
 
-    /// The verdicts that a nack of `tag` brings. Tags without an outstanding message are skipped.
+    /// Records a nack of `tag`, and returns the messages that it covers with their verdicts. Tags that are unknown or
+    /// already have a verdict are skipped.
     pub fn nack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple).into_iter().map(|entry| (entry.item, Verdict::Nacked)).collect()
     }
 
-    /// Everything without a verdict, when none can come any more: the channel or its connection ended.
+    /// Removes and returns all messages that have no verdict. Call this when the channel or its connection has ended,
+    /// so that no confirm can arrive any more.
     pub fn abandon(&mut self) -> Vec<T> {
         std::mem::take(&mut self.outstanding).into_values().map(|entry| entry.item).collect()
     }
 
-    /// How many messages are without a verdict.
+    /// Returns the number of messages that have no verdict yet.
     pub fn len(&self) -> usize {
         self.outstanding.len()
     }
 
-    /// Whether every message has its verdict.
+    /// Returns whether every published message has its verdict.
     pub fn is_empty(&self) -> bool {
         self.outstanding.is_empty()
     }
 
-    /// Taking an entry out is what makes its first verdict its only one.
+    /// Removes and returns the entries that a confirm covers. Because an entry is removed, a message cannot get a
+    /// second verdict.
     fn take(&mut self, tag: u64, multiple: bool) -> Vec<Entry<T>> {
         if !multiple {
             return self.outstanding.remove(&tag).into_iter().collect();

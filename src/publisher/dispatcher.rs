@@ -1,7 +1,8 @@
-//! Where each job of a session is, from being handed over to its outcome. Each comes out exactly once, however the
-//! connection ends.
+//! The dispatcher tracks each job from its submission to its outcome. It guarantees exactly one outcome for each job,
+//! however the connection ends.
 //!
-//! Pure: knows no connection, lane or clock. The session asks it what may be sent, and tells it what happened.
+//! The dispatcher does no I/O and reads no clock. The session asks the dispatcher which jobs may be sent, and reports
+//! to it what the workers and the broker did.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -15,27 +16,30 @@ use super::{Job, JobId, JobResult};
 
 #[derive(Debug, Default)]
 pub(super) struct Dispatcher {
-    /// Whether the connection takes messages, as far as is known.
+    /// True while the connection is neither blocked by an alarm nor lost.
     is_open: bool,
-    /// Whether the broker has answered a message. Until then only one is sent, because the broker tells its alarms
-    /// only to a connection that has published.
+    /// True once the broker has answered a message on this connection. Until then only one message is sent, because
+    /// the broker reports its alarms only to a connection that has published.
     has_answered: bool,
-    /// Whether that first message is on its way.
+    /// True while the connection's first message has been dispatched and the broker has not answered yet.
     is_first_job_in_flight: bool,
-    /// Whether a suspect may have ended an earlier connection. Then nothing else is sent during its trial.
+    /// True while a suspect that may have ended an earlier connection waits or is being resent. No ordinary job is
+    /// dispatched during that time.
     is_suspects_only: bool,
-    /// Whether suspects are being tried.
+    /// True while a worker is resending suspects on the separate channel.
     is_resending: bool,
-    /// To be sent, in this order.
+    /// The ordinary jobs that wait to be dispatched, in sending order.
     backlog: VecDeque<Job>,
-    /// These jobs go on a separate channel, because one of them may end a channel or a connection.
+    /// The jobs that wait to be sent on a separate channel, because one of them may close its channel or end the
+    /// connection.
     suspects: VecDeque<Job>,
-    /// The window that the next trial begins with.
+    /// The window with which the next isolated resend of suspects begins.
     suspect_window: SuspectWindow,
-    /// All jobs without an outcome: backlog, suspects, and what the lanes have.
+    /// The ids of all jobs that have no outcome yet, whether they wait here or have been dispatched.
     outstanding: BTreeSet<JobId>,
-    /// Given up as unknown; their confirm may still come.
+    /// The ids of abandoned jobs. Their outcome was reported as unknown, but the broker may still confirm them.
     late: BTreeSet<JobId>,
+    /// The outcomes and late confirms that the caller has not received yet.
     results: VecDeque<JobResult>,
 }
 
@@ -44,7 +48,7 @@ impl Dispatcher {
         Self { is_open: true, ..Self::default() }
     }
 
-    /// Takes jobs over.
+    /// Queues new jobs. Suspects and jobs that must be sent alone are queued for the separate channel.
     pub(super) fn accept(&mut self, jobs: Vec<Job>) {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
         let (suspects, others): (Vec<_>, Vec<_>) =
@@ -54,19 +58,21 @@ impl Dispatcher {
         self.backlog.extend(others);
     }
 
-    /// Whether a job may be taken over. If there is an objection, that is the job's outcome.
+    /// Returns whether a job passed its preflight check. If the check gave a `failure`, that becomes the job's
+    /// outcome.
     pub(super) fn admits(&mut self, id: JobId, failure: Option<Attempt>) -> bool {
         let Some(attempt) = failure else { return true };
         self.results.push_back(JobResult::Attempt(id, attempt));
         false
     }
 
-    /// Whether the connection takes messages, from now on.
+    /// Resumes or pauses dispatching, depending on whether the connection accepts messages.
     pub(super) fn set_open(&mut self, is_open: bool) {
         self.is_open = is_open;
     }
 
-    /// The next job for the lanes, if one may go now. Jobs whose exchange has a `refusal` get that outcome.
+    /// Returns the next job for the ordinary workers, if one may be sent now. A job for whose exchange `refusal`
+    /// returns an outcome is skipped, and gets that outcome.
     pub(super) fn next_job(&mut self, refusal: impl Fn(&str) -> Option<Attempt>) -> Option<Job> {
         while self.is_open && !self.is_suspects_only && (self.has_answered || !self.is_first_job_in_flight) {
             let job = self.backlog.pop_front()?;
@@ -79,19 +85,19 @@ impl Dispatcher {
         None
     }
 
-    /// The suspects and their window, if a trial is to begin now.
+    /// Starts an isolated resend if suspects are waiting and may be sent now. Returns the suspects and their window.
     pub(super) fn begin_isolated_resend(&mut self) -> Option<(Vec<Job>, SuspectWindow)> {
-        // A message that may end the connection waits until no other is in flight.
+        // A message that may end the connection waits until no other message is in flight.
         if !self.is_open || self.is_resending || (self.is_suspects_only && self.is_sending()) {
             return None;
         }
-        // Taken also when there are no suspects, so that later ones begin with a window of one.
+        // The window is reset even if there are no suspects, so that future suspects begin with a window of one.
         let window = std::mem::take(&mut self.suspect_window);
         self.is_resending = !self.suspects.is_empty();
         self.is_resending.then(|| (std::mem::take(&mut self.suspects).into(), window))
     }
 
-    /// The trial is over. The next one begins with the `unsent_suspects` suspects, and with this window.
+    /// Ends the current isolated resend. The next resend begins with `unsent_suspects` and with `window`.
     pub(super) fn end_isolated_resend(&mut self, unsent_suspects: Vec<Job>, window: SuspectWindow) {
         self.is_resending = false;
         self.suspect_window = window;
@@ -99,7 +105,7 @@ impl Dispatcher {
         self.is_suspects_only &= !self.suspects.is_empty();
     }
 
-    /// Puts suspects before those that wait already, and keeps their order.
+    /// Queues `suspects` ahead of the suspects that are already waiting, and keeps their order.
     fn prepend_suspects(&mut self, suspects: Vec<Job>) {
         self.is_suspects_only |= suspects.iter().any(|job| job.risky);
         for job in suspects.into_iter().rev() {
@@ -107,16 +113,17 @@ impl Dispatcher {
         }
     }
 
-    /// Takes back what no lane has taken, to be sent first.
+    /// Puts dispatched jobs that no worker has published back at the front of the backlog.
     pub(super) fn put_back(&mut self, unsent: Vec<Job>) {
-        // The first message of a fresh connection may be among them; then another one has to go first.
+        // If the connection's first message is among these jobs, it is not in flight, so a job may be dispatched
+        // again.
         self.is_first_job_in_flight &= unsent.is_empty();
         for job in unsent.into_iter().rev() {
             self.backlog.push_front(job);
         }
     }
 
-    /// The outcomes that the broker's verdicts brought.
+    /// Records the outcomes of jobs that the broker has acked, nacked or returned.
     pub(super) fn record_answers(&mut self, attempts: Vec<(JobId, Attempt)>) {
         self.has_answered = true;
         for (id, attempt) in attempts {
@@ -124,7 +131,8 @@ impl Dispatcher {
         }
     }
 
-    /// A job's outcome. The first one counts.
+    /// Records a job's outcome, unless the job already has one. For an abandoned job, an ack is reported as a late
+    /// confirm, and any other outcome is dropped.
     pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
         if self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
@@ -135,16 +143,19 @@ impl Dispatcher {
         }
     }
 
-    /// The broker closed a channel over one of these jobs. A single one is guilty. Of several, all are suspects,
-    /// unless the error names an exchange: then the jobs for other exchanges are simply sent again.
-    /// `exchanges` learns which are unusable, and forgets those that may be gone.
+    /// Handles a channel that the broker closed because of one of the jobs `in_flight`.
+    ///
+    /// If only one job was in flight, that job fails with the broker's error. Otherwise the jobs become suspects. If
+    /// the error names an exchange, only the jobs for that exchange do, and the others are sent again as ordinary
+    /// jobs. The cache `exchanges` records an exchange that proved unusable, and forgets exchanges that may have been
+    /// deleted.
     pub(super) fn on_channel_closed(
         &mut self,
         in_flight: Vec<Job>,
         error: &ChannelError,
         exchanges: &mut ExchangeCache,
     ) {
-        self.has_answered = true; // a broker that blocks would not have answered
+        self.has_answered = true; // A broker that blocks publishers would not have closed the channel.
         let is_named = |job: &Job| error.is_about(&job.message.exchange);
         let unusable = || Presence::Unusable(error.reason(), error.to_string());
         if let [job] = in_flight.as_slice() {
@@ -157,14 +168,15 @@ impl Dispatcher {
         let names_an_exchange = in_flight.iter().any(is_named);
         let mut suspects = Vec::new();
         for job in in_flight {
-            // Given up on already: nobody waits for it any more.
+            // The job was abandoned and has its outcome. With its channel closed, no late confirm can come.
             if !self.outstanding.contains(&job.id) {
                 self.late.remove(&job.id);
             } else if names_an_exchange && !is_named(&job) {
                 self.backlog.push_back(job.into_resend());
             } else {
                 let exchange = job.message.exchange.clone();
-                // Asking shows whether an exchange exists, but not whether we may write to it.
+                // A passive declare shows whether an exchange exists, but not whether the user may write to it. So a
+                // denied write is cached, while any other exchange is checked again before the resend.
                 match names_an_exchange && error.reason() == Reason::Denied {
                     true => exchanges.known.insert(exchange, unusable()),
                     false => exchanges.known.remove(&exchange),
@@ -175,7 +187,8 @@ impl Dispatcher {
         self.prepend_suspects(suspects);
     }
 
-    /// Hands back the jobs that no lane has, and a trial's `unsent_suspects` ones. One that was sent before is unknown.
+    /// Cancels the jobs that wait in the dispatcher, and the `unsent_suspects` taken back from a worker.
+    /// `Job::cancelled` gives each its outcome, which is `Unsent` unless the job was published before.
     pub(super) fn cancel_unsent(&mut self, unsent_suspects: Vec<Job>) {
         let mut jobs = std::mem::take(&mut self.backlog);
         jobs.append(&mut self.suspects);
@@ -186,8 +199,8 @@ impl Dispatcher {
         self.is_suspects_only &= self.is_resending;
     }
 
-    /// Gives up on what the lanes have; a confirm that comes after all is late. Jobs of claims below the number
-    /// returned must not be published any more.
+    /// Reports every job without an outcome as unknown. An ack that still arrives for one of them is reported as a
+    /// late confirm. Returns a claim number: the workers must no longer publish jobs of claims below that number.
     pub(super) fn abandon(&mut self, reason: &str) -> u64 {
         let last = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
@@ -197,7 +210,8 @@ impl Dispatcher {
         last.map_or(0, |last| last.saturating_add(1))
     }
 
-    /// The connection is gone, and with it whatever the lanes still had.
+    /// Reports every job without an outcome as unknown, because the connection has ended. No late confirm can come
+    /// either.
     pub(super) fn on_connection_lost(&mut self, reason: Reason, why: &str) {
         self.is_open = false;
         self.late.clear();
@@ -208,27 +222,27 @@ impl Dispatcher {
         }
     }
 
-    /// The next outcome or late confirm, oldest first.
+    /// Removes and returns the oldest outcome or late confirm that the caller has not received.
     pub(super) fn next_result(&mut self) -> Option<JobResult> {
         self.results.pop_front()
     }
 
-    /// Whether a job has no outcome yet.
+    /// Returns whether any job is still without an outcome.
     pub(super) fn has_outstanding(&self) -> bool {
         !self.outstanding.is_empty()
     }
 
-    /// Whether a confirm may still come late.
+    /// Returns whether the broker may still confirm an abandoned job.
     pub(super) fn awaits_late(&self) -> bool {
         !self.late.is_empty()
     }
 
-    /// Whether jobs are to be tried before others are put at risk.
+    /// Returns whether ordinary jobs are paused until the suspects that may end the connection have been resent.
     pub(super) fn is_suspects_only(&self) -> bool {
         self.is_suspects_only
     }
 
-    /// Whether a lane has a job without an outcome.
+    /// Returns whether any dispatched job is still without an outcome.
     pub(super) fn is_sending(&self) -> bool {
         self.outstanding.len() > self.backlog.len() + self.suspects.len()
     }

@@ -1,24 +1,26 @@
-//! The broker: one connection, a channel in confirm mode per worker, and one outcome for each message handed over.
-//! The only user of `amiquip`; decides nothing about retries. No call waits without a deadline.
+//! Publishes messages to RabbitMQ and reports exactly one outcome for each. This module decides nothing about
+//! retries, which is the job of `policy`, and none of its calls waits without a deadline.
 //!
-//! The main path is `session.rs` (hand messages over, hear their outcomes) and `worker.rs` (a worker publishes and reads
-//! confirms). Beside it:
+//! A [`Session`] is one connection to the broker, and a [`Job`] is one message to publish. Each channel worker is a
+//! thread with its own channel in confirm mode. The main path is `session.rs`, where jobs go in and outcomes come
+//! out, and `worker.rs`, where a worker publishes and reads confirms.
+//!
+//! **`recover.rs` explains what happens to a message whose confirm never comes.**
 //!
 //! | file | job |
 //! |---|---|
-//! | `dispatcher.rs` | where each job is, so that it gets exactly one outcome |
-//! | `window.rs` | how many messages may be unconfirmed |
-//! | `screen.rs` | checks before sending: the exchange exists, the headers fit a frame |
-//! | `returns.rs` | which message the broker returned, and what to do about it |
-//! | `recover.rs` | closed channels, the trial of suspects, a lost connection |
-//! | `suspects.rs` | how many suspects are sent at once |
-//! | `nacks.rs` | a channel that nacks for ever is replaced |
-//! | `state.rs` | open, blocked by an alarm, or lost |
-//! | `open.rs`, `url.rs`, `handshake.rs`, `tls.rs`, `socket.rs` | opening and closing a connection |
-//! | `nodes.rs` | which node of a cluster gets it |
-//! | `token_expiry.rs` | when its token ends |
-//! | `client.rs`, `wire.rs` | deadlines for the client's calls; its types and errors as ours |
-//! | `guard.rs`, `content.rs` | our stream under the client, which corrects what it reads and writes |
+//! | `dispatcher.rs` | tracks where each job is, so that the job gets exactly one outcome |
+//! | `window.rs` | decides how many messages may be unconfirmed on a channel |
+//! | `preflight.rs` | checks before sending that the exchange exists and that the headers fit a frame |
+//! | `returns.rs` | finds the message that the broker returned as unroutable |
+//! | `recover.rs` | handles a missing confirm, a closed channel and a lost connection |
+//! | `suspects.rs` | decides how many messages are resent at once while looking for a faulty one |
+//! | `nacks.rs` | replaces a channel that nacks every message |
+//! | `state.rs` | tracks whether the connection is open, blocked by an alarm, or lost |
+//! | `open.rs` | opens and closes a connection |
+//! | `nodes.rs` | chooses the cluster node to connect to |
+//! | `token_expiry.rs` | schedules a new connection before the login token expires |
+//! | `amiquip/` | works around the faults of the AMQP client library |
 
 mod amiquip;
 mod dispatcher;
@@ -56,44 +58,44 @@ use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
 use crate::policy::{self, Suspicion};
 
-/// How long to wait for the broker's goodbye in [`Session::close`].
+/// How long [`Session::close`] should wait for the broker to acknowledge the close.
 pub const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Which event of which claim a message carries.
+/// Identifies a job by the claim and the row that its event comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId {
-    /// Numbers the claims of a relay.
+    /// The number of the claim. A relay numbers its claims in rising order.
     pub claim: u64,
-    /// The event's row.
+    /// The id of the event's row in the outbox table.
     pub row: i64,
 }
 
-/// A message to publish.
+/// A message to publish, with the flags that decide how the message is sent.
 #[derive(Debug)]
 pub struct Job {
-    /// What it is for; unique among the jobs of a session.
+    /// The claim and row that the message comes from. No two jobs on one connection may have the same id.
     pub id: JobId,
-    /// What to send.
+    /// The message to publish.
     pub message: Message,
-    /// Whether it goes with no other message in flight on its channel.
+    /// If true, the message is published only while no other message is unconfirmed on its channel.
     #[doc(alias = "isolated")]
     pub alone: bool,
-    /// Whether the other channels wait while it is in flight, because it may be what ended an earlier connection. This
-    /// counts only for a message that goes `alone` or is a suspect.
+    /// If true, all other channels pause while this message is in flight, because the message may have ended an
+    /// earlier connection. The flag has an effect only on a job that is `alone` or a suspect.
     #[doc(alias = "exclusive")]
     pub risky: bool,
-    /// Whether it goes on the suspects' channel: see `suspects.rs`.
+    /// If true, the message may be faulty, and is published on the separate channel for suspects (see `suspects.rs`).
     is_suspect: bool,
-    /// Whether it was sent before and may have arrived.
+    /// If true, the message was published before on this connection, and may already be in a queue.
     in_doubt: bool,
-    /// Whether the broker has nacked it on this connection.
+    /// If true, the broker has already nacked the message once on this connection.
     was_nacked: bool,
-    /// When it was handed to the client.
+    /// The time at which a worker published the message. It is used to measure how long the confirm takes.
     sent_at: Option<Instant>,
 }
 
 impl Job {
-    /// A message to publish, in a window with others.
+    /// Creates an ordinary job, which shares a channel's window with other jobs.
     pub fn new(id: JobId, message: Message) -> Self {
         Self {
             id,
@@ -107,7 +109,8 @@ impl Job {
         }
     }
 
-    /// The job for an event of this claim.
+    /// Creates the job for an event of `claim`. The job is a suspect if the event's earlier attempts went unconfirmed
+    /// in a way that `policy::suspicion` blames on the event.
     pub(crate) fn of(claim: u64, event: &Event, message: Message) -> Self {
         let job = Self::new(JobId { claim, row: event.id }, message);
         match policy::suspicion(event) {
@@ -117,22 +120,24 @@ impl Job {
         }
     }
 
-    /// Whether the message may be published on a channel whose unconfirmed messages are in `ledger`.
+    /// Returns whether this job may be published on a channel whose unconfirmed messages are in `ledger`.
     fn may_join(&self, ledger: &Ledger<Self>) -> bool {
-        // A message that goes alone is the only one in its ledger, so the first one tells.
+        // A job that is `alone` never shares a ledger, so checking the first entry is enough.
         ledger.outstanding().next().is_none_or(|first| !first.alone && !self.alone)
     }
 
-    /// Marks the message as a possible duplicate, before it is sent again.
+    /// Prepares the job to be published again, by marking its message as a possible duplicate.
     fn into_resend(mut self) -> Self {
         self.message.headers.insert(POSSIBLE_DUPLICATE.into(), true.into());
         self.in_doubt = true;
         self
     }
 
-    /// A refusal as its outcome. The row must remember that an earlier try may have reached a queue.
+    /// Returns `refusal` as this job's outcome. If an earlier publish of the message may have reached a queue, the
+    /// error text says so, because the row must remember that the next attempt may be a duplicate.
     fn refused(&self, mut refusal: Attempt) -> Attempt {
-        // A suspect that closes its channel when it goes alone was refused the first time too.
+        // Only a route can vanish between two publishes. With any other error, such as a message that is too large,
+        // the broker did not accept the first publish either.
         let lost_its_route = matches!(refusal.reason, Some(Reason::Unroutable | Reason::NoExchange));
         let may_have_arrived = self.was_nacked || (self.in_doubt && lost_its_route);
         if let (true, Outcome::Refused(why)) = (may_have_arrived, &mut refusal.outcome) {
@@ -141,7 +146,7 @@ impl Job {
         refusal
     }
 
-    /// Its outcome when it is not sent (again).
+    /// Returns the outcome of this job if it is cancelled while it waits to be published or published again.
     fn cancelled(&self) -> Attempt {
         if self.was_nacked {
             worker::attempt(self, Verdict::Nacked)
@@ -153,43 +158,44 @@ impl Job {
     }
 }
 
-/// What the relay hears from a session.
+/// A result that the publisher reports to the relay.
 #[derive(Debug)]
 pub(crate) enum JobResult {
-    /// A job's one outcome, with its reason.
+    /// The outcome of a job, with its reason. Each job gets exactly one.
     Attempt(JobId, Attempt),
-    /// The confirm of a job whose outcome was given as unknown before.
+    /// The broker confirmed a job after the job was abandoned and its outcome was reported as unknown.
     Late(JobId, Receipt),
 }
 
-/// What [`Session::wait`] returns.
+/// A result that [`Session::wait`] returns.
 #[derive(Debug)]
 #[doc(alias = "JobResult")]
 pub enum News {
-    /// A job's one outcome.
+    /// The outcome of a job. Each job gets exactly one.
     Outcome(JobId, Outcome),
-    /// The confirm of a job whose outcome was given as unknown before.
+    /// The broker confirmed a job after the job was abandoned and its outcome was reported as unknown.
     Late(JobId, Receipt),
 }
 
-/// Checks a broker URL without using it.
+/// Checks that a broker URL is valid, without connecting.
 ///
 /// # Errors
-/// What is wrong with it, without repeating any of it.
+/// Says why the URL is invalid. The text quotes no part of the URL, which may hold a password.
 pub fn check_url(text: &str) -> Result<(), String> {
     BrokerAddress::parse(text).map(|_| ())
 }
 
-/// How long the broker keeps a connection whose client has gone silent: it closes it after two missed heartbeats,
-/// which it notices within a third ("Detecting Dead TCP Connections with Heartbeats" in its manual). None when the
-/// URL switches heartbeats off.
+/// Returns how long the broker keeps a connection whose client has gone silent, or `None` if the URL switches
+/// heartbeats off. The broker closes the connection after two missed heartbeats, and notices them within a third
+/// interval ("Detecting Dead TCP Connections with Heartbeats" in RabbitMQ's manual).
 #[doc(alias = "heartbeat_timeout")]
 pub fn cut_off(text: &str) -> Option<Duration> {
     let heartbeat_s = BrokerAddress::parse(text).ok()?.heartbeat_s;
     (heartbeat_s > 0).then(|| 3 * Duration::from_secs(heartbeat_s.into()))
 }
 
-/// The user that a URL names, and whether it asks for TLS. No user when the client certificate names one.
+/// Returns the user name in a broker URL, and whether the URL asks for TLS. The user is `None` if the login uses the
+/// client certificate instead.
 pub fn login(text: &str) -> (Option<String>, bool) {
     BrokerAddress::parse(text).map_or((None, false), |address| {
         let is_encrypted = address.tls.is_some();
@@ -197,12 +203,12 @@ pub fn login(text: &str) -> (Option<String>, bool) {
     })
 }
 
-/// The virtual host that a URL names.
+/// Returns the virtual host of a broker URL, or an empty string if the URL is invalid.
 pub fn vhost(text: &str) -> String {
     BrokerAddress::parse(text).map(|address| address.vhost).unwrap_or_default()
 }
 
-/// The broker that a URL names, as `host:port/vhost` or `host:port,host:port/vhost`.
+/// Describes a broker URL without its credentials, as `host:port/vhost` or `host:port,host:port/vhost`.
 pub fn describe_url(text: &str) -> String {
     broker::describe(text)
 }

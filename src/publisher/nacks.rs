@@ -1,11 +1,13 @@
-//! A channel that nacks for ever is replaced.
+//! Replaces a channel that nacks every message, and gives the nacked jobs a second try.
 //!
-//! RabbitMQ 3.10 nacks everything on a channel whose first message to a quorum queue met the moment without a leader,
-//! while a new channel works. A full queue looks the same. So nacked jobs are held back. If their channel acks nothing
-//! for their destination within a second, all channels are replaced and the jobs go once more. Only that nack counts.
+//! RabbitMQ 3.10 nacks every message on a channel whose first message to a quorum queue arrived while that queue had
+//! no leader. A new channel works. To the publisher this looks the same as a full queue, so nacked jobs are held back
+//! at first. If their channel acks nothing for their destination within a second, all channels are replaced and the
+//! held jobs are published once more. Only a second nack then becomes the job's outcome.
 //!
-//! If the old leader's node is silent, such a channel takes 7 s for each nack, so a window of messages would take many
-//! minutes. A lane that is to be replaced therefore waits only briefly for its last nacks; then the connection is given up.
+//! If the old leader's node is silent, such a channel takes 7 s for each nack, so a window of messages would take
+//! many minutes. A worker that is being replaced therefore waits only briefly for its last nacks, and then the
+//! connection is killed.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -19,35 +21,38 @@ use crate::confirm::Verdict;
 use super::worker::attempt;
 use super::{Job, Session};
 
-/// How long nacked jobs wait for an ack.
+/// How long nacked jobs are held back, waiting for an ack that would show that their channel works.
 const HOLD: Duration = Duration::from_secs(1);
 
-/// After a second try in vain nothing is held for this long, because a held job delays its whole claim. A channel that
-/// goes on nacking is still replaced at this pace: the second try may have met no leader either.
+/// After a job is nacked a second time, no new destination's jobs are held for this long, because a held job delays
+/// its whole claim. A channel that keeps nacking is still replaced at this interval, because the queue may have had
+/// no leader at the second try either.
 const HOLD_PAUSE: Duration = Duration::from_secs(10);
 
-/// How many destinations are remembered, beside those with held jobs.
+/// At most this many destinations are tracked, not counting destinations that have held jobs.
 const DESTINATIONS_MAX: usize = 4096;
 
-/// A hash of exchange and routing key.
+/// A hash of a message's destination, which is its exchange and routing key.
 type DestinationHash = u64;
 
-/// Nacks for one destination on one lane, without an ack between them.
+/// A run of nacks for one destination on one worker's channel, with no ack in between.
 struct Streak {
     due: Instant,
     held: Vec<Job>,
 }
 
-/// Decides which nacks count, and when to replace the channels. Pure.
+/// Decides which nacks become outcomes, and when to replace the channels. It does no I/O and reads no clock.
 #[derive(Default)]
 pub(super) struct Nacks {
     streaks: HashMap<(u64, DestinationHash), Streak>,
-    /// Those that had their second try and have not acked since, with the last lane that was started before it.
+    /// The destinations that have had their second try and no ack since. The value is the number of the last worker
+    /// that was started before that try.
     retried: HashMap<DestinationHash, u64>,
     holds_paused_until: Option<Instant>,
-    /// No streak is due before this.
+    /// The earliest time at which a streak may require the channels to be replaced.
     pub(super) due: Option<Instant>,
-    /// The jobs were recalled, so none may be sent again.
+    /// True after the caller has cancelled the unsent jobs. No job is then held for a second try until new jobs are
+    /// submitted.
     pub(super) is_cancelled: bool,
     hasher: RandomState,
 }
@@ -57,7 +62,7 @@ impl Nacks {
         self.hasher.hash_one((&job.message.exchange, &job.message.routing_key))
     }
 
-    /// Returns the job if its nack counts, and holds it if not.
+    /// Records a nack. Returns the job if the nack is its outcome, or `None` if the job is held for a second try.
     fn nacked(&mut self, worker: u64, mut job: Job, now: Instant) -> Option<Job> {
         let destination = self.destination(&job);
         let is_second = std::mem::replace(&mut job.was_nacked, true);
@@ -83,7 +88,8 @@ impl Nacks {
         None
     }
 
-    /// The channel works. Returns the held jobs whose nacks count because of that.
+    /// Records an ack, which shows that the worker's channel works for this destination. Returns the jobs that were
+    /// held for the destination, whose nacks now become their outcomes.
     fn acked(&mut self, worker: u64, job: &Job) -> Vec<Job> {
         if self.streaks.is_empty() && self.retried.is_empty() {
             return Vec::new();
@@ -93,7 +99,7 @@ impl Nacks {
         self.streaks.remove(&(worker, destination)).map(|it| it.held).unwrap_or_default()
     }
 
-    /// The jobs to send once more, if the lanes up to `last_worker` are to be replaced now.
+    /// If it is time to replace the workers numbered up to `last_worker`, returns the held jobs to publish again.
     fn take_due(&mut self, last_worker: u64, now: Instant) -> Option<Vec<Job>> {
         self.due.filter(|due| *due <= now)?;
         self.due = self.streaks.values().map(|it| it.due).min();
@@ -110,7 +116,7 @@ impl Nacks {
         Some(jobs)
     }
 
-    /// Gives up the held jobs.
+    /// Removes and returns all held jobs, and stops holding further jobs.
     pub(super) fn cancel_held(&mut self) -> Vec<Job> {
         self.is_cancelled = true;
         self.streaks.values_mut().flat_map(|it| it.held.drain(..)).collect()
@@ -118,7 +124,7 @@ impl Nacks {
 }
 
 impl Session {
-    /// Returns the job if this verdict counts. A nacked one may be held for a second try instead.
+    /// Returns the job if `verdict` is its outcome, or `None` if the job was nacked and is held for a second try.
     pub(super) fn unless_held(&mut self, worker: u64, job: Job, verdict: &Verdict) -> Option<Job> {
         if *verdict != Verdict::Nacked {
             for held in self.nacks.acked(worker, &job) {
@@ -130,8 +136,8 @@ impl Session {
         Some(job)
     }
 
-    /// When it is time, ends the lanes' feed. Each lane exits after its last confirm, and another starts on the new feed.
-    /// Returns whether it was time.
+    /// Replaces all channels if a streak of nacks is due, and returns whether it did. Closing the job queue makes
+    /// each worker exit after its last confirm, and a new worker then starts on the new queue.
     pub(super) fn replace_nacking_workers(&mut self) -> bool {
         let Some(jobs) = self.nacks.take_due(self.last_worker, Instant::now()) else { return false };
         log::debug!("a channel only nacks; replacing the channels, and sending {} events again", jobs.len());
@@ -140,9 +146,9 @@ impl Session {
         self.job_sender = Some(job_sender);
         self.job_receiver = job_receiver;
         self.last_update = Instant::now();
-        // A trial goes on with a new channel too.
+        // The suspects that have not been resent yet move to a new channel too.
         self.dispatcher.accept(self.suspect_queue.iter().flat_map(|it| it.try_iter()).collect());
-        // The broker has answered these jobs, so they end neither a channel nor a connection.
+        // The broker nacked these jobs without closing the channel or the connection, so they are no longer suspects.
         let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.into_resend() };
         self.dispatcher.accept(jobs.into_iter().map(cleared).collect());
         self.dispatch();
@@ -160,7 +166,7 @@ mod tests {
         Job::new(JobId { claim: 1, row: 1 }, Message { routing_key: queue.into(), ..Message::probe() })
     }
 
-    /// One job was nacked on lane 1, and again on lane 2 at the time returned.
+    /// Returns the state after worker 1 and then worker 2 had the same job nacked, and the time of the second nack.
     fn nacked_twice() -> (Nacks, Instant) {
         let (mut nacks, start) = (Nacks::default(), Instant::now());
         assert!(nacks.nacked(1, job("q"), start).is_none());

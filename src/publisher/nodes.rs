@@ -1,7 +1,8 @@
-//! Which node of a cluster gets the session. Every address of every host in the URL is a node.
+//! Chooses the cluster node to connect to. Every address of every host in the URL counts as a node. The login itself
+//! is done by the caller.
 //!
-//! Nodes are tried one after the other in random order, which spreads relays over them. Each gets an equal share of the
-//! time that is left, so a silent one leaves time for the rest.
+//! Nodes are tried one after the other in random order, which spreads relays over the cluster. Each node gets an
+//! equal share of the remaining time, so that a silent node leaves time for the others.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,13 +18,13 @@ use crate::config::url::broker::{BrokerAddress, Host};
 
 const IS_IT_RUNNING: &str = "is it running? check host and port in AMQP_URL";
 
-/// A host at one of its addresses.
+/// One address of a host in the broker URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
     pub(super) host: Host,
-    /// None until the name is resolved.
+    /// The node's socket address, or `None` until the host name is resolved.
     address: Option<SocketAddr>,
-    /// Whether the host has other addresses too.
+    /// True if the host name resolves to other addresses as well.
     pub(super) has_siblings: bool,
 }
 
@@ -42,22 +43,24 @@ impl fmt::Display for Node {
     }
 }
 
-/// What the last session means for the order of the nodes.
+/// The order in which to try the nodes, based on how the previous connection fared.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum NodeOrder {
     #[default]
     Random,
-    /// This node works.
+    /// Tries this node first, because it is known to work.
     First(Node),
-    /// This node was lost. It may hang, or take connections and confirm nothing.
+    /// Tries this node last, because the connection to it was lost. The node may hang, or accept connections and
+    /// confirm nothing.
     Last(Node),
 }
 
-/// The time that one node has.
+/// The part of `open_timeout` that the attempt to connect to one node may use.
 #[derive(Clone, Copy)]
 pub(super) struct TimeShare {
+    /// The deadline for this node.
     pub(super) until: Instant,
-    /// The end for all nodes together.
+    /// The deadline for all nodes together.
     pub(super) deadline: Instant,
     open_timeout: Duration,
     pub(super) is_only_node: bool,
@@ -74,7 +77,7 @@ impl TimeShare {
     }
 }
 
-/// A node's error. Its text continues "connecting to the broker".
+/// Builds the error for a node that is unavailable. `what` must continue the sentence "connecting to broker X ...".
 pub(super) fn unavailable(what: String) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), what)
 }
@@ -83,13 +86,13 @@ pub(super) fn no_thread(error: impl fmt::Display) -> Error {
     Error::new(Kind::Internal, format!("failed: no thread could be started: {error}"))
 }
 
-/// One pass over the nodes.
+/// The state of one pass over the nodes, in which each node is tried at most once.
 pub(super) struct Nodes {
     untried: VecDeque<Node>,
     order: NodeOrder,
     deadline: Instant,
     open_timeout: Duration,
-    /// Those that took a TCP connection.
+    /// The nodes that accepted a TCP connection.
     reached: Vec<Node>,
     failed: Vec<(Node, Error)>,
 }
@@ -104,7 +107,7 @@ impl Nodes {
         Self { untried, order, deadline, open_timeout, reached: Vec::new(), failed: Vec::new() }
     }
 
-    /// Goes on to the next node on which `open` succeeds.
+    /// Tries the remaining nodes in order, and returns the result of the first on which `open` succeeds.
     pub(super) fn next<T>(&mut self, open: impl Fn(&Node, TcpStream, TimeShare) -> Result<T>) -> Option<T> {
         while let Some(node) = self.untried.pop_front() {
             let share = self.share();
@@ -119,7 +122,8 @@ impl Nodes {
                 Ok(None) => {}
                 Ok(opened) => return opened,
                 Err(error) => {
-                    // All nodes have the same users, and repeated attempts can lock an account.
+                    // After a failed login no other node is tried: all nodes have the same users, and repeated
+                    // attempts can lock an account.
                     if matches!(error.kind(), Kind::Denied(_)) {
                         self.untried.clear();
                     }
@@ -137,7 +141,8 @@ impl Nodes {
         TimeShare { until, deadline: self.deadline, open_timeout: self.open_timeout, is_only_node }
     }
 
-    /// Queues a host's addresses. The family that the resolver prefers stays in front.
+    /// Queues the resolved addresses of a host. Addresses of the family (IPv4 or IPv6) that the resolver prefers come
+    /// first.
     fn add(&mut self, host: &Host, mut addresses: Vec<SocketAddr>) {
         let (random, family) = (RandomState::new(), addresses.first().map(SocketAddr::is_ipv4));
         let is_first =
@@ -149,7 +154,8 @@ impl Nodes {
                 Node { host: host.clone(), address: Some(*address), has_siblings: addresses.len() > 1 };
             match &self.order {
                 NodeOrder::Last(lost) if lost.address == node.address => self.untried.push_back(node),
-                // Its other addresses may lead to the same machine, so other hosts go before them.
+                // The other addresses of the lost node's host may lead to the same machine, so other hosts are tried
+                // first.
                 NodeOrder::Last(lost) if lost.host == *host => {
                     let place = self.untried.iter().take_while(|it| it.host != *host).count();
                     self.untried.insert(place, node);
@@ -159,7 +165,8 @@ impl Nodes {
         }
     }
 
-    /// The nodes that failed, sorted, so that one outage has one text. A host need not listen on both IPv4 and IPv6.
+    /// Returns the nodes that failed, sorted so that the same outage always gives the same error text. A host need
+    /// not listen on both IPv4 and IPv6, so if it was reached on one family, its failures on the other are left out.
     pub(super) fn failures(mut self) -> Vec<(Node, Error)> {
         let family = |node: &Node| node.address.map(|it| it.is_ipv4());
         self.failed.retain(|(node, _)| {
@@ -171,7 +178,8 @@ impl Nodes {
         self.failed
     }
 
-    /// One error for all nodes. A refused login decides its kind; otherwise it is transient if any node's is.
+    /// Combines the failures of all nodes into one error. A failed login decides the error's kind. Otherwise the
+    /// error is transient if any node's error is transient.
     pub(super) fn error(self, broker: &BrokerAddress) -> Error {
         let mut failures = self.failures();
         let is_denied = |(_, error): &(Node, Error)| matches!(error.kind(), Kind::Denied(_));
@@ -193,7 +201,8 @@ impl Nodes {
     }
 }
 
-/// Asks on a thread of its own, which is left behind when the time is over: the resolver cannot be interrupted.
+/// Resolves a host name. The system's resolver cannot be interrupted, so it runs on a thread of its own, which is
+/// left behind if the deadline passes.
 fn resolve(host: &Host, share: TimeShare) -> Result<Vec<SocketAddr>> {
     if let Ok(address) = host.name.parse() {
         return Ok(vec![SocketAddr::new(address, host.port)]);
@@ -211,7 +220,7 @@ fn resolve(host: &Host, share: TimeShare) -> Result<Vec<SocketAddr>> {
 }
 
 fn reach(address: SocketAddr, share: TimeShare) -> Result<TcpStream> {
-    // One of several nodes is named in front of its error.
+    // With several nodes, the combined error already names each node, so the address is not repeated here.
     let at = if share.is_only_node { format!("{address}: ") } else { String::new() };
     socket::connect(address, share.left()).map_err(|error| match share.left().is_zero() {
         true => share.timed_out("its address to answer"),

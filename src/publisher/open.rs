@@ -1,4 +1,5 @@
-//! Opening and closing a session. Name resolution, TCP, TLS, login and channels share one deadline.
+//! Opens and closes a connection to the broker. Name resolution, TCP, TLS, the login and the opening of channels all
+//! share one deadline, `open_timeout`. The order in which nodes are tried is decided in `nodes.rs`.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -22,37 +23,38 @@ use super::worker::{WorkerRole, WorkerShared, WorkerUpdate};
 use super::{BrokerInfo, Session, State, TokenExpiry};
 use crate::config::url::broker::{BrokerAddress, Host};
 
-/// Where a session is.
+/// The node, cluster and virtual host that a connection goes to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ConnectedNode {
     pub(crate) node: Node,
-    /// All that the URL names.
+    /// All hosts in the broker URL, including the connected one.
     pub(crate) hosts: Vec<Host>,
-    /// As the node tells it; empty if it does not.
+    /// The cluster name that the node reports, or an empty string if it reports none.
     pub(crate) cluster: String,
     pub(crate) vhost: String,
 }
 
 impl ConnectedNode {
-    /// The node, if there are several.
+    /// Returns the node's name if the URL leads to several nodes, and `None` if there was no choice.
     pub(crate) fn choice(&self) -> Option<String> {
         (self.hosts.len() > 1 || self.node.has_siblings).then(|| self.node.to_string())
     }
 }
 
-/// What all nodes have answered.
+/// The result of trying to connect to every node that the URL leads to.
 pub(crate) struct NodeSurvey {
-    /// On the first node that gave one.
+    /// An open connection to the first node that accepted one.
     pub(crate) session: Session,
     pub(crate) usable: Vec<ConnectedNode>,
     pub(crate) failed: Vec<(Node, Error)>,
 }
 
 impl Session {
-    /// Opens a connection to one of the nodes, and its channels, within `open_timeout`, name resolution included.
+    /// Opens a connection to one of the broker's nodes, with a channel for each worker. Takes at most `open_timeout`,
+    /// including name resolution.
     ///
     /// # Errors
-    /// Names the broker and each node's reason; never the URL.
+    /// Fails if no node accepts the connection. The error names the broker and each node's reason, but never the URL.
     pub fn open(config: &Broker) -> Result<Self> {
         Self::with(&config.over(Settings::defaults()))
     }
@@ -65,7 +67,7 @@ impl Session {
         Ok(Self::open_first(config, order)?.0)
     }
 
-    /// Like [`Session::open`], and tries the other nodes too.
+    /// Opens a connection as [`Session::open`] does, and also tests whether each of the other nodes accepts one.
     pub(crate) fn survey(config: &Settings) -> Result<NodeSurvey> {
         let (session, mut nodes, handshake) = Self::open_first(config, NodeOrder::Random)?;
         let look = |node: &Node, socket, share: TimeShare| {
@@ -79,7 +81,8 @@ impl Session {
         Ok(NodeSurvey { session, usable, failed: nodes.failures() })
     }
 
-    /// Opens a session, and returns it with the nodes that are left.
+    /// Connects to the first node that works. Also returns the untried nodes and the login data, for
+    /// [`Session::survey`].
     fn open_first(config: &Settings, order: NodeOrder) -> Result<(Self, Nodes, Handshake)> {
         let began = Instant::now();
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
@@ -96,6 +99,7 @@ impl Session {
         }
     }
 
+    /// Logs in to `node` over a connected socket, and starts the channel workers.
     fn open_on(
         config: &Settings,
         handshake: &Handshake,
@@ -112,7 +116,7 @@ impl Session {
             cluster,
             vhost: address.vhost.clone(),
         };
-        // One more than the workers: suspects are tried on a lane of their own.
+        // The pool has one extra thread, because suspects are resent by a worker of their own.
         let pool = ThreadPoolBuilder::new()
             .num_threads(config.workers + 1)
             .thread_name(|n| format!("outboxd-lane-{n}"))
@@ -155,20 +159,21 @@ impl Session {
         Ok(session)
     }
 
-    /// What the broker says of itself.
+    /// Returns the product name and version that the broker reported at login.
     pub fn broker(&self) -> BrokerInfo {
         let text = |name| self.client.property(name).unwrap_or_else(|| "unknown".into());
         BrokerInfo { product: text("product"), version: text("version") }
     }
 
-    /// The node that it is on, as `host:port`, if the URL leads to several.
+    /// Returns the connected node as `host:port`, or `None` if the URL leads to only one node.
     pub fn node(&self) -> Option<String> {
         self.site.choice()
     }
 
-    /// Ends the connection in order, in at most `limit`; by force after that.
+    /// Closes the connection gracefully. If that takes longer than `limit`, the connection is reset instead.
     pub fn close(mut self, limit: Duration) {
-        // Idle channels end with the connection, which saves a round trip.
+        // Workers are stopped first only if confirms are pending. Idle channels end with the connection, which saves
+        // a round trip.
         if self.dispatcher.has_outstanding() || self.dispatcher.awaits_late() {
             self.job_sender = None;
         }
@@ -177,7 +182,7 @@ impl Session {
             match self.updates.recv_deadline(deadline) {
                 Ok(WorkerUpdate::Exited(_)) => self.running_workers -= 1,
                 Ok(WorkerUpdate::Answered(..)) => {}
-                Err(_) => return, // the drop forces it
+                Err(_) => return, // Dropping the session resets the connection.
             }
         }
         self.client.close(limit / 2);

@@ -1,4 +1,5 @@
-//! Checks before a message is sent: its exchange exists, and its headers fit the broker's frames. Declares nothing.
+//! Preflight checks, which run before a message is published: its exchange must exist, and its headers must fit the
+//! broker's frame size. The checks use only passive declares, so they never create an exchange or a queue.
 
 use std::collections::HashMap;
 
@@ -10,17 +11,18 @@ use super::amiquip::client::Client;
 use super::amiquip::convert::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
 
-/// What the broker says when it is asked for an exchange or a queue.
+/// The broker's answer to the question whether an exchange or a queue exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Presence {
     There,
-    /// The user may not ask. Since RabbitMQ 4.2.6 a passive declare needs a permission.
+    /// The user lacks the permission to ask. Since RabbitMQ 4.2.6 a passive declare needs a permission.
     Hidden,
-    /// It is missing, or messages cannot go there.
+    /// The exchange or queue does not exist, or does not accept this user's messages.
     Unusable(Reason, String),
 }
 
 impl Presence {
+    /// Returns the outcome of a message for this exchange or queue, if the message cannot be published there.
     pub(super) fn refusal(&self) -> Option<Attempt> {
         match self {
             Self::Unusable(reason, text) => Some(Attempt::refused(*reason, text)),
@@ -33,7 +35,7 @@ impl Presence {
     }
 }
 
-/// What a connection has learned about exchanges.
+/// Caches the broker's answers about exchanges, for the life of one connection.
 #[derive(Default)]
 pub(super) struct ExchangeCache {
     pub(super) known: HashMap<String, Presence>,
@@ -41,12 +43,12 @@ pub(super) struct ExchangeCache {
 }
 
 impl ExchangeCache {
-    /// The outcome of any message for this exchange, if it is known to be unusable.
+    /// Returns the outcome of every message for `exchange`, if that exchange is known to be unusable.
     pub(super) fn refusal(&self, exchange: &str) -> Option<Attempt> {
         self.known.get(exchange)?.refusal()
     }
 
-    /// Each new claim asks for unusable exchanges again: they may have been declared meanwhile.
+    /// Forgets the unusable exchanges when a new claim begins, because they may have been declared in the meantime.
     pub(super) fn saw_claim(&mut self, claim: u64) {
         if claim > self.newest_claim {
             self.newest_claim = claim;
@@ -60,7 +62,8 @@ impl ExchangeCache {
 }
 
 impl Session {
-    /// Takes out the jobs whose exchange is unusable, and gives them their outcome.
+    /// Removes from `jobs` each job whose exchange is unusable or could not be checked, and records that job's
+    /// outcome.
     pub(super) fn preflight_exchanges(&mut self, jobs: &mut Vec<Job>) {
         jobs.retain(|job| {
             self.exchanges.saw_claim(job.id.claim);
@@ -70,22 +73,24 @@ impl Session {
         });
     }
 
-    /// Takes out the jobs whose headers do not fit this broker's frames, and gives them their outcome.
+    /// Removes from `jobs` each job whose headers do not fit this broker's frame size, and records that job's
+    /// outcome. Also isolates jobs that could not be told apart if the broker returned one of them.
     pub(super) fn preflight_headers(&mut self, jobs: &mut Vec<Job>) {
         let frame_max = self.client.frame_max;
-        // Encoding has checked them against our own limit.
+        // The headers were checked against `FRAME_MAX` when the message was built, so only a lower limit needs a new
+        // check.
         if frame_max < FRAME_MAX {
             jobs.retain(|job| self.dispatcher.admits(job.id, check_frame(&job.message, frame_max).err()));
         }
         returns::isolate_duplicate_ids(jobs);
     }
 
-    /// Asks for an exchange, unless the answer is known.
+    /// Returns whether an exchange exists. The broker is asked only if the answer is not cached.
     pub(crate) fn find_exchange(&mut self, exchange: &str) -> Result<Presence, Error> {
         if let Some(known) = self.exchanges.known.get(exchange) {
             return Ok(known.clone());
         }
-        // The default exchange always exists, and the broker refuses to be asked about it.
+        // The default exchange always exists, and the broker does not allow a passive declare of it.
         if exchange.is_empty() {
             return Ok(Presence::There);
         }
@@ -101,19 +106,21 @@ impl Session {
         self.ask_broker(|client| client.declare_queue_passively(queue).map(drop))
     }
 
-    /// Whether the broker can check permissions; if not, the connection is given up. The probe's names are short, so
-    /// the broker's answer to it is complete.
+    /// Returns whether the broker's auth backend is able to check permissions. If it is not, the connection is
+    /// killed. The probe message has short names, so the broker does not truncate an error about that message.
     pub(super) fn auth_backend_works(&mut self) -> bool {
         self.ask_broker(Client::publish_probe).is_ok()
     }
 
-    /// Runs a passive declare on a channel of its own, because the answer "no" closes the channel.
+    /// Makes a request and interprets the broker's answer. If the request ends the connection, every job gets its
+    /// outcome and an error is returned.
     fn ask_broker(
         &mut self,
         request: impl FnOnce(&mut Client) -> Result<(), Closed>,
     ) -> Result<Presence, Error> {
         match request(&mut self.client) {
-            // 405 is the answer for another connection's exclusive queue.
+            // The broker answers 405 (RESOURCE_LOCKED) for a queue that exists but is exclusive to another
+            // connection.
             Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(Presence::There),
             Err(Closed::Channel(ChannelError { code: 403, .. })) => Ok(Presence::Hidden),
             Err(Closed::Channel(error)) => Ok(Presence::Unusable(error.reason(), error.to_string())),
@@ -121,32 +128,35 @@ impl Session {
         }
     }
 
-    /// Why messages cannot go to `exchange`, if the broker says so. Asks once per connection, and for a missing one
-    /// again after [`Session::forget_missing`].
+    /// Checks that messages can be published to `exchange`. The inner error is the broker's reason why they cannot.
+    /// The answer is cached for the connection; a missing exchange is checked again after
+    /// [`Session::forget_missing`].
     ///
     /// # Errors
-    /// The connection is lost.
+    /// Fails if the connection is lost.
     pub fn check_exchange(&mut self, exchange: &str) -> Result<Result<(), String>, Error> {
         self.find_exchange(exchange).map(Presence::into_result)
     }
 
-    /// The broker's text, if it says that there is no such queue. A user who may not ask gets none.
+    /// Checks that `queue` exists. The inner error is the broker's text if it does not. The check passes if the user
+    /// lacks the permission to ask.
     ///
     /// # Errors
-    /// The connection is lost.
+    /// Fails if the connection is lost.
     pub fn check_queue(&mut self, queue: &str) -> Result<Result<(), String>, Error> {
         self.find_queue(queue).map(Presence::into_result)
     }
 
-    /// Like [`Session::check_queue`], with the number of messages that are ready, if the broker tells it.
+    /// Checks a queue as [`Session::check_queue`] does, and returns its number of ready messages if the broker
+    /// reports it.
     ///
     /// # Errors
-    /// The connection is lost.
+    /// Fails if the connection is lost.
     pub fn queue_depth(&mut self, queue: &str) -> Result<Result<Option<u32>, String>, Error> {
         Ok(self.queue_counts(queue)?.map(|counts| counts.map(|(ready, _)| ready)))
     }
 
-    /// The numbers of a queue's ready messages and of its consumers, if the broker tells them.
+    /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them.
     #[allow(clippy::type_complexity)]
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
         let mut counts = None;
@@ -157,18 +167,20 @@ impl Session {
         Ok(presence.into_result().map(|()| counts))
     }
 
-    /// Makes the next check of a missing exchange ask again.
+    /// Forgets which exchanges were missing, so that the next check of such an exchange asks the broker again.
     pub fn forget_missing(&mut self) {
         self.exchanges.forget_unusable();
     }
 }
 
-/// A job's outcome, if the answer about its exchange keeps it from being sent.
+/// Returns the outcome of a job that must not be sent, given the result of looking up its exchange. Returns `None` if
+/// the job may be sent. `was_open` says whether the connection was open before the lookup.
 pub(super) fn preflight_failure(found: Result<Presence, Error>, was_open: bool) -> Option<Attempt> {
     match found {
         Ok(presence) => presence.refusal(),
-        // The question itself may have ended the connection. This outcome makes the event back off if that repeats.
-        // A channel limit is no event's fault.
+        // The lookup itself may have ended the connection. An unknown outcome makes the event back off if that
+        // happens repeatedly. Reaching the broker's channel limit is not the event's fault, so that job counts as
+        // unsent.
         Err(error) if was_open && !convert::names_limit(error.what()) => {
             Some(Attempt::unknown(Reason::Connection, format!("asking for its exchange: {error}")))
         }

@@ -1,8 +1,38 @@
-//! What a session does when a channel is closed, a confirm does not come, or the connection is lost.
+//! Recovers from a confirm that never comes, a closed channel and a lost connection. This file gives the affected
+//! jobs their outcomes. It never reconnects and never decides when an event is retried: the relay and `policy` do
+//! that.
 //!
-//! The broker closes a channel over one message and does not say which. All that were unconfirmed on it are suspects.
-//! A trial sends them on a channel of their own, in groups whose size `suspects.rs` decides. A message is refused only
-//! when it was the only one in flight, so only the guilty one is.
+//! # A confirm that never comes
+//!
+//! The job's outcome is `Outcome::Unknown` with `Reason::NoConfirm`, because the message may or may not be in a
+//! queue. Whichever of these four cases comes first ends the wait:
+//!
+//! 1. **An ordinary worker stalls.** It has unconfirmed messages, and no worker has received a confirm for
+//!    `publish_timeout` (15 s by default). If other workers still receive confirms, it waits up to eight times as
+//!    long. The session then resets the whole connection and becomes `State::Lost`. The unconfirmed jobs of *all*
+//!    channels are `Unknown`, and jobs that were never published are `Unsent`. The reset discards bytes that still
+//!    wait in the socket, and no confirm can arrive afterwards.
+//! 2. **The worker that resends suspects stalls.** An event whose confirm timed out is a suspect when the relay next
+//!    claims it (`policy::suspicion`), so it is published on a separate channel, with twice the timeout. If that
+//!    worker stalls, only its own unconfirmed jobs are `Unknown`. Its channel is closed, so a later confirm is never
+//!    read. The connection and the other channels go on.
+//! 3. **The workers hang** inside the client library, where they cannot check their deadlines. If no worker reports
+//!    anything for twice `publish_timeout` plus 5 s, the session resets the connection as in case 1.
+//! 4. **The relay stops waiting** and calls [`Session::forsake`]. Every published job is `Unknown` at once, but the
+//!    channels and the connection stay open, and the workers' deadlines keep running. Only in this case can a confirm
+//!    come late: an ack is reported as `JobResult::Late`, with the receipt that lets the relay mark the event as
+//!    published. A late nack or return is dropped.
+//!
+//! While the broker blocks the connection because of an alarm, the deadlines of cases 1 to 3 are suspended, and they
+//! start over when the alarm ends. If the connection breaks before any deadline, the jobs get the outcomes of case 1,
+//! but with `Reason::Connection`.
+//!
+//! # A closed channel
+//!
+//! The broker closes a channel because of one message, and does not say which. So every message that was unconfirmed
+//! on the channel is a *suspect*. An *isolated resend* publishes the suspects again on a separate channel, in groups
+//! whose size `suspects.rs` decides. A message fails only if it was the only one in flight when its channel was
+//! closed, so no other message is blamed for the faulty one.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,16 +47,18 @@ use super::suspects::SuspectWindow;
 use super::worker::{ExitCause, WorkerExit, WorkerRole};
 use super::{Job, Session, State};
 
-/// How long the lanes of a killed connection have to exit. Slower ones are left behind with their threads.
+/// How long to wait for the workers to exit after their connection was killed. Slower workers are left behind with
+/// their threads.
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 impl Session {
-    /// Whether a late confirm may still come.
+    /// Returns whether the broker may still confirm a job that [`Session::forsake`] abandoned.
     pub fn awaits_late(&self) -> bool {
         self.dispatcher.awaits_late()
     }
 
-    /// Hands back what is not sent yet, as `Unsent`. What waits to be sent a second time comes out as `Unknown`.
+    /// Cancels every job that waits to be published. A job that was never published gets the outcome `Unsent`. A job
+    /// that waits for a resend gets `Unknown`, or `Busy` if the broker has nacked it.
     #[doc(alias = "cancel_unsent")]
     pub fn recall(&mut self) {
         self.take_back_unsent();
@@ -35,7 +67,8 @@ impl Session {
         self.dispatcher.cancel_unsent(unsent_suspects);
     }
 
-    /// Stops waiting for confirms: what is sent comes out as `Unknown` now. A confirm that comes after all is `Late`.
+    /// Stops waiting for confirms. Unsent jobs are cancelled, and every published job gets the outcome `Unknown` at
+    /// once. If the broker still acks such a job, the ack is reported as a late confirm.
     #[doc(alias = "abandon")]
     pub fn forsake(&mut self, reason: &str) {
         self.recall();
@@ -43,18 +76,21 @@ impl Session {
         self.shared.abandoned_below.fetch_max(abandoned_below, Ordering::Relaxed);
     }
 
-    /// Takes back what no lane has taken yet.
+    /// Moves the jobs that no worker has taken from the job queue back into the dispatcher.
     pub(super) fn take_back_unsent(&mut self) {
         let unsent = self.job_receiver.try_iter().collect();
         self.dispatcher.put_back(unsent);
     }
 
-    /// When silent lanes count as stuck. Lanes watch their own deadlines, but one that hangs in the client cannot.
+    /// Returns the time at which silent workers count as stuck, if any job waits for an outcome. Each worker checks
+    /// its own deadline, but a worker that hangs inside the client library cannot.
     pub(super) fn stuck_at(&self) -> Option<Instant> {
         let has_outstanding = self.dispatcher.has_outstanding() && self.state == State::Open;
         has_outstanding.then(|| self.last_update + 2 * self.config.publish_timeout + ANSWER_LIMIT)
     }
 
+    /// Takes back the jobs of a worker that has exited. Depending on the cause, the worker is replaced or the
+    /// connection is killed.
     pub(super) fn on_worker_exit(&mut self, exit: WorkerExit) {
         let WorkerExit { role, cause, in_flight, next_job } = exit;
         let timeout = self.config.publish_timeout;
@@ -64,7 +100,8 @@ impl Session {
             WorkerRole::IsolatedResend(window) => {
                 let window = match cause {
                     ExitCause::Closed(_) => window.after_close(in_flight.len()),
-                    // A destination that confirms nothing can hold up the connection, so it gets few messages again.
+                    // A queue that confirms nothing can hold up the connection, so the window starts again at one
+                    // message.
                     ExitCause::Stalled => SuspectWindow::default(),
                     _ => window,
                 };
@@ -76,20 +113,20 @@ impl Session {
         match (cause, role) {
             _ if matches!(self.state, State::Lost(_)) => {}
             (ExitCause::Finished, WorkerRole::IsolatedResend(_)) => {}
-            // `nacks.rs` has ended its feed.
+            // `nacks.rs` closed this worker's job queue in order to replace its channel.
             (ExitCause::Finished, WorkerRole::Ordinary) => self.add_worker(role, self.job_receiver.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
                 if error.is_truncated_denial() && !self.auth_backend_works() {
-                    return; // the connection is lost, and every job has its outcome
+                    return; // The connection is lost, and every job has its outcome.
                 }
                 self.dispatcher.on_channel_closed(in_flight, &error, &mut self.exchanges);
-                // Jobs in the feed were let go before we knew this, and could close the next channel too.
+                // The queued jobs were dispatched before this error was known, and could close the next channel too.
                 self.take_back_unsent();
                 if role == WorkerRole::Ordinary {
                     self.add_worker(role, self.job_receiver.clone());
                 }
             }
-            // Only suspects wait for their confirms, so the connection is kept for the other messages.
+            // Only suspects are missing their confirms, so the connection is kept for the other messages.
             (ExitCause::Stalled, WorkerRole::IsolatedResend(_)) => {
                 let why = format!("no confirm within {:?}, on a separate channel", 2 * timeout);
                 for job in in_flight {
@@ -108,16 +145,16 @@ impl Session {
         }
     }
 
-    /// Starts a trial, if there are suspects and the desk lets them go.
+    /// Starts a worker for an isolated resend, if suspects are waiting and the dispatcher allows them to be sent.
     pub(super) fn resend_suspects(&mut self) {
         let Some((suspects, window)) = self.dispatcher.begin_isolated_resend() else { return };
         let (job_sender, job_receiver) = unbounded();
         for job in suspects {
-            // A missing exchange shows without a trial.
+            // A passive declare detects a missing exchange, so such a job fails without being resent.
             match self.find_exchange(&job.message.exchange).map(|presence| presence.refusal()) {
                 Ok(None) => drop(job_sender.send(job)),
                 Ok(Some(refusal)) => self.dispatcher.record_outcome(job.id, job.refused(refusal)),
-                Err(_) => return, // the connection is lost, and every job has its outcome
+                Err(_) => return, // The connection is lost, and every job has its outcome.
             }
         }
         if job_receiver.is_empty() {
@@ -133,15 +170,18 @@ impl Session {
         }
     }
 
-    /// The connection has ended by itself. Returns why: the client's reason if it has one, else `seen`.
+    /// Handles a connection that the broker or the network has ended. Returns the reason that the client library
+    /// gives, or `seen` if the library gives none.
     pub(super) fn on_connection_end(&mut self, seen: String) -> String {
-        // Asked before the kill, which the client would give as the reason.
+        // The reason is read before the connection is killed; otherwise the client library would report the kill as
+        // the reason.
         let why = self.client.end_reason().map_or(seen, |error| convert::describe(&error));
         self.kill_connection(Reason::Connection, why.clone());
         why
     }
 
-    /// Kills the connection, and gives every job its outcome.
+    /// Resets the connection and gives every job its outcome. Confirms that the workers have already received still
+    /// count, unsent jobs are cancelled, and all other jobs become unknown with `reason`.
     pub(super) fn kill_connection(&mut self, reason: Reason, why: String) {
         if matches!(self.state, State::Lost(_)) {
             return;

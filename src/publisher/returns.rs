@@ -1,7 +1,8 @@
-//! Messages that the broker returns as unroutable: which one it means, and what the operator can do.
+//! Finds the message that the broker returned as unroutable, and words the error that tells the operator how to fix
+//! the route.
 //!
-//! A return carries no delivery tag, only the message. Its id is not enough to find it: one event may have several
-//! rows, one for each destination. Such rows are called twins here.
+//! A `basic.return` carries the message but no delivery tag. The message id alone does not identify the message
+//! either, because one event may have several rows with the same id, one for each destination.
 
 use std::collections::HashMap;
 
@@ -15,17 +16,20 @@ use crate::message::Message;
 use super::Job;
 use super::amiquip::convert;
 
-/// The header with further routing keys that the broker removes from a message, also from a returned one.
+/// The name of the header that lists additional routing keys. The broker removes this header from every message,
+/// including a returned one.
 const BCC: &str = "BCC";
 
-/// Marks the unconfirmed message that is most like the returned one. A tie marks them all, so no return is ever missed.
+/// Marks as returned the unconfirmed message that is most similar to `returned`. If several are equally similar, all
+/// of them are marked, so that a returned message never counts as published.
 pub(super) fn mark(ledger: &mut Ledger<Job>, returned: &Return) {
     let best = ledger.outstanding().map(|job| similarity(returned, &job.message)).max();
     let reply = format!("{} ({})", returned.reply_text, returned.reply_code);
     ledger.returned(|job| Some(similarity(returned, &job.message)) == best, &reply);
 }
 
-/// How many tests the message passes before it fails one. Headers come last, because the broker may add some.
+/// Scores from 0 to 4 how closely `message` matches the returned message, by counting the comparisons that pass
+/// before one fails. Headers are compared last, because the broker may add some.
 fn similarity(returned: &Return, message: &Message) -> u8 {
     let properties = &returned.properties;
     if !message.mandatory || properties.message_id().as_ref() != Some(&message.message_id) {
@@ -44,7 +48,8 @@ fn similarity(returned: &Return, message: &Message) -> u8 {
     if returned_headers == sent_headers { 4 } else { 3 }
 }
 
-/// Lets twins with a `BCC` header go alone. They may differ in nothing else, and a return does not show it.
+/// Sets `alone` on each job that has a `BCC` header and shares its id, exchange and routing key with another job.
+/// Such jobs may differ only in that header, which a returned message lacks, so a return could not tell them apart.
 pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
     let has_bcc = |job: &Job| job.message.mandatory && job.message.headers.contains_key(BCC);
     if !jobs.iter().any(has_bcc) {
@@ -60,13 +65,14 @@ pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
     }
 }
 
-/// The outcome of a returned message. `reply` is the broker's text and code.
+/// Builds the outcome of a message that the broker returned. `reply` is the broker's reply text and code.
 pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
     let Message { exchange, routing_key, .. } = message;
     let text = if exchange.is_empty() {
         format!("{reply}: there is no queue \"{routing_key}\"; declare it, or route the type to an exchange")
     } else if message.headers.contains_key("x-delay") {
-        // A delaying exchange returns the message and delivers it later. AMQP does not tell an exchange's type.
+        // A delayed-message exchange returns a message and still delivers it later. AMQP offers no way to ask for an
+        // exchange's type, so the message may have been accepted.
         last_error::in_doubt(&format!(
             "{reply}: it has an x-delay header; set unroutable = \"accept\" on its route if exchange \"{exchange}\" \
              is of type x-delayed-message, else bind a queue for routing key \"{routing_key}\""

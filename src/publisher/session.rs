@@ -1,8 +1,9 @@
-//! The main path through the publisher: jobs are handed over, lanes publish them, and outcomes come back.
+//! The main path through the publisher: the caller submits jobs, the channel workers publish them, and the caller
+//! receives their outcomes. Failures are handled in `recover.rs`, not here.
 //!
 //! ```text
-//! publish ──► desk ──► feed ──► lanes ──► broker
-//!    hear ◄── desk ◄── updates ◄──┘
+//! publish ──► dispatcher ──► job queue ──► workers ──► broker
+//! receive ◄── dispatcher ◄── updates ◄───────┘
 //! ```
 
 use std::mem::discriminant;
@@ -23,15 +24,16 @@ use super::worker::{WorkerShared, WorkerUpdate, attempt};
 use super::{ConnectedNode, Job, JobResult, News, State, TokenExpiry};
 use crate::config::Settings;
 
-/// How many confirm times are kept until [`Session::answers`] takes them.
+/// At most this many confirm latencies are kept until [`Session::answers`] collects them.
 const ANSWERS_MAX: usize = 20_000;
 
-/// A connection to the broker with its lanes: workers that have a channel each.
+/// A connection to the broker, with its channel workers: threads that each publish on a channel of their own.
 #[doc(alias = "Connection")]
 pub struct Session {
     pub(super) config: Settings,
+    /// The cluster node that this connection goes to.
     pub(crate) site: ConnectedNode,
-    /// None if its password does not expire.
+    /// The expiry of the token that the connection logged in with, or `None` if its password does not expire.
     pub(crate) token_expiry: Option<TokenExpiry>,
     pub(super) state: State,
     pub(super) client: Client,
@@ -40,31 +42,38 @@ pub struct Session {
     pub(super) nacks: Nacks,
     pub(super) window: Window,
     pub(super) pool: rayon::ThreadPool,
-    /// How many lanes are running, and the number of the last that was started.
+    /// The number of workers that have been started and have not reported their exit.
     pub(super) running_workers: usize,
+    /// The number given to the most recently started worker. Workers are numbered from 1.
     pub(super) last_worker: u64,
     pub(super) shared: Arc<WorkerShared>,
-    /// Both ends of the queue that the lanes take jobs from. Dropping the sender ends the lanes.
+    /// The sending end of the job queue, which all ordinary workers share. Dropping this sender makes the workers
+    /// exit.
     pub(super) job_sender: Option<Sender<Job>>,
+    /// The receiving end of the job queue. The session uses it to take back jobs that no worker has started.
     pub(super) job_receiver: Receiver<Job>,
-    /// The queue of the lane that sends suspects, while there is one.
+    /// The job queue of the worker that resends suspects, while such a worker is running.
     pub(super) suspect_queue: Option<Receiver<Job>>,
     pub(super) updates: Receiver<WorkerUpdate>,
+    /// The time of the workers' last sign of life, from which `stuck_at` counts.
     pub(super) last_update: Instant,
+    /// The confirm latencies that [`Session::answers`] has not collected yet.
     pub(super) answers: Vec<Duration>,
 }
 
 impl Session {
-    /// Takes messages over, and refuses those for a missing exchange. Each comes out of [`Session::receive`] once.
+    /// Submits jobs for publishing. A job whose exchange is missing fails without being sent. [`Session::receive`]
+    /// returns exactly one outcome for each job.
     pub(crate) fn publish(&mut self, mut jobs: Vec<Job>) {
         self.preflight_exchanges(&mut jobs);
         self.send(jobs);
     }
 
-    /// Takes messages over without asking for their exchanges. Each comes out of [`Session::wait`] once.
+    /// Submits jobs for publishing, without first checking that their exchanges exist. [`Session::wait`] returns
+    /// exactly one outcome for each job.
     pub fn send(&mut self, mut jobs: Vec<Job>) {
         if !self.dispatcher.is_sending() {
-            self.last_update = Instant::now(); // the lanes were idle, not stuck
+            self.last_update = Instant::now(); // The workers were silent because they were idle, not stuck.
         }
         self.nacks.is_cancelled = false;
         self.preflight_headers(&mut jobs);
@@ -78,16 +87,17 @@ impl Session {
         }
     }
 
-    /// Feeds the lanes every job that the desk lets go now.
+    /// Passes to the workers every job that the dispatcher allows to be sent now.
     pub(super) fn dispatch(&mut self) {
         self.resend_suspects();
         let Some(job_sender) = &self.job_sender else { return };
         while let Some(job) = self.dispatcher.next_job(|exchange| self.exchanges.refusal(exchange)) {
-            let _ = job_sender.send(job); // cannot fail: we hold a receiver
+            let _ = job_sender.send(job); // The send cannot fail, because the session holds a receiver.
         }
     }
 
-    /// The next outcome; none when `deadline` passes, the state changes, or the connection is lost.
+    /// Waits for the next outcome or late confirm. Returns `None` when `deadline` passes, when the connection's state
+    /// changes, or when the connection is lost and every outcome has been returned.
     pub(crate) fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
         let before = discriminant(&self.state);
         loop {
@@ -102,7 +112,7 @@ impl Session {
                     continue;
                 }
                 if deadline <= Instant::now() {
-                    return None; // cheaper than a select that does not wait
+                    return None; // Returning here is cheaper than a `select` with a zero timeout.
                 }
             }
             let wake_at = self.nacks.due.map_or(deadline, |due| due.min(deadline));
@@ -117,7 +127,8 @@ impl Session {
         }
     }
 
-    /// The next outcome; none when `deadline` passes, the state changes, or the connection is lost.
+    /// Waits for the next outcome or late confirm. Returns `None` when `deadline` passes, when the connection's state
+    /// changes, or when the connection is lost and every outcome has been returned.
     pub fn wait(&mut self, deadline: Instant) -> Option<News> {
         self.receive(deadline).map(|result| match result {
             JobResult::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
@@ -125,6 +136,7 @@ impl Session {
         })
     }
 
+    /// Processes a worker's report of confirms or of its exit, then dispatches the jobs that may be sent as a result.
     pub(super) fn apply(&mut self, update: WorkerUpdate) {
         self.last_update = Instant::now();
         match update {
@@ -144,12 +156,13 @@ impl Session {
         self.dispatch();
     }
 
-    /// How many messages fill the windows of all lanes now.
+    /// Returns how many messages may currently be unconfirmed on all ordinary channels together.
     pub(crate) fn windows(&self) -> usize {
         self.window.size.saturating_mul(self.config.workers)
     }
 
-    /// The time from publish to confirm of each message since the last call; at most 20,000 of them.
+    /// Returns the time from publish to confirm of each message that was confirmed since the last call, for at most
+    /// 20,000 messages.
     pub fn answers(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.answers)
     }

@@ -1,4 +1,5 @@
-//! Whether a session is open, blocked by an alarm of the broker, or lost.
+//! Tracks whether the connection is open, blocked by a resource alarm of the broker, or lost. Reconnecting is left to
+//! the caller.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -12,41 +13,42 @@ use crate::message::Message;
 use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
 use super::{Job, JobId, News, Session};
 
-/// The longest wait for the answer to a probe. The broker tells of an alarm within milliseconds.
+/// How long to wait for the confirm of a probe message. The broker reports an alarm within milliseconds.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 
-/// What the session knows of its connection.
+/// The last known state of the connection to the broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum State {
-    /// It takes messages, as far as is known.
+    /// The broker accepts messages, as far as the publisher knows.
     Open,
-    /// The broker has stopped reading from it: a memory or disk alarm.
+    /// The broker has stopped reading from the connection because of a memory or disk alarm.
     Blocked {
-        /// When we were told.
+        /// The time at which the broker's notification of the alarm was received.
         since: Instant,
-        /// The broker's words.
+        /// The reason that the broker gave, such as "low on memory".
         reason: String,
     },
-    /// It is gone, and why.
+    /// The connection has ended, for the reason given.
     Lost(String),
 }
 
-/// What a probe tells of the broker's alarms.
+/// The result of [`Session::probe`] when the broker did not report an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alarms {
-    /// It takes messages.
+    /// The broker confirmed the probe message, so no alarm is active.
     None,
-    /// It did not say.
+    /// The broker did not accept the probe message, for example for lack of a permission, so an alarm cannot be ruled
+    /// out.
     NotKnown,
 }
 
-/// The error of a broker that has stopped taking messages.
+/// Returns the error to report when the broker blocks publishers because of an alarm.
 pub fn blocked(reason: &str) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), format!("the broker blocks publishers ({reason})"))
         .with_remedy("free its memory or disk, see rabbitmq-diagnostics alarms")
 }
 
-/// The error of a connection that has ended.
+/// Returns the error to report when the connection to the broker has been lost.
 pub fn lost(reason: &str) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), format!("the broker's connection was lost: {reason}"))
 }
@@ -58,7 +60,7 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    /// The state, after reading the alarms that have come meanwhile.
+    /// Returns the connection's state, after processing any alarm notifications that have arrived.
     pub fn state(&mut self) -> &State {
         while !matches!(self.state, State::Lost(_)) {
             match self.client.alarms.try_recv() {
@@ -69,11 +71,11 @@ impl Session {
         &self.state
     }
 
-    /// Learns whether the broker takes messages, by publishing one for no queue. That needs the right to write to the
-    /// default exchange.
+    /// Finds out whether the broker accepts messages, by publishing a message that reaches no queue. The user needs
+    /// the write permission on the default exchange for that.
     ///
     /// # Errors
-    /// The broker blocks publishers, or the connection is lost.
+    /// Fails if the broker blocks publishers, does not answer in time, or the connection is lost.
     pub fn probe(&mut self) -> Result<Alarms> {
         // Claims are numbered from 1, so no event has this id.
         self.send(vec![Job::new(JobId { claim: 0, row: 0 }, Message::probe())]);
@@ -92,16 +94,16 @@ impl Session {
         }
     }
 
-    /// An alarm began or ended. `None` means that the connection ended.
+    /// Updates the state when an alarm begins or ends. An `alarm` of `None` means that the connection has ended.
     pub(super) fn on_alarm(&mut self, alarm: Option<AlarmNotification>) {
         self.state = match (alarm, &self.state) {
             (None, _) => return drop(self.on_connection_end("the connection ended".into())),
             (Some(Unblocked), _) => State::Open,
-            // A second alarm: the broker blocks since the first.
+            // A second alarm keeps the start time of the first, because the connection has been blocked since then.
             (Some(Blocked(reason)), State::Blocked { since, .. }) => State::Blocked { since: *since, reason },
             (Some(Blocked(reason)), _) => State::Blocked { since: Instant::now(), reason },
         };
-        self.last_update = Instant::now(); // the lanes' deadlines start over
+        self.last_update = Instant::now(); // Time spent blocked does not count towards `stuck_at`.
         let blocked = self.state != State::Open;
         self.shared.blocked.store(blocked, Ordering::Relaxed);
         self.dispatcher.set_open(!blocked);

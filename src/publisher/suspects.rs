@@ -1,16 +1,17 @@
-//! How many suspects may be unconfirmed at once. Pure.
+//! Decides how many suspects may be unconfirmed at once. This file does no I/O.
 //!
 //! A suspect is a message that was in flight when a channel or a connection ended, or whose confirm never came. Most
-//! suspects are innocent, so their window starts at one message and doubles with each round trip. When the broker closes
-//! their channel, the guilty message is among those in flight, and half of them are sent at a time until one is left.
-//! Both take a number of round trips that grows with the logarithm of the number of suspects.
+//! suspects are harmless, so their window starts at one message and doubles with each round trip. When the broker
+//! closes the suspects' channel, the faulty message is among the messages in flight, and these are bisected: half of
+//! them are sent at a time until one is left. Doubling and bisecting each take a number of round trips that grows
+//! with the logarithm of the number of suspects.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SuspectWindow {
-    /// The window holds `size` messages, and grows by one for each answer.
+    /// The window holds `size` messages. It grows by one for each ack or nack, and so doubles with each round trip.
     Doubling { size: usize },
-    /// The next `among` suspects probably include a guilty one, so half of them are sent at a time. Afterwards the
-    /// window doubles again, starting at `size`.
+    /// The next `among` suspects probably include a faulty message, so half of them are sent at a time. Afterwards
+    /// the window doubles again, starting at `size`.
     Halving { among: usize, size: usize },
 }
 
@@ -21,8 +22,8 @@ impl Default for SuspectWindow {
 }
 
 impl SuspectWindow {
-    /// The most unconfirmed suspects. It is at most half of an `ordinary` window, so that all the halves together repeat
-    /// no more messages than one window holds.
+    /// Returns how many suspects may be unconfirmed. The limit is at most half of an `ordinary` window, so that all
+    /// steps of a bisection together cause no more duplicates than one ordinary window holds.
     pub(super) fn limit(self, ordinary: usize) -> usize {
         let wanted = match self {
             Self::Doubling { size } => size,
@@ -31,24 +32,24 @@ impl SuspectWindow {
         wanted.min(ordinary / 2).max(1)
     }
 
-    /// The window after the broker has acked or nacked so many suspects.
+    /// Returns the window to use after the broker has acked or nacked `count` suspects.
     pub(super) fn after_answers(self, count: usize) -> Self {
         match self {
             Self::Doubling { size } => Self::Doubling { size: size.saturating_add(count) },
             Self::Halving { among, size } if among > count => Self::Halving { among: among - count, size },
-            // All of them have passed, so none was guilty.
+            // The broker answered every suspect of the bisected group, so none of them was faulty.
             Self::Halving { size, .. } => Self::Doubling { size },
         }
     }
 
-    /// The window after the broker has closed the channel with so many suspects in flight.
+    /// Returns the window to use after the broker has closed the channel while `in_flight` suspects were unconfirmed.
     pub(super) fn after_close(self, in_flight: usize) -> Self {
         let (Self::Doubling { size } | Self::Halving { size, .. }) = self;
         if in_flight > 1 {
             return Self::Halving { among: in_flight, size };
         }
-        // The guilty message is found. Guilty messages often come in runs, so the next one goes alone. Where many are
-        // guilty, smaller groups find them with fewer closed channels.
+        // The only message in flight was the faulty one. Faulty messages often come in runs, so the next suspect is
+        // sent alone. The size is halved because, when many messages are faulty, smaller groups close fewer channels.
         Self::Halving { among: 1, size: size.div_ceil(2) }
     }
 }
@@ -61,7 +62,7 @@ mod tests {
 
     const WINDOW: usize = 2000;
 
-    /// What it cost to send a window of suspects.
+    /// The cost of resending one full window of suspects.
     #[derive(Debug, Default)]
     struct Cost {
         groups: usize,
@@ -70,7 +71,8 @@ mod tests {
         refused: Vec<usize>,
     }
 
-    /// The broker takes the messages before a guilty one, and closes the channel without confirming them.
+    /// Resends a window of suspects to a modelled broker. That broker enqueues the messages ahead of a faulty one,
+    /// then closes the channel without confirming them.
     fn send_suspects(is_guilty: impl Fn(usize) -> bool) -> Cost {
         let mut suspects: VecDeque<usize> = (0..WINDOW).collect();
         let (mut window, mut cost) = (SuspectWindow::default(), Cost::default());

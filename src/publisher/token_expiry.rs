@@ -1,32 +1,37 @@
-//! How long a session's token lasts, and when to replace the session. Pure.
+//! Computes when to replace a connection whose login token expires. This file does no I/O and reads no clock.
 
 use std::time::{Duration, Instant};
 
-/// The least time between two tries. Tools hand out a cached token until shortly before its end.
+/// The shortest pause between two attempts to renew a connection. Token tools hand out a cached token until shortly
+/// before it expires, so an immediate retry would only get the same token.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// How often to look whether the next session is open.
+/// How often to check whether the replacement connection has finished opening.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TokenExpiry {
+    /// The time of the next attempt to replace the connection.
     pub(crate) renew_at: Instant,
+    /// The time at which the token expires.
     pub(crate) ends: Instant,
 }
 
 impl TokenExpiry {
-    /// The last third is left for the drain to end, and for tries that fail.
+    /// Schedules the renewal after two thirds of the token's remaining life. The last third leaves time for the
+    /// current drain to end, and for failed attempts.
     pub(super) fn new(now: Instant, expires: Instant) -> Self {
         let left = expires.saturating_duration_since(now).max(PAUSE_MIN);
         Self { renew_at: now + (left / 3 * 2).max(PAUSE_MIN), ends: now + left }
     }
 
-    /// The next session is being opened.
+    /// Schedules another check soon, because the replacement connection is still being opened.
     pub(crate) fn look_again(&mut self, now: Instant) {
         self.renew_at = self.ends.min(now + CHECK_INTERVAL);
     }
 
-    /// The session could not be replaced now.
+    /// Schedules the next attempt after a third of the remaining time, because the connection could not be replaced
+    /// now.
     pub(crate) fn postpone(&mut self, now: Instant) {
         let pause = (self.ends.saturating_duration_since(now) / 3).max(PAUSE_MIN);
         self.renew_at = self.ends.min(now + pause);

@@ -1,44 +1,46 @@
-//! How many unconfirmed messages a channel may have. Far from the broker most of them are on the wire, so it takes more to
-//! keep the broker busy. Pure.
+//! Decides how many unconfirmed messages a channel may have. When the broker is far away, most unconfirmed messages
+//! are still in the network, so a larger window is needed to keep the broker busy. This file does no I/O.
 
 use std::time::Duration;
 
 use crate::config::Settings;
 
-/// A window does not grow beyond this. It bounds the duplicates after a closed channel.
+/// A window never grows beyond this many messages. The limit bounds the number of duplicates after a closed channel.
 const GROWN_MAX: usize = 2000;
 
-/// It grows by so many messages for each quick confirm, and shrinks by one for each slow one.
+/// The window grows by this many messages for each quick confirm. It shrinks by one message for each slow confirm.
 const GROWTH_STEP: usize = 4;
 
-/// Below this round trip the window stays as it is.
+/// The window does not grow if the round trip to the broker is shorter than this.
 const NEAR_ROUND_TRIP: Duration = Duration::from_millis(3);
 
-/// A confirm that takes more round trips than this has mostly waited in the broker. A larger window would not help.
+/// A confirm that takes more than this many round trips has mostly waited inside the broker, so a larger window would
+/// not help.
 const ROUND_TRIPS_MAX: u32 = 8;
 
 pub(super) struct Window {
     pub(super) size: usize,
     size_min: usize,
     size_max: usize,
-    /// The broker's fastest answer on this connection.
+    /// The round trip to the broker, estimated as its fastest answer on this connection.
     round_trip: Duration,
 }
 
 impl Window {
     pub(super) fn new(config: &Settings) -> Self {
-        // A host's `Config` does not tell whether a field was set.
+        // An application's `Config` does not record whether a field was set, so any value but the default counts as
+        // set.
         let is_fixed = config.is_window_given || config.window != Settings::defaults().window;
         let size_max = if is_fixed { config.window } else { GROWN_MAX };
         Self { size: config.window, size_min: config.window, size_max, round_trip: Duration::MAX }
     }
 
-    /// The broker has answered a request after this time.
+    /// Updates the estimate of the round trip with a request that the broker answered after `took`.
     pub(super) fn answered(&mut self, took: Duration) {
         self.round_trip = self.round_trip.min(took);
     }
 
-    /// A message was confirmed after this time.
+    /// Grows or shrinks the window for a message that the broker confirmed after `took`.
     pub(super) fn confirmed(&mut self, took: Duration) {
         self.answered(took);
         let is_round_trip_the_limit =
@@ -56,7 +58,8 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// The size after each run of 3,000 confirms, given as their time in milliseconds.
+    /// Returns the window's size after each run of 3,000 confirms. `runs` gives each run's confirm latency in
+    /// milliseconds.
     fn sizes(config: &Settings, round_trip_ms: u64, runs: &[u64]) -> Vec<usize> {
         let mut window = Window::new(config);
         window.answered(Duration::from_millis(round_trip_ms));

@@ -1,5 +1,8 @@
-//! A lane is a worker with one channel in confirm mode. It publishes jobs while its window has room, and turns the
-//! broker's confirms into verdicts. How it starts, stalls and exits is in `worker/life.rs`.
+//! A channel worker is a thread that owns one channel in confirm mode. It takes jobs from a queue, publishes them
+//! while its window has room, and reports the broker's ack, nack or return for each.
+//!
+//! A worker never retries and never ends the connection. When its channel is closed or a confirm is overdue, the
+//! worker exits and hands its unfinished jobs back to the session. `recover.rs` explains what happens to those jobs.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -18,60 +21,65 @@ use super::amiquip::convert::{self, Closed};
 use super::suspects::SuspectWindow;
 use super::{Job, Session, returns};
 
-/// How often a waiting lane checks its deadline.
+/// How often a waiting worker wakes up to check whether a confirm is overdue.
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many timeouts a lane waits for a confirm while other lanes get theirs.
+/// While other workers keep receiving confirms, a worker waits up to this many times its timeout for a confirm of its
+/// own.
 const STALL_TIMEOUTS_MAX: u32 = 8;
 
-/// What a lane is for.
+/// The kind of jobs that a worker publishes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WorkerRole {
-    /// It keeps a window of messages in flight.
+    /// The worker publishes ordinary jobs from the queue that all ordinary workers share.
     Ordinary,
-    /// It sends suspects, within a window of their own.
+    /// The worker resends suspects, from a queue and with a window of its own.
     IsolatedResend(SuspectWindow),
 }
 
-/// What a lane tells its session.
+/// A report from a worker to its session.
 pub(super) enum WorkerUpdate {
-    /// The lane's number, the broker's verdicts, and how long it took for each.
+    /// The broker answered some jobs. The fields are the worker's number, each job with its verdict, and each job's
+    /// time from publish to confirm.
     Answered(u64, Vec<(Job, Verdict)>, Vec<Duration>),
     Exited(Box<WorkerExit>),
 }
 
-/// Why a lane exited, and the jobs that it still had.
+/// A worker's last report, which says why the worker exited and hands back its unfinished jobs.
 pub(super) struct WorkerExit {
     pub(super) role: WorkerRole,
     pub(super) cause: ExitCause,
-    /// Published, without a verdict.
+    /// The jobs that the worker published and the broker has neither acked nor nacked.
     pub(super) in_flight: Vec<Job>,
-    /// Taken from the feed, not published.
+    /// A job that the worker took from its queue but did not publish.
     pub(super) next_job: Option<Job>,
 }
 
 pub(super) enum ExitCause {
-    /// Its feed ended, and every message has its verdict.
+    /// The worker's job queue was closed, and the broker has answered every message.
     Finished,
+    /// The worker's channel or the whole connection was closed.
     Closed(Closed),
-    /// No confirm came in time.
+    /// A confirm did not arrive in time; see `ChannelWorker::is_stalled`.
     Stalled,
-    /// It is to be replaced, and its last nacks take too long.
+    /// The worker is being replaced, and the nacks for its remaining messages arrive too slowly to wait for (see
+    /// `nacks.rs`).
     SlowNacks,
-    /// A bug of ours or of the client.
+    /// The worker panicked, because of a bug in this crate or in the client library.
     Panicked,
 }
 
-/// What a session shares with all its lanes.
+/// The state that a session shares with all of its workers.
 pub(super) struct WorkerShared {
     updates: Sender<WorkerUpdate>,
-    /// While the broker blocks the connection, no confirm is overdue.
+    /// True while the broker blocks the connection because of an alarm. No confirm counts as overdue during that
+    /// time.
     pub(super) blocked: AtomicBool,
-    /// Claims numbered below this are given up: nothing of them may be published any more.
+    /// Claims with a number below this one have been abandoned, so the workers must not publish their jobs.
     pub(super) abandoned_below: AtomicU64,
-    /// The most unconfirmed messages of a lane.
+    /// The maximum number of unconfirmed messages on an ordinary worker's channel.
     pub(super) window: AtomicUsize,
-    /// When any lane last heard a confirm.
+    /// The time at which any worker last received a confirm.
     last_confirm: Mutex<Instant>,
 }
 
@@ -101,22 +109,25 @@ struct ChannelWorker {
     is_queue_closed: bool,
     shared: Arc<WorkerShared>,
     role: WorkerRole,
-    /// The most bytes of unconfirmed bodies. A single larger message goes alone.
+    /// The limit on the total size of unconfirmed message bodies. A message above this limit is published only when
+    /// no other message is unconfirmed.
     window_bytes: usize,
-    /// The unconfirmed messages, and the bytes of their bodies.
+    /// The jobs that were published on this channel and are not confirmed yet.
     ledger: Ledger<Job>,
+    /// The total size of the message bodies in `ledger`.
     unconfirmed_bytes: usize,
-    /// Taken from the feed, and waiting for room in the window.
+    /// A job that was taken from the queue and waits for room in the window.
     next_job: Option<Job>,
-    /// How long it may wait for the next confirm, and since when it does.
+    /// How long the worker waits for the next confirm before it counts as stalled.
     timeout: Duration,
+    /// The start of the wait for the next confirm.
     waiting_since: Instant,
-    /// How long it has waited for nacks since its feed ended: see `nacks.rs`.
+    /// The total time that the worker has waited for nacks since its job queue was closed (see `nacks.rs`).
     slow_nack_time: Duration,
 }
 
 impl Session {
-    /// Opens a channel within `limit`, and starts a lane on it.
+    /// Opens a channel within `limit`, and starts a worker that publishes the jobs of `job_queue` on that channel.
     pub(super) fn start_worker(
         &mut self,
         role: WorkerRole,
@@ -125,17 +136,19 @@ impl Session {
     ) -> amiquip::Result<()> {
         let timeout = match role {
             WorkerRole::Ordinary => self.config.publish_timeout,
-            // Twice the time, so that a slow message is not taken for the guilty one.
+            // Suspects get twice the time, so that a message that is merely slow is not mistaken for the faulty one.
             WorkerRole::IsolatedResend(_) => 2 * self.config.publish_timeout,
         };
         self.last_worker += 1;
         let asked = Instant::now();
         let worker = self.client.on_new_channel(limit, |channel| {
             self.window.answered(asked.elapsed());
-            // Both listeners come before the first publish: the client logs what nobody listens for.
+            // Both listeners are registered before the first publish, because the client library logs every confirm
+            // and returned message that has no listener.
             let confirms = channel.listen_for_publisher_confirms()?;
             let returns = channel.listen_for_returns()?;
-            // Saves a round trip. The broker handles a channel's frames in order, so it confirms the first message too.
+            // Not waiting for the answer saves a round trip. The broker handles a channel's frames in order, so
+            // confirm mode is on before the first message arrives.
             channel.enable_publisher_confirms_nowait()?;
             Ok(ChannelWorker {
                 number: self.last_worker,
@@ -162,18 +175,19 @@ impl Session {
 }
 
 impl ChannelWorker {
-    /// Works until it must exit. Then it hands back every job that has no outcome, even after a panic.
+    /// Runs the worker until it has to exit, then hands every unfinished job back to the session, even after a panic.
     fn run(mut self) {
         let worked = catch_unwind(AssertUnwindSafe(|| {
             let cause = self.work();
-            // Confirms that came before the end still count.
+            // Confirms that arrived before the worker stopped still count.
             if let Ok(confirm) = self.confirms.try_recv() {
                 self.confirm(confirm);
             }
             cause
         }));
         let mut cause = worked.unwrap_or(ExitCause::Panicked);
-        // The client tells only once why a channel was closed. If no publish got that error, `close` gets it.
+        // The client library reports only once why a channel was closed. If no publish received that error, `close`
+        // returns it.
         if let ExitCause::Closed(closed @ Closed::Connection(_)) = &mut cause {
             match catch_unwind(AssertUnwindSafe(|| self.channel.close())) {
                 Ok(Ok(()) | Err(amiquip::Error::EventLoopDropped)) => {}
@@ -181,15 +195,16 @@ impl ChannelWorker {
                 Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
             }
         } else if matches!((&cause, self.role), (ExitCause::Finished, WorkerRole::Ordinary)) {
-            // Closed before its successor is opened, to stay within the broker's limit on channels.
+            // The channel is closed before its replacement is opened, to stay within the broker's limit on channels.
             let _ = catch_unwind(AssertUnwindSafe(|| self.channel.close()));
         }
-        // Sent before an open channel is dropped, because the drop waits for the broker.
+        // The exit is reported before the channel is dropped, because dropping an open channel waits for the broker.
         let exit =
             WorkerExit { role: self.role, cause, in_flight: self.ledger.abandon(), next_job: self.next_job };
         let _ = self.shared.updates.send(WorkerUpdate::Exited(Box::new(exit)));
     }
 
+    /// Publishes jobs and processes confirms in a loop, and returns the reason why the worker has to exit.
     fn work(&mut self) -> ExitCause {
         let nothing = never();
         while !self.is_stalled() {
@@ -218,18 +233,20 @@ impl ChannelWorker {
         ExitCause::Stalled
     }
 
+    /// Returns whether a confirm is overdue on this channel. While the broker blocks the connection, the wait starts
+    /// over.
     fn is_stalled(&mut self) -> bool {
         if self.shared.blocked.load(Ordering::Relaxed) {
             self.waiting_since = Instant::now();
         }
         let waited = self.waiting_since.elapsed();
-        // On a slow link our messages queue behind those of other lanes, so their confirms count as progress. But not
-        // for ever: our destination may never confirm.
+        // On a slow link this worker's messages queue behind those of other workers, so any worker's confirm counts
+        // as progress. That allowance is limited, because the queue that this worker publishes to may never confirm.
         let is_silent = waited > self.timeout && self.shared.last_confirm().elapsed() > self.timeout;
         !self.ledger.is_empty() && (is_silent || waited > STALL_TIMEOUTS_MAX * self.timeout)
     }
 
-    /// Publishes while there are jobs and the window has room for them.
+    /// Publishes jobs until the job queue is empty or the window is full.
     fn fill_window(&mut self) -> amiquip::Result<()> {
         loop {
             if self.can_take_job() {
@@ -246,7 +263,7 @@ impl ChannelWorker {
             };
             let Some(mut job) = self.next_job.take_if(fits) else { return Ok(()) };
             if job.id.claim < self.shared.abandoned_below.load(Ordering::Relaxed) {
-                continue; // its claim was given up, so it has its outcome
+                continue; // The job's claim was abandoned, so the job already has its outcome.
             }
             if self.ledger.is_empty() {
                 self.waiting_since = Instant::now();
@@ -254,7 +271,7 @@ impl ChannelWorker {
             self.unconfirmed_bytes += job.message.body.len();
             job.sent_at = Some(Instant::now());
             let published = convert::publish(&self.channel, &job.message);
-            // Into the ledger even after an error: a part of it may be on its way.
+            // The job enters the ledger even if the publish failed, because part of the message may have been sent.
             self.ledger.sent(job);
             published?;
         }
@@ -269,7 +286,8 @@ impl ChannelWorker {
         !self.is_queue_closed && self.next_job.is_none() && self.ledger.len() < window
     }
 
-    /// Turns this confirm, and all that wait behind it, into verdicts for the session.
+    /// Processes the confirm `first` and all confirms that are queued behind it, and reports their verdicts to the
+    /// session.
     fn confirm(&mut self, first: Confirm) {
         let (mut answered, mut times) = (Vec::new(), Vec::new());
         if self.is_queue_closed && matches!(first, Confirm::Nack(_)) {
@@ -277,7 +295,7 @@ impl ChannelWorker {
         }
         self.waiting_since = Instant::now();
         for confirm in std::iter::once(first).chain(self.confirms.try_iter()) {
-            // The broker returns an unroutable message before it acks it, so the return is here by now.
+            // The broker returns an unroutable message before it acks that message, so any return has arrived by now.
             for returned in self.returns.try_iter() {
                 returns::mark(&mut self.ledger, &returned);
             }
@@ -301,7 +319,8 @@ impl ChannelWorker {
     }
 }
 
-/// The broker's verdict as the job's outcome. `policy::settlement` decides what that makes of the row.
+/// Converts the broker's verdict into the job's outcome. `policy::settlement` later decides how the outcome changes
+/// the row.
 pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
     match verdict {
         Verdict::Confirmed(receipt) => Attempt::confirmed(receipt),

@@ -1,6 +1,7 @@
-//! The client's connection, with a deadline on every call.
+//! Wraps the client library's connection so that every call has a deadline.
 //!
-//! When the broker stalls or dies, the client may wait for ever. A watchdog thread then ends the socket under it.
+//! When the broker stalls or dies, the client may wait for ever. A watchdog thread then shuts the socket down, which
+//! makes the call return with an error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,26 +15,26 @@ use crate::message::Message;
 use super::convert::{self, Closed};
 use super::socket::KillSwitch;
 
-/// The longest wait for the broker's answer to one request on an open connection.
+/// How long to wait for the broker's answer to one request on an open connection.
 pub(in crate::publisher) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long the client has to tell why its connection ended.
+/// How long to wait for the client to report why its connection ended.
 const REASON_LIMIT: Duration = Duration::from_millis(500);
 
-/// What the broker says of itself.
+/// The product name and version that the broker reports at login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerInfo {
-    /// Such as `RabbitMQ`.
+    /// The broker's product name, such as `RabbitMQ`.
     pub product: String,
-    /// Such as `3.10.8`.
+    /// The broker's version, such as `3.10.8`.
     pub version: String,
 }
 
 pub(in crate::publisher) struct Client {
-    /// None after its end.
+    /// The client's connection, or `None` once it has been closed.
     connection: Option<Connection>,
     pub(in crate::publisher) alarms: Receiver<ConnectionBlockedNotification>,
-    /// The largest frame that both sides agreed on, in bytes.
+    /// The maximum frame size in bytes, as negotiated with the broker.
     pub(in crate::publisher) frame_max: u32,
     switch: Arc<KillSwitch>,
 }
@@ -48,7 +49,7 @@ impl Client {
         Ok(Self { connection: Some(connection), alarms, frame_max, switch })
     }
 
-    /// What the broker has said of itself under this name.
+    /// Returns the server property `name` that the broker sent at login, if that property is a string.
     pub(in crate::publisher) fn property(&self, name: &str) -> Option<String> {
         match self.connection.as_ref()?.server_properties().get(name)? {
             AmqpValue::LongString(text) => Some(text.clone()),
@@ -56,7 +57,7 @@ impl Client {
         }
     }
 
-    /// Opens a channel and makes `call` on it, both within `limit`.
+    /// Opens a channel and runs `call` on it. If both together take longer than `limit`, the connection is killed.
     pub(in crate::publisher) fn on_new_channel<T>(
         &mut self,
         limit: Duration,
@@ -92,7 +93,7 @@ impl Client {
         })
     }
 
-    /// Makes `request` on a channel of its own, because the broker says "no" by closing the channel.
+    /// Makes `request` on a channel of its own, because the broker answers "no" by closing the channel.
     fn on_temporary_channel<T>(
         &mut self,
         request: impl FnOnce(&Channel) -> amiquip::Result<T>,
@@ -105,10 +106,10 @@ impl Client {
         answer.map_err(|error| Closed::of(&error))
     }
 
-    /// Closes the connection in order, or by force after `limit`.
+    /// Closes the connection gracefully, or kills it if the broker has not answered within `limit`.
     pub(in crate::publisher) fn close(&mut self, limit: Duration) {
         if let Some(connection) = self.connection.take() {
-            // An error changes nothing: every outcome is known.
+            // An error while closing is ignored, because it cannot change any job's outcome.
             let _ = with_deadline(limit, &self.switch, || connection.close());
         }
     }
@@ -116,7 +117,7 @@ impl Client {
     /// Closes a connection that has failed, and returns the error that ended it.
     pub(in crate::publisher) fn end_reason(&mut self) -> Option<amiquip::Error> {
         let connection = self.connection.take()?;
-        // On a thread of its own, because closing joins the client's thread, which may hang.
+        // The close runs on a thread of its own, because it joins the client's I/O thread, which may hang.
         let closed = spawn_with_result("outboxd-broker-close", || connection.close()).ok()?;
         closed.recv_timeout(REASON_LIMIT).ok()?.err()
     }
@@ -130,7 +131,7 @@ impl Client {
         }
     }
 
-    /// Ends the connection at once.
+    /// Resets the connection at once, without waiting for the broker.
     pub(in crate::publisher) fn kill(&mut self) {
         self.switch.pull();
         self.end_reason();
@@ -143,7 +144,8 @@ impl Drop for Client {
     }
 }
 
-/// Makes `call`, and ends the connection under it should it take longer than `limit`.
+/// Runs `call`. If the call takes longer than `limit`, a watchdog thread kills the connection, which makes the call
+/// return.
 fn with_deadline<T>(
     limit: Duration,
     switch: &Arc<KillSwitch>,
@@ -164,7 +166,7 @@ fn with_deadline<T>(
     call()
 }
 
-/// Runs `work` on a thread of its own, so that the wait for its result can have a deadline.
+/// Runs `work` on a new thread and returns a receiver for its result, so that the caller can wait with a deadline.
 pub(in crate::publisher) fn spawn_with_result<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,

@@ -1,5 +1,5 @@
-//! The border to the client: our message as its message, and its errors as our values. Only this file looks into
-//! the texts of the broker and of the TLS library.
+//! Converts our messages to the client library's types, and the client's errors to ours. No other file of the
+//! publisher may search the error texts of the broker or of the TLS library.
 
 use amiquip::{AmqpProperties, AmqpValue, Channel, FieldTable, Publish};
 use serde_json::Value;
@@ -11,10 +11,10 @@ use crate::message::{APP_ID, Message, SHORT_STRING_MAX};
 
 use crate::config::url::broker::BrokerAddress;
 
-/// AMQP's code for a message that the broker writes to disk before it confirms it.
+/// AMQP's delivery mode for a persistent message, which a durable queue writes to disk before the broker confirms it.
 const PERSISTENT: u8 = 2;
 
-/// Hands the message to the client's I/O thread. `Ok` says nothing about its fate.
+/// Passes the message to the client's I/O thread. `Ok` does not mean that the broker has received the message.
 pub(in crate::publisher) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<()> {
     let mut properties = AmqpProperties::default()
         .with_content_type(message.content_type.clone())
@@ -55,13 +55,13 @@ pub(in crate::publisher) fn publish(channel: &Channel, message: &Message) -> ami
     )
 }
 
-/// Headers as the client takes them.
+/// Converts JSON headers to an AMQP field table.
 pub(crate) fn table<'a>(object: impl IntoIterator<Item = (&'a String, &'a Value)>) -> FieldTable {
     object.into_iter().map(|(name, value)| (name.clone(), field(value))).collect()
 }
 
-/// A JSON value as the AMQP value of the same type. Whole numbers beyond 64 bits with sign become doubles, as
-/// RabbitMQ knows no larger integer.
+/// Converts a JSON value to the AMQP value of the same type. An integer that does not fit a signed 64-bit value
+/// becomes a double, because RabbitMQ has no larger integer type.
 fn field(value: &Value) -> AmqpValue {
     match value {
         Value::Null => AmqpValue::Void,
@@ -76,7 +76,7 @@ fn field(value: &Value) -> AmqpValue {
     }
 }
 
-/// What was closed, and why.
+/// Says whether an error closed only a channel or the whole connection, and gives the reason.
 pub(crate) enum Closed {
     Channel(ChannelError),
     Connection(String),
@@ -85,7 +85,8 @@ pub(crate) enum Closed {
 impl Closed {
     pub(in crate::publisher) fn of(error: &amiquip::Error) -> Self {
         match error {
-            // No event's fault. Older brokers say the same when the connection's token has expired.
+            // A failing auth backend is not the fault of any event, so it counts as a connection error. Older brokers
+            // send the same error when the connection's token has expired.
             amiquip::Error::ServerClosedChannel { code: 403, message, .. }
                 if names_backend_error(message) =>
             {
@@ -99,7 +100,7 @@ impl Closed {
     }
 }
 
-/// The broker's code and text for closing a channel.
+/// The reply code and text with which the broker closed a channel.
 #[derive(Debug, Clone)]
 pub(crate) struct ChannelError {
     pub(in crate::publisher) code: u16,
@@ -116,13 +117,15 @@ impl ChannelError {
         }
     }
 
-    /// Whether it may stand for an auth backend's error: the broker cuts its text at 255 bytes, and names that last.
+    /// Returns whether this is an access error whose text was truncated, and so may hide a failure of the auth
+    /// backend. The broker cuts the text at 255 bytes, and mentions the backend last.
     pub(in crate::publisher) fn is_truncated_denial(&self) -> bool {
         self.code == 403 && self.text.ends_with("...")
     }
 
-    /// Whether no message can go to this exchange: it is missing, internal, or not ours to write to. A refused topic
-    /// names its exchange too, but is about one routing key.
+    /// Returns whether this error means that no message can be published to `exchange`, because the exchange is
+    /// missing or internal, or the user lacks the write permission. A denied topic permission also names the
+    /// exchange, but concerns only one routing key.
     pub(in crate::publisher) fn is_about(&self, exchange: &str) -> bool {
         let name = if exchange.is_empty() { "amq.default" } else { exchange };
         let is_named = self.text.contains(&format!("exchange '{name}'"));
@@ -136,12 +139,12 @@ impl std::fmt::Display for ChannelError {
     }
 }
 
-/// The client's error as a text. It holds no URL, because the client is never given one.
+/// Describes an error of the client in words. The text cannot contain the URL, because the client is never given one.
 pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
     match error {
         amiquip::Error::ServerClosedConnection { code, message } => format!("{message} ({code})"),
         amiquip::Error::ServerClosedChannel { code, message, .. } => format!("{message} ({code})"),
-        // From our own stream.
+        // This error comes from the frame filter, whose text needs no prefix.
         amiquip::Error::IoErrorReadingSocket { source }
             if source.kind() == std::io::ErrorKind::InvalidData =>
         {
@@ -156,7 +159,8 @@ pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
     }
 }
 
-/// Our error for a node that gave no session. `nodes.rs` puts the broker in front of it.
+/// Converts a failure to connect to one node into our error, with a remedy where one is known. `nodes.rs` later
+/// prefixes the text with the broker's name.
 pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str =
@@ -165,7 +169,8 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
     let vhost = &address.vhost;
     match error {
-        // The client also says this when the broker ends the connection during the login.
+        // The client also reports invalid credentials when the broker ends the connection during the login for
+        // another reason.
         InvalidCredentials => {
             failed(denied, "login refused, or the broker ended the connection during the login")
                 .with_remedy(format!("check user and password in AMQP_URL; its virtual host is {vhost:?}"))
@@ -191,7 +196,8 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         TlsHandshake { source } => {
             failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy("is it a port for TLS?")
         }
-        // With TLS 1.3 the broker refuses our certificate after the handshake.
+        // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
+        // read error.
         IoErrorReadingSocket { source } if source.to_string().contains("alert") => {
             failed(Kind::Configuration, &source.to_string()).with_remedy(
                 "the broker wants another client certificate: see certfile and keyfile in AMQP_URL",
@@ -205,12 +211,14 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
     }
 }
 
-/// Whether a connection was closed over a limit on connections or channels. The word "limit" alone may be part of a name.
+/// Returns whether an error text says that the broker's limit on connections or channels was reached. Searching for
+/// "limit" alone would also match names that contain the word.
 pub(in crate::publisher) fn names_limit(text: &str) -> bool {
     ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
 }
 
-/// Whether an auth backend failed to answer, rather than said no. A routing key before the user may hold any words.
+/// Returns whether an error text says that an auth backend failed, as opposed to denying access. Only the text after
+/// the user name is searched, because a routing key earlier in the text may contain any words.
 fn names_backend_error(text: &str) -> bool {
     text.rsplit_once(" refused for user '").is_some_and(|(_, rest)| rest.contains("', backend "))
 }

@@ -1,16 +1,23 @@
-//! Our stream between the client and the socket, above TLS. It corrects three faults in how the client reads:
+//! The frame filter is our stream between the client library and the socket. It sits above TLS, so it sees plain AMQP
+//! frames. It changes only the frames that the client would get wrong.
 //!
-//! - It allocates what a frame's head asks for, unchecked. A web server's answer would cost over a gigabyte.
-//! - It takes the broker's `heartbeat = 0` as its own.
-//! - It ends the connection when the broker has cut an error text within a character.
+//! # Incoming frames
 //!
-//! It also reads the broker's `frame_max`, which the client does not tell. `content.rs` corrects what the client writes.
+//! [`FrameFilter`] works around three faults in how the client reads:
 //!
-//! Finishes a message that the client leaves half written.
+//! - The client allocates as much memory as a frame's head asks for, unchecked. A web server's answer would cost over
+//!   a gigabyte.
+//! - The client adopts the broker's `heartbeat = 0`, which switches heartbeats off.
+//! - The client ends the connection if the broker has truncated an error text in the middle of a UTF-8 character.
 //!
-//! The client queues a message as several frames: method, header, body. When the broker closes the channel in between, it
-//! drops those that are left and answers `close-ok`. For a method in the middle of a message the broker ends the whole
-//! connection (505 UNEXPECTED_FRAME). So what is missing is written first; a closing channel ignores the message.
+//! The filter also records the broker's `frame_max`, which the client does not expose.
+//!
+//! # Outgoing frames
+//!
+//! The client queues a message as several frames: method, header and body. If the broker closes the channel in
+//! between, the client drops the remaining frames and answers `close-ok`. The broker treats a method in the middle of
+//! a message as a protocol error, and ends the whole connection (505 UNEXPECTED_FRAME). So [`MessageCompleter`] first
+//! writes filler for the missing frames. The broker ignores that message, because its channel is closing.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -22,7 +29,7 @@ use mio::{Evented, Poll, PollOpt, Ready, Token};
 
 use crate::message::FRAME_MAX;
 
-/// The frame types: method, content header, body, heartbeat.
+/// These four constants are AMQP's frame types: method, content header, content body and heartbeat.
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
@@ -30,43 +37,45 @@ const HEARTBEAT: u8 = 8;
 
 const END_MARK: u8 = 0xCE;
 
-/// Frames up to this many bytes are held back until they are complete. Every frame that needs mending is shorter.
+/// A frame of up to this many bytes is buffered until it is complete. Every frame that needs a patch is shorter than
+/// this.
 const BUFFERED_FRAME_MAX: usize = 512;
 
-/// What a frame begins with: AMQP 0-9-1, section 4.2.3.
+/// The first seven bytes of every frame (AMQP 0-9-1, section 4.2.3).
 struct FrameHead {
     kind: u8,
     channel: u16,
-    /// The bytes of its payload.
+    /// The size of the frame's payload in bytes.
     size: u32,
 }
 
 impl FrameHead {
     const LENGTH: usize = 7;
 
-    /// A frame's head, and the bytes after it.
+    /// Parses the head at the start of `bytes`, and returns it with the bytes that follow. Returns `None` if the head
+    /// is incomplete.
     fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let [kind, c1, c2, s1, s2, s3, s4, rest @ ..] = bytes else { return None };
         let channel = u16::from_be_bytes([*c1, *c2]);
         Some((Self { kind: *kind, channel, size: u32::from_be_bytes([*s1, *s2, *s3, *s4]) }, rest))
     }
 
-    /// The whole frame's bytes, with its end mark.
+    /// Returns the length of the whole frame in bytes, including its head and its end mark.
     fn frame_length(&self) -> usize {
         usize::try_from(self.size).unwrap_or(usize::MAX).saturating_add(Self::LENGTH + 1)
     }
 }
 
-/// The socket, or TLS over it.
+/// A stream of unencrypted bytes: either the socket itself, or a TLS stream over the socket.
 pub(super) trait ByteStream: Read + Write + Send + 'static {}
 
 impl<T: Read + Write + Send + 'static> ByteStream for T {}
 
-/// What the broker has said in the handshake so far.
+/// The progress of the AMQP handshake, as the frame filter observes it in the broker's frames.
 pub(super) struct HandshakeProgress {
-    /// It has asked for our login, and not accepted it yet.
+    /// True while the broker has asked for the login and has not yet accepted it.
     pub(super) checks_login: AtomicBool,
-    /// The largest frame that both sides take.
+    /// The largest frame size in bytes that both the broker and the relay accept.
     pub(super) frame_max: AtomicU32,
 }
 
@@ -78,19 +87,20 @@ impl HandshakeProgress {
 
 pub(super) struct FrameFilter {
     stream: Box<dyn ByteStream>,
-    /// The socket under `stream`, for the client to poll.
+    /// The socket underneath `stream`, which the client polls for readiness.
     socket: TcpStream,
     heartbeat_s: u16,
     progress: Arc<HandshakeProgress>,
-    /// The bytes still to come of a frame that is handed on in parts.
+    /// The number of bytes still to come of a large frame that is passed to the client in parts.
     left: usize,
-    /// What was read and is not handed on yet.
+    /// The start of an incomplete frame, which has been read from the stream but not yet passed to the client.
     buffered: Vec<u8>,
     outgoing: MessageCompleter,
 }
 
 impl FrameFilter {
-    /// `progress` is filled in during the handshake. `heartbeat_s` counts if the broker proposes none.
+    /// Wraps `stream`. The filter updates `progress` during the handshake, and substitutes `heartbeat_s` if the
+    /// broker proposes no heartbeat.
     pub(super) fn new(
         stream: Box<dyn ByteStream>,
         socket: TcpStream,
@@ -101,7 +111,8 @@ impl FrameFilter {
         Self { stream, socket, heartbeat_s, progress, left: 0, buffered: Vec::new(), outgoing }
     }
 
-    /// Checks and mends these bytes. Returns how many may be handed on; the others wait for the rest of their frame.
+    /// Validates and patches the frames in `bytes`. Returns how many bytes may be passed to the client; the remaining
+    /// bytes must wait for the rest of their frame.
     fn filter(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let invalid = |reason| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         let mut at = self.left.min(bytes.len());
@@ -114,7 +125,8 @@ impl FrameFilter {
             if head.size > FRAME_MAX {
                 return invalid("a frame is larger than was agreed on");
             }
-            // connection.start, which may be too long to be kept until it is complete.
+            // `connection.start` is recognised by its first bytes, because the frame may be too long to be buffered
+            // whole.
             if let [METHOD, _, _, _, _, _, _, 0, 10, 0, 10, ..] = rest {
                 self.progress.checks_login.store(true, Ordering::Relaxed);
             }
@@ -133,22 +145,25 @@ impl FrameFilter {
         Ok(at)
     }
 
-    /// Mends a method: AMQP 0-9-1, sections 1.4 and 1.5.
+    /// Patches the payload of a method frame in place, if the client would mishandle it (AMQP 0-9-1, sections 1.4 and
+    /// 1.5).
     fn patch(&self, method: &mut [u8]) {
         match method {
-            // connection.tune: the limits of channels and frames, and the heartbeat.
+            // `connection.tune` carries the channel limit, the frame size limit and the heartbeat interval.
             [0, 10, 0, 30, _, _, a, b, c, d, heartbeat @ .., _] => {
                 self.progress.checks_login.store(false, Ordering::Relaxed);
                 let offered = u32::from_be_bytes([*a, *b, *c, *d]);
                 if (1..FRAME_MAX).contains(&offered) {
                     self.progress.frame_max.store(offered, Ordering::Relaxed);
                 }
-                // The broker's own clients take the larger value when one of them is 0.
+                // RabbitMQ's own clients use the larger heartbeat when either side proposes 0, and this patch does
+                // the same.
                 if heartbeat == [0, 0] {
                     heartbeat.copy_from_slice(&self.heartbeat_s.to_be_bytes());
                 }
             }
-            // connection.close and channel.close: a code and a reason.
+            // `connection.close` and `channel.close` carry a reply code and a text. Invalid UTF-8 in the text becomes
+            // `?`.
             [0, 10, 0, 50, _, _, length, rest @ ..] | [0, 20, 0, 40, _, _, length, rest @ ..] => {
                 let Some(reason) = rest.get_mut(..usize::from(*length)) else { return };
                 while let Err(error) = std::str::from_utf8(reason) {
@@ -163,7 +178,8 @@ impl FrameFilter {
 impl Read for FrameFilter {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            // The client always has more room than is ever kept.
+            // The client's buffer is always larger than `BUFFERED_FRAME_MAX`, so the buffered bytes fit with room to
+            // spare.
             let (before, room) = buffer.split_at_mut(self.buffered.len().min(buffer.len()));
             let count = self.stream.read(room)?;
             if count == 0 {
@@ -208,27 +224,29 @@ impl Evented for FrameFilter {
     }
 }
 
-/// What a channel has announced and not sent yet.
+/// The part of a message that the client has announced on a channel and has not written yet.
 #[derive(Clone, Copy)]
 enum UnwrittenPart {
     Header,
-    /// So many bytes of a body.
+    /// This many bytes of the message body are still unwritten.
     Body(u64),
 }
 
-/// Follows the frames that the client writes. The client offers whole frames, and offers again what was not taken.
+/// Tracks the frames that the client writes, and completes a half-written message before its channel is closed. It
+/// relies on the client passing whole frames, and passing again any bytes that the stream did not accept.
 #[derive(Default)]
 struct MessageCompleter {
-    /// By channel.
+    /// The unwritten part of the current message, for each channel that is in the middle of a message.
     unwritten: HashMap<u16, UnwrittenPart>,
-    /// How many of the next bytes may go as they are.
+    /// The number of the client's next bytes that have been checked and may be written unchanged.
     checked: usize,
-    /// The unwritten rest of a frame that we insert.
+    /// The bytes of a filler frame that the stream has not accepted yet.
     inserted: Vec<u8>,
 }
 
 impl MessageCompleter {
-    /// Writes as many of these bytes as the stream takes, and before them what is missing.
+    /// Writes any filler frames that are due, then as much of `bytes` as the stream accepts. Returns how many of
+    /// `bytes` were written.
     fn write(&mut self, bytes: &[u8], stream: &mut impl Write) -> io::Result<usize> {
         while self.checked == 0 {
             while !self.inserted.is_empty() {
@@ -242,13 +260,13 @@ impl MessageCompleter {
         Ok(count)
     }
 
-    /// How many of these bytes may go as they are; none when a frame of ours goes first.
+    /// Returns how many of `bytes` may be written unchanged. Returns 0 if a filler frame has to be written first.
     fn check(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some((head, payload)) = bytes.get(at..).and_then(FrameHead::read) {
             let unwritten = self.unwritten.get(&head.channel).copied();
             match (head.kind, payload, unwritten) {
-                // channel.close-ok
+                // The client answers `channel.close-ok` in the middle of a message.
                 (METHOD, [0, 20, 0, 41, ..], Some(unwritten)) => {
                     if at == 0 {
                         let frame = unwritten.frame(head.channel);
@@ -257,7 +275,7 @@ impl MessageCompleter {
                     }
                     return at;
                 }
-                // basic.publish
+                // `basic.publish` begins a message, so a content header has to follow.
                 (METHOD, [0, 60, 0, 40, ..], _) => self.set_unwritten(head.channel, UnwrittenPart::Header),
                 (HEADER, [_, _, _, _, size @ ..], _) => {
                     let size = size.first_chunk().copied().map_or(0, u64::from_be_bytes);
@@ -285,12 +303,12 @@ impl MessageCompleter {
 }
 
 impl UnwrittenPart {
-    /// The next frame that fills the gap.
+    /// Builds the next filler frame for this unwritten part.
     fn frame(self, channel: u16) -> Vec<u8> {
-        /// Every broker takes frames of 4,096 bytes.
+        /// The largest payload of a filler frame. Every broker accepts frames of 4,096 bytes, of which 8 are framing.
         const PIECE: usize = 4_096 - 8;
         let (kind, payload) = match self {
-            // Of class basic, without a body and properties.
+            // The filler is a content header of class `basic` that announces an empty body and no properties.
             Self::Header => (HEADER, [&[0, 60][..], &[0; 12]].concat()),
             Self::Body(left) => (BODY, vec![0; usize::try_from(left).unwrap_or(PIECE).min(PIECE)]),
         };

@@ -1,4 +1,5 @@
-//! From a connected socket to a client that is logged in: TLS and AMQP's handshake with one node.
+//! Turns a connected socket into a client that is logged in, by doing the TLS and AMQP handshakes with one node.
+//! Choosing the node is left to `nodes.rs`.
 
 use std::io;
 use std::net::TcpStream;
@@ -20,21 +21,23 @@ use super::tls;
 use crate::config::url::broker::{BrokerAddress, Host};
 use crate::publisher::nodes::{TimeShare, no_thread, unavailable};
 
-/// Frames that a lane may queue for the client's I/O thread: three for each message of a window. With the client's default
-/// of 16 the two threads wake each other every five messages, which is a quarter of the relay's CPU.
+/// How many frames a worker may queue for the client's I/O thread. The limit allows three frames for each message of
+/// a default window. With the client's default of 16, the two threads wake each other every five messages, which
+/// costs a quarter of the relay's CPU time.
 const FRAMES_QUEUED_MAX: usize = 1024;
 
-/// Channels are numbered up to this. The client would hang once the numbers ran over.
+/// The highest channel number to use. Without a low limit the client would hang once its channel numbers overflowed.
 const CHANNEL_MAX: u16 = 64;
 
-/// By how much the client's own deadline comes after ours.
+/// The client's own connection timeout is set this much later than our deadline, so that ours expires first.
 const CLIENT_MARGIN: Duration = Duration::from_secs(5);
 
-/// RabbitMQ refuses a login by closing the connection after three silent seconds.
+/// RabbitMQ answers a failed login by staying silent for three seconds and then closing the connection. These two
+/// bounds enclose that delay.
 const LOGIN_FAILURE_DELAY_MIN: Duration = Duration::from_millis(2500);
 const LOGIN_FAILURE_DELAY_MAX: Duration = Duration::from_secs(4);
 
-/// What is the same for every node.
+/// The login data and TLS configuration, which are the same for every node.
 #[derive(Clone)]
 pub(in crate::publisher) struct Handshake {
     pub(in crate::publisher) address: BrokerAddress,
@@ -43,7 +46,7 @@ pub(in crate::publisher) struct Handshake {
 }
 
 impl Handshake {
-    /// Reads the files for TLS.
+    /// Prepares the handshake, and reads the certificate and key files if the URL asks for TLS.
     pub(in crate::publisher) fn new(address: BrokerAddress) -> Result<Self> {
         Ok(Self {
             #[cfg(feature = "tls")]
@@ -52,7 +55,8 @@ impl Handshake {
         })
     }
 
-    /// Logs in on a thread of its own, and ends the socket under it when the node's share of the time is over.
+    /// Logs in to one node. The login runs on a thread of its own, and its socket is killed when the node's share of
+    /// the time runs out.
     pub(in crate::publisher) fn run(
         &self,
         host: &Host,
@@ -69,7 +73,9 @@ impl Handshake {
         };
         let connected = spawn_with_result("outboxd-broker-open", work).map_err(no_thread)?;
         let mut result = connected.recv_deadline(share.until);
-        // With many nodes a share is short. A refusal must not pass for a hang, or every node would be asked.
+        // With many nodes, a node's share can be shorter than the broker's delay after a failed login. The wait is
+        // then extended; otherwise the failed login would look like a hang, and the wrong password would be tried on
+        // every node.
         if result.is_err() && progress.checks_login.load(Ordering::Relaxed) && login_fails_by < share.deadline
         {
             share.until = login_fails_by;
@@ -90,7 +96,8 @@ impl Handshake {
     ) -> Result<Client> {
         let (address, began) = (&self.address, Instant::now());
         let stream: Box<dyn ByteStream> = Box::new(socket.try_clone().map_err(broken)?);
-        // Our stream has to stand above TLS, so the handshake is ours too. It may block here.
+        // The frame filter needs plain text, so we do the TLS handshake instead of the client. The socket is still
+        // blocking here.
         #[cfg(feature = "tls")]
         let stream = match &self.connector {
             Some(connector) => {
@@ -99,7 +106,7 @@ impl Handshake {
             }
             None => stream,
         };
-        // From here on nothing blocks on the socket.
+        // This conversion makes the socket non-blocking.
         let socket = mio::net::TcpStream::from_stream(socket).map_err(broken)?;
         let filter = FrameFilter::new(stream, socket, address.heartbeat_s, Arc::clone(progress));
         let options = ConnectionOptions::default()
@@ -108,13 +115,14 @@ impl Handshake {
             .heartbeat(address.heartbeat_s)
             .channel_max(CHANNEL_MAX)
             .frame_max(FRAME_MAX)
-            // Our deadline must come first: the client would report a silent broker as a refused login.
+            // Our deadline must expire first, because the client would report a silent broker as a failed login.
             .connection_timeout(Some(share.deadline.saturating_duration_since(began) + CLIENT_MARGIN));
         let tuning = ConnectionTuning::default().mem_channel_bound(FRAMES_QUEUED_MAX);
         Connection::insecure_open_stream(filter, options, tuning)
             .and_then(|connection| Client::new(connection, kill, progress.frame_max.load(Ordering::Relaxed)))
             .map_err(|error| match error {
-                // Too soon for a refusal: this node is going down, and another may work.
+                // The connection ended too soon for a failed login. This node is probably shutting down, and another
+                // may work.
                 amiquip::Error::InvalidCredentials
                     if !share.is_only_node && began.elapsed() < LOGIN_FAILURE_DELAY_MIN =>
                 {

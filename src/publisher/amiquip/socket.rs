@@ -1,7 +1,8 @@
-//! The TCP socket under the broker's client, opened by us, and the switch that ends it.
+//! Opens the TCP socket that the client library uses, and provides the kill switch that ends it.
 //!
-//! The client sets no option on its socket and can wait on it without end. NODELAY spares small batches Nagle's
-//! 40 ms. Keepalive notices a vanished peer on an idle connection, the user timeout on a busy one.
+//! The client sets no options on its socket, and can wait on it for ever. `TCP_NODELAY` spares small batches the 40
+//! ms delay of Nagle's algorithm. Keepalive detects a vanished peer on an idle connection, and `TCP_USER_TIMEOUT`
+//! detects one on a busy connection.
 
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
@@ -26,11 +27,11 @@ pub(in crate::publisher) fn connect(address: SocketAddr, limit: Duration) -> std
     Ok(stream)
 }
 
-/// Ends a connection at once, whatever its client is waiting for.
+/// A second handle on the client's socket, which ends the connection at once, whatever the client is waiting for.
 ///
-/// A second handle on the client's socket. Once pulled, the client's I/O thread reads the end of the stream and
-/// frees everybody who waits for it; and the socket is closed with a reset, so that bytes that are still queued are
-/// dropped instead of appearing in a queue after we gave up on them.
+/// After the switch is pulled, the client's I/O thread reads the end of the stream and wakes every thread that waits
+/// for it. The socket is then closed with a TCP reset, which discards unsent bytes. Otherwise a message could still
+/// reach a queue after the relay has given up on it.
 #[derive(Debug)]
 pub(super) struct KillSwitch {
     stream: TcpStream,
@@ -41,7 +42,7 @@ impl KillSwitch {
         Ok(Self { stream: stream.try_clone()? })
     }
 
-    /// Ends the connection. Errors only mean that it has ended already.
+    /// Ends the connection. Errors are ignored, because they only mean that the connection has already ended.
     pub(super) fn pull(&self) {
         let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         let _ = self.stream.shutdown(Shutdown::Read);

@@ -1,4 +1,4 @@
-//! TLS to the broker, with the system's library.
+//! Sets up TLS to the broker with the system's TLS library. Certificate verification cannot be switched off.
 
 use native_tls::{HandshakeError, TlsConnector};
 
@@ -8,10 +8,11 @@ use crate::error::{Error, Kind, Result};
 use super::frame_filter::ByteStream;
 use crate::config::url::broker::TlsFiles;
 
-/// A connector that trusts every CA in `cacertfile`, or the system's CAs without that file. It always verifies.
+/// Builds a connector that verifies the broker's certificate against every CA in `cacertfile`, or against the
+/// system's CAs if the URL names no such file.
 ///
 /// # Errors
-/// Names the file that cannot be read or understood.
+/// Fails if a certificate or key file cannot be read or parsed. The error names the file.
 pub(super) fn connector(files: &TlsFiles) -> Result<TlsConnector> {
     let mut builder = TlsConnector::builder();
     if let Some(path) = &files.ca {
@@ -24,7 +25,7 @@ pub(super) fn connector(files: &TlsFiles) -> Result<TlsConnector> {
     builder.build().map_err(|error| Error::new(Kind::Internal, format!("starting TLS failed: {error}")))
 }
 
-/// Does the TLS handshake on a blocking stream. The certificate must be for `name`.
+/// Does the TLS handshake on a blocking stream. The broker's certificate must be valid for the host name `name`.
 pub(super) fn shake_hands(
     connector: &TlsConnector,
     name: &str,

@@ -1,4 +1,4 @@
-//! The desk against modelled lanes and a modelled broker, over many seeds.
+//! Tests the dispatcher against modelled workers and a modelled broker, with many random seeds.
 
 mod scenario;
 
@@ -7,11 +7,12 @@ use crate::message::Message;
 use crate::publisher::tests::broker::Nature;
 use scenario::Scenario;
 
-/// How many histories are played. Each is a few hundred steps, so that all take a second or two.
+/// The number of random histories to play. Each has a few hundred steps, so that all together take a second or two.
 const SEEDS: u64 = 20_000;
 
-/// Plays one history: claims are handed over while the broker blocks, unblocks, and the caller recalls and forsakes;
-/// then either everything is left to come to rest, or the connection is lost.
+/// Plays one random history. Claims are submitted while the broker blocks and unblocks the connection, and while the
+/// caller cancels and abandons jobs. At the end, either the connection is lost or the remaining jobs run to
+/// completion.
 fn play(seed: u64) -> Scenario {
     let mut scenario = Scenario::new(seed);
     let disturbed = scenario.chance.one_in(2);

@@ -1,11 +1,12 @@
-//! A broker in memory: what it makes of a message, and what it has taken.
+//! A model of the broker in memory. It decides how each message is answered, and records which messages reached a
+//! queue.
 
 use std::collections::HashMap;
 
 use crate::message::Message;
 use crate::testing::simulated::Chance;
 
-/// The exchange that may be missing, and routing keys that mean more than a queue's name.
+/// `GONE` names an exchange that may be missing. The constants after it are routing keys that trigger a fault.
 pub(crate) const GONE: &str = "gone";
 pub(crate) const FULL: &str = "full";
 pub(crate) const UNBOUND: &str = "unbound";
@@ -13,19 +14,19 @@ pub(crate) const MALFORMED: &str = "malformed";
 pub(crate) const KILLER: &str = "killer";
 pub(crate) const SLOW: &str = "slow";
 
-/// What the broker does with a message.
+/// The way in which the modelled broker treats a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Nature {
     Fine,
-    /// Nacked.
+    /// The broker nacks the message, because its queue is full.
     Full,
-    /// Returned, and acknowledged.
+    /// The broker returns the message as unroutable, and then acks it.
     Unroutable,
-    /// Ends its channel; the broker's text names the exchange.
+    /// The broker closes the channel, with an error text that names the exchange.
     NoExchange,
-    /// Ends its channel; the text names nothing.
+    /// The broker closes the channel, with an error text that does not identify the message.
     Malformed,
-    /// Ends its connection.
+    /// The broker closes the whole connection.
     Killer,
 }
 
@@ -33,22 +34,23 @@ pub(crate) enum Nature {
 pub(crate) struct ModelledBroker {
     pub(crate) chance: Chance,
     pub(crate) is_up: bool,
-    /// It reads nothing from those who publish.
+    /// True during a resource alarm, in which the broker reads nothing from publishers.
     pub(crate) has_alarm: bool,
-    /// It is as its operator wants it: no queue is full, none is missing, and no exchange.
+    /// True while the topology is healthy: no queue is full, and no queue or exchange is missing.
     pub(crate) is_well: bool,
-    /// What goes to [`SLOW`] is in no queue yet, and has no verdict: a queue without its majority.
+    /// True while messages for [`SLOW`] are neither enqueued nor confirmed, as with a quorum queue that has lost its
+    /// majority.
     is_slow: bool,
     held: Vec<String>,
-    /// The messages that queues have taken, by id, in their order.
+    /// The ids of the messages that reached a queue, in order of arrival.
     pub(crate) received: Vec<String>,
-    /// How often each was refused.
+    /// For each message id, the number of times that the broker did not accept the message.
     pub(crate) refused: HashMap<String, u32>,
-    /// What ended connections had on the wire, and the broker may look at yet.
+    /// Messages that were in the network when their connection or channel ended, and that may still reach the broker.
     pub(crate) ghosts: Vec<Message>,
-    /// Which relay has published which message since somebody looked.
+    /// The relay number and message id of each publish since the simulation last emptied this list.
     pub(crate) sent: Vec<(usize, String)>,
-    /// How many copies the ends of channels may have made.
+    /// An upper bound on the duplicates that closed channels, lost connections and abandoned jobs may have caused.
     pub(crate) copies_max: u64,
 }
 
@@ -81,7 +83,7 @@ impl ModelledBroker {
         }
     }
 
-    /// Looks at a message; what it makes of it.
+    /// Enqueues, holds or rejects a message, and returns how the broker treats that message.
     pub(super) fn process(&mut self, message: &Message) -> Nature {
         let nature = self.nature(message);
         match nature {
@@ -101,7 +103,7 @@ impl ModelledBroker {
         }
     }
 
-    /// How many messages are in no queue yet.
+    /// Returns the number of messages that the slow queue is holding back.
     pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
@@ -110,12 +112,12 @@ impl ModelledBroker {
         self.is_slow
     }
 
-    /// Whether it would answer now.
+    /// Returns whether the broker would confirm a message with this routing key now.
     pub(super) fn answers_to(&self, routing_key: &str) -> bool {
         !(self.is_slow && routing_key == SLOW)
     }
 
-    /// One message of an ended connection arrives, or all that are left are lost.
+    /// Either delivers one message of an ended connection, or drops all such messages that remain.
     pub(crate) fn let_ghosts_arrive(&mut self) {
         if self.chance.one_in(6) {
             self.ghosts.clear();

@@ -1,5 +1,5 @@
-//! A connection to the modelled broker, with the real desk and a real ledger for each of its lanes. What lanes and
-//! session do with them, in `worker.rs`, `session.rs` and `recover.rs`, is modelled here without threads and sockets.
+//! A connection to the modelled broker. It uses the real dispatcher, and a real ledger for each worker. The logic of
+//! `worker.rs`, `session.rs` and `recover.rs` is modelled here without threads or sockets.
 
 use std::collections::VecDeque;
 
@@ -15,17 +15,20 @@ use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::worker::attempt;
 use crate::publisher::{Job, JobResult, State};
 
-/// How many times its timeout a lane waits while others have confirms; as in `worker/life.rs`.
+/// While other workers receive confirms, a worker waits up to this many times its timeout. The value mirrors
+/// `worker.rs`.
 const STALL_TIMEOUTS_MAX: u64 = 8;
 
-/// A lane: what it published, what the broker has not looked at, and what it has decided and not told.
+/// A modelled worker, together with the broker's end of its channel.
 pub(crate) struct ModelledWorker {
     ledger: Ledger<Job>,
+    /// The published messages that the broker has not read yet, with their delivery tags.
     wire: VecDeque<(u64, Message)>,
     last_tag: u64,
+    /// The confirms that the broker has not sent yet, each as delivery tag, whether it is an ack, and routing key.
     verdicts: Vec<(u64, bool, String)>,
     returns: Vec<(u64, String)>,
-    /// The window of the lane that sends suspects; `None` on an ordinary lane.
+    /// The window of the worker that resends suspects, or `None` for an ordinary worker.
     suspect_window: Option<SuspectWindow>,
     waiting_since: u64,
 }
@@ -57,17 +60,17 @@ pub(crate) struct ModelledConnection {
     pub(crate) relay: usize,
     pub(in crate::publisher) dispatcher: Dispatcher,
     news: VecDeque<JobResult>,
-    /// The state has changed since somebody waited last.
+    /// True if the connection's state has changed since the relay last waited for a result.
     pub(crate) has_changed: bool,
     pub(crate) state: State,
-    /// What is known of exchanges.
+    /// The cached answers about which exchanges exist.
     pub(super) exchanges: ExchangeCache,
     job_queue: VecDeque<Job>,
     workers: Vec<ModelledWorker>,
     resend: Option<(ModelledWorker, VecDeque<Job>)>,
     abandoned_below: u64,
     window: usize,
-    /// In microseconds.
+    /// The setting `publish_timeout`, in microseconds.
     publish_timeout: u64,
     last_confirm: u64,
     has_published: bool,
@@ -97,7 +100,7 @@ impl ModelledConnection {
         matches!(self.state, State::Lost(_))
     }
 
-    /// Whether anything may happen on it without anyone's doing.
+    /// Returns whether this connection can still make progress without a further call from the relay.
     pub(crate) fn is_busy(&self, broker: &ModelledBroker) -> bool {
         if matches!(self.state, State::Blocked { .. }) {
             return !broker.has_alarm || self.workers.iter().any(|it| !it.verdicts.is_empty());
@@ -108,7 +111,7 @@ impl ModelledConnection {
                 || self.workers.iter().any(|it| !it.ledger.is_empty()))
     }
 
-    /// Whether the broker has something to do or to tell, and does it soon.
+    /// Returns whether a job is queued, or the broker has a message to read or a confirm to send without delay.
     pub(crate) fn is_quick(&self, broker: &ModelledBroker) -> bool {
         let can_confirm = |it: &ModelledWorker| it.verdicts.iter().any(|(_, _, key)| broker.answers_to(key));
         let is_quick = |it: &ModelledWorker| can_confirm(it) || (!it.wire.is_empty() && !broker.has_alarm);
@@ -116,7 +119,7 @@ impl ModelledConnection {
             || self.workers.iter().chain(self.resend.iter().map(|(it, _)| it)).any(is_quick)
     }
 
-    /// How many messages are without a verdict that was told.
+    /// Returns the number of published messages whose confirm the workers have not received.
     pub(crate) fn in_flight(&self) -> u64 {
         let workers = self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker));
         workers.map(|it| u64::try_from(it.ledger.len()).unwrap()).sum()
@@ -139,7 +142,7 @@ impl ModelledConnection {
         self.dispatcher.put_back(unsent);
     }
 
-    /// What `session.rs` does after everything that may have changed something.
+    /// Models `Session::dispatch`: starts an isolated resend if one is due, and queues the jobs that may be sent now.
     pub(crate) fn dispatch(&mut self, broker: &mut ModelledBroker, now: u64) {
         while let Some((jobs, window)) = self.dispatcher.begin_isolated_resend() {
             let mut queue = VecDeque::new();
@@ -160,7 +163,7 @@ impl ModelledConnection {
         }
     }
 
-    /// What the broker says of a message's exchange, unless that is known.
+    /// Returns whether a message's exchange exists. The broker is asked only if the answer is not cached.
     pub(crate) fn find_exchange(&mut self, broker: &ModelledBroker, message: &Message) -> Presence {
         let exchange = &message.exchange;
         if exchange.is_empty() {
@@ -177,8 +180,8 @@ impl ModelledConnection {
         known.or_insert_with(ask).clone()
     }
 
-    /// Each lane may publish, be looked at, and hear something, or not. A relay that is frozen does nothing; its broker
-    /// goes on.
+    /// Advances the connection by one random step. On each channel the worker may publish, or the broker may read a
+    /// message or send a confirm. If the relay is frozen, only the broker acts.
     pub(crate) fn step(&mut self, broker: &mut ModelledBroker, now: u64, is_frozen: bool) {
         if self.is_lost() {
             return;
@@ -187,7 +190,7 @@ impl ModelledConnection {
             self.receive_alarm(broker, now);
         }
         for number in 0..=self.workers.len() {
-            // Publishing is the most frequent, so that windows fill up.
+            // Publishing is the most likely action, so that the windows fill up.
             match broker.chance.below(6) {
                 0..=2 if !is_frozen => self.publish(broker, number, now),
                 3 => self.broker_reads(broker, number, now),
@@ -263,7 +266,7 @@ impl ModelledConnection {
         }
     }
 
-    /// The broker looks at the lane's next message.
+    /// Lets the broker read and process the next message on the channel of worker `number`.
     fn broker_reads(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
         if broker.has_alarm {
             return;
@@ -290,7 +293,7 @@ impl ModelledConnection {
         }
     }
 
-    /// What the broker had decided on the channel and not told is never told.
+    /// Lets the broker close the channel of worker `number`. Confirms that the broker had not sent yet are lost.
     fn close_channel(&mut self, broker: &mut ModelledBroker, number: usize, code: u16, text: &str, now: u64) {
         let (mut worker, queue) = match self.workers.get_mut(number) {
             Some(worker) => (std::mem::replace(worker, ModelledWorker::new(None, now)), None),
@@ -312,7 +315,7 @@ impl ModelledConnection {
         self.dispatch(broker, now);
     }
 
-    /// The broker tells one of its verdicts, or with one all up to it that are of its kind.
+    /// Lets the broker send one of its pending confirms, chosen at random, sometimes with the flag `multiple`.
     fn broker_confirms(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
         let (pick, multiple) = (broker.chance.below(1 << 20), broker.chance.one_in(3));
         let Some(worker) = self.worker(number) else { return };
@@ -324,7 +327,8 @@ impl ModelledConnection {
             return;
         }
         let (tag, ack, _) = worker.verdicts.remove(at);
-        // `multiple` speaks for every tag below that is without a verdict, so it must be true of them.
+        // `multiple` covers every unconfirmed lower tag, so the broker may set it only if all those tags have the
+        // same verdict.
         let is_true = |(other, kind, key): &(u64, bool, String)| {
             *other > tag || (*kind == ack && broker.answers_to(key))
         };
@@ -335,7 +339,7 @@ impl ModelledConnection {
             worker.verdicts.retain(|(other, _, _)| *other > tag);
         }
         worker.waiting_since = now;
-        // Returns come before the acks of what was returned, and are taken in first.
+        // The broker returns a message before it acks that message, so the ledger records the returns first.
         let (delivered, kept) = std::mem::take(&mut worker.returns)
             .into_iter()
             .partition::<Vec<_>, _>(|(other, _)| if multiple { *other <= tag } else { *other == tag });
@@ -393,7 +397,7 @@ impl ModelledConnection {
         self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(reason));
     }
 
-    /// The connection ends. What is on the wire may reach the broker yet, in its order.
+    /// Ends the connection. A random prefix of each channel's unread messages may still reach the broker, in order.
     pub(crate) fn lose(&mut self, broker: &mut ModelledBroker, reason: &str) {
         if self.is_lost() {
             return;
@@ -415,7 +419,8 @@ impl ModelledConnection {
         self.news.pop_front()
     }
 
-    /// Whether somebody who waits need not wait any longer.
+    /// Returns whether a waiting relay should wake up, because a result is ready or the connection's state has
+    /// changed.
     pub(crate) fn has_news(&mut self) -> bool {
         self.news.extend(std::iter::from_fn(|| self.dispatcher.next_result()));
         !self.news.is_empty() || self.has_changed || self.is_lost()

@@ -1,4 +1,4 @@
-//! A relay's session on the modelled broker.
+//! A stand-in for `publisher::Session` that connects a simulated relay to the modelled broker.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::connection::ModelledConnection;
 use crate::publisher::preflight::{Presence, preflight_failure};
 use crate::publisher::{Job, JobResult, State, lost};
 
-/// The broker with the connections that are open on it.
+/// The modelled broker, together with all connections that are open to it.
 pub(crate) struct Hub {
     pub(crate) broker: ModelledBroker,
     pub(crate) connections: BTreeMap<u64, ModelledConnection>,
@@ -30,16 +30,16 @@ impl Hub {
         Self { broker: ModelledBroker::new(seed), connections: BTreeMap::new(), last: 0, now: 0 }
     }
 
-    /// Whether anything may happen without anyone's doing.
+    /// Returns whether any connection can still make progress without a further call from a relay.
     pub(crate) fn is_busy(&self) -> bool {
         self.connections.values().any(|it| it.is_busy(&self.broker))
     }
 }
 
-/// Far more than a drain needs between two moments.
+/// A relay that polls this many times without waiting is in a busy loop. A healthy drain needs far fewer calls.
 const SPINS_MAX: u32 = 10_000;
 
-/// Where sessions come from.
+/// Opens modelled connections for one relay.
 pub(crate) struct Door<'y> {
     pub(crate) hub: Rc<RefCell<Hub>>,
     pub(crate) pause: &'y Pause<'y>,
@@ -51,7 +51,7 @@ pub(crate) struct Session<'y> {
     pause: &'y Pause<'y>,
     number: u64,
     state: State,
-    /// How often it was asked in a row without a moment passing.
+    /// The number of times that `receive` has returned nothing since simulated time last passed in it.
     spins: u32,
 }
 

@@ -1,4 +1,5 @@
-//! One connection to the modelled broker, and what comes out of its desk.
+//! A test scenario with one connection to the modelled broker. It checks every outcome that the dispatcher reports
+//! against what the broker really did.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,7 +14,7 @@ use crate::testing::simulated::Chance;
 const WORKERS: usize = 2;
 const WINDOW: usize = 4;
 
-/// No time passes here, so that no lane ever stalls.
+/// The clock stands still in these tests, so that no worker ever stalls.
 const NOW: u64 = 0;
 const TIMEOUT: u64 = 1;
 
@@ -74,7 +75,8 @@ impl Scenario {
         self.receive();
     }
 
-    /// Goes on until nothing is on its way; what is stuck then is stuck for ever.
+    /// Steps until every job has an outcome. The number of steps is limited, so that a stuck job fails the test
+    /// instead of hanging it.
     pub(super) fn run_until_idle(&mut self) {
         for _ in 0..5_000 {
             if !self.connection.dispatcher.has_outstanding() {
@@ -128,7 +130,8 @@ fn id(key: JobId) -> String {
     format!("{}/{}", key.claim, key.row)
 }
 
-/// An outcome must be true of the message.
+/// Asserts that `outcome` agrees with what the broker did with the message. `is_taken` says whether a queue received
+/// the message.
 fn check(key: JobId, nature: Nature, outcome: &Outcome, is_taken: bool) {
     let is_true = match outcome {
         Outcome::Confirmed(_) => is_taken,

@@ -1,4 +1,4 @@
-//! What the client is given to read, however it comes.
+//! Tests the bytes that the frame filter passes to the client, however the network splits the broker's frames.
 
 use crate::publisher::amiquip::frame_filter::*;
 
@@ -7,7 +7,7 @@ fn frame(kind: u8, payload: &[u8]) -> Vec<u8> {
     [&[kind, 0, 1][..], &size, payload, &[END_MARK]].concat()
 }
 
-/// What the broker sends, in pieces of a size.
+/// A stream that yields the broker's bytes (the first field) in pieces of a fixed size (the second field).
 struct Pieces(Vec<u8>, usize);
 
 impl Read for Pieces {
@@ -28,7 +28,8 @@ impl Write for Pieces {
     }
 }
 
-/// What the client reads of it, and the largest frame that was agreed on.
+/// Passes `sent` through the filter in pieces of `piece` bytes. Returns the bytes that the client reads, and the
+/// negotiated `frame_max`.
 fn read(sent: &[u8], piece: usize) -> io::Result<(Vec<u8>, u32)> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let socket = TcpStream::from_stream(std::net::TcpStream::connect(listener.local_addr()?)?)?;
@@ -44,7 +45,7 @@ fn read(sent: &[u8], piece: usize) -> io::Result<(Vec<u8>, u32)> {
     }
 }
 
-/// The same, for pieces of every kind of size.
+/// Calls `read` with pieces of many sizes, asserts that the results are all equal, and returns that result.
 fn filtered(sent: &[u8]) -> (Vec<u8>, u32) {
     let all = read(sent, usize::MAX).unwrap();
     for piece in [1, 2, 6, 7, 8, 19, 100, 4_095] {
@@ -66,7 +67,7 @@ fn bytes_that_are_no_valid_frame_fail_the_read() {
     for sent in [&b"HTTP/1.1 400 Bad Request"[..], b"AMQP\0\0\x09\x01", b"\x15\x03\x01\0\x02", &too_large] {
         for piece in [1, 7, usize::MAX] {
             assert!(read(sent, piece).is_err());
-            // Also behind a frame that is one.
+            // The invalid bytes must also be detected when they follow a valid frame.
             assert!(read(&[&frame(METHOD, b"123"), sent].concat(), piece).is_err());
         }
     }

@@ -1,8 +1,8 @@
-//! Messages that the client leaves unfinished, over a stream that takes any number of bytes at a time.
+//! Tests that half-written messages are completed, however few bytes the stream accepts at a time.
 
 use crate::publisher::amiquip::frame_filter::*;
 
-/// A stream that takes so many bytes, then none, and so on.
+/// A stream that alternates between failing with `WouldBlock` and accepting at most `takes` bytes.
 struct ShortWriter {
     takes: usize,
     is_full: bool,
@@ -50,8 +50,8 @@ fn open(channel: u16) -> Vec<u8> {
     frame(METHOD, channel, &[0, 20, 0, 10, 0])
 }
 
-/// What reaches the broker of what the client writes, however much of it the stream takes at a time. Each part is there
-/// when the ones before it are not all written yet.
+/// Returns the bytes that reach the broker when the client writes `parts`, and asserts that they do not depend on how
+/// many bytes the stream accepts at a time. Each part is queued while earlier parts may still be partly unwritten.
 fn written(parts: &[Vec<u8>]) -> Vec<u8> {
     let through = |takes: usize| {
         let mut stream = ShortWriter { takes, is_full: false, taken: Vec::new() };
@@ -106,11 +106,11 @@ fn a_half_written_message_is_completed_before_close_ok() {
         (vec![publish(1), header(1, 300), body(1, 100)], vec![zeros(200)]),
         (vec![publish(1), header(1, 4_088)], vec![zeros(4_088)]),
         (vec![publish(1), header(1, 10_000), body(1, 1)], vec![zeros(4_088), zeros(4_088), zeros(1_823)]),
-        // Only the last one is unfinished.
+        // The first message is complete, and only the second is half written.
         (vec![publish(1), header(1, 2), body(1, 2), publish(1)], vec![empty()]),
     ];
     for (sent, missing) in cases {
-        // Other channels are between messages, or in the middle of one that goes on.
+        // Channel 2 is in the middle of a message too, but stays open, so its message must be left alone.
         let neighbours = [publish(2), header(2, 50)].concat();
         let after = [close_ok(1), body(2, 50), open(1), publish(1), header(1, 0)].concat();
         let sent = [sent.concat(), neighbours].concat();
