@@ -84,7 +84,7 @@
 //
 //   relay/drain.rs         broker first; claim, send, hear, settle, until nothing is due
 //   relay/leases.rs        the open claims, and what happens when one is lost
-//   outbox/claim/mod.rs    lock and fetch due rows: sql/claim.sql
+//   outbox/claim/steps.rs  lock and fetch due rows: sql/claim.sql
 //   relay/flight.rs        one claim's events: ready, sent, decided
 //   message/mod.rs         an event becomes a message
 //   publisher/session.rs   messages go to the workers, outcomes come back

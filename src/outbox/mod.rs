@@ -52,9 +52,8 @@ pub use {
     crate::compat::check::Suggestion,
     crate::compat::event::{Claimed, Confirmed, Look, LostClaim, Scope},
     append::enqueue,
-    claim::batch::Left,
+    claim::batch::{Chain, Left},
     claim::lease::Claim,
-    claim::order::Chain,
     inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts},
     listen::Listener,
     operate::{DEPTH_MAX, KEYS_MAX, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
@@ -65,7 +64,7 @@ pub use {
 
 pub(crate) use claim::batch::{Batch, ClaimRequest, ClaimScope, ExcludedRows, WriteProbe};
 pub(crate) use claim::lease::Lease;
-pub(crate) use claim::search::BLOCKED_KEYS_MAX;
+pub(crate) use claim::steps::BLOCKED_KEYS_MAX;
 pub(crate) use operate::{SnapshotHolder, backlog::are_many_scheduled, checkpoint, listed, published, purge};
 pub(crate) use settle::{apart::confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};

@@ -11,7 +11,7 @@ use crate::config::Database;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 
-use super::claim::ask::Hints;
+use super::claim::queries::Hints;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, Opening};
 use super::inspect::Peer;

@@ -9,8 +9,8 @@ use crossbeam_channel::bounded;
 
 use crate::outbox::pool::{Pool, PooledSession};
 
-use super::ask::Hints;
 use super::batch::ClaimScope;
+use super::queries::Hints;
 
 /// How long such a transaction waits for its claim, and the claim for it. It holds up a migration, and a pooler's connection.
 const WAIT_MAX: Duration = Duration::from_millis(250);

@@ -5,8 +5,6 @@ use std::time::Instant;
 
 use crate::event::{Identity, Row};
 
-use super::order::Chain;
-
 /// What to claim.
 #[derive(Debug, Clone)]
 pub(crate) struct ClaimRequest {
@@ -110,6 +108,17 @@ pub(crate) struct Batch {
     pub(crate) more_after: Option<i64>,
     /// How many rows are likely to fit into `batch_bytes` next time.
     pub(crate) rows_fitting: usize,
+}
+
+/// The events of one key that a claim may send, one after the other.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Chain {
+    /// Their ordering key.
+    pub key: String,
+    /// Their rows, in id order.
+    pub ids: Vec<i64>,
+    /// Whether the key has further unfinished events.
+    pub more: bool,
 }
 
 /// Why a claim did not take an event that it was asked for.

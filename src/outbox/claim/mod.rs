@@ -1,12 +1,12 @@
 //! Claim: lock due rows, keep those whose turn it is, and fetch them. The row locks are the lease.
 
 mod ahead;
-pub(super) mod ask;
 pub(super) mod batch;
 pub(crate) mod fetch;
 pub(super) mod lease;
 pub(super) mod order;
-pub(super) mod search;
+pub(super) mod queries;
+pub(super) mod steps;
 mod unreadable;
 
 use std::collections::HashMap;
@@ -17,10 +17,10 @@ use crate::event::Identity;
 
 use super::Outbox;
 use super::sql::{self, Run, values};
-use ask::PostgresQueries;
 use batch::{Batch, ClaimRequest, WriteProbe};
 use lease::Claim;
-use search::{ClaimQueries, Search};
+use queries::PostgresQueries;
+use steps::{Search, take};
 
 impl Outbox {
     /// Claims due events, in a transaction on a session of their own. Without any events there is no [`Claim`].
@@ -56,24 +56,6 @@ impl Outbox {
             claim.probe(request.write_probe)?;
         }
         Ok((Some(claim), batch))
-    }
-}
-
-/// The steps of a claim. The transaction stays open if the batch has events, and is rolled back if not.
-pub(super) fn take(ask: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
-    search.begin(ask)?;
-    loop {
-        // `sql::claim::WALK`: for no key update skip locked, within the bounds on rows and bytes.
-        let locked = search.lock(ask)?;
-        // `sql::order::UNFINISHED`: of each key, only the events that no other unfinished event comes before.
-        let ours = order::ours(ask, &locked)?;
-        if !ours.ids.is_empty() {
-            let fetched = ask.fetch(&ours.ids)?;
-            return search.found(ask, ours, fetched);
-        }
-        if !search.goes_on(ask, ours.blocked_keys)? {
-            return Ok(search.batch);
-        }
     }
 }
 

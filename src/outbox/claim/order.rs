@@ -5,9 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::error::Result;
-
-use super::search::ClaimQueries;
+use super::batch::Chain;
 
 /// A row that the claim has locked.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,17 +14,6 @@ pub(crate) struct Locked {
     /// What it brings into memory.
     pub(crate) bytes: i64,
     pub(crate) key: Option<String>,
-}
-
-/// The events of one key that a claim may send, one after the other.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Chain {
-    /// Their ordering key.
-    pub key: String,
-    /// Their rows, in id order.
-    pub ids: Vec<i64>,
-    /// Whether the key has further unfinished events.
-    pub more: bool,
 }
 
 /// What is ours of the locked rows.
@@ -41,15 +28,8 @@ pub(crate) struct Ours {
     pub(crate) withheld: Option<i64>,
 }
 
-/// Asks in a statement of its own, which sees what other relays committed while the rows were being locked.
-pub(super) fn ours(ask: &mut impl ClaimQueries, rows: &[Locked]) -> Result<Ours> {
-    let (keys, counts) = keys(rows);
-    let unfinished = if keys.is_empty() { Vec::new() } else { ask.order(&keys, &counts)? };
-    Ok(pick(rows, keys, &unfinished))
-}
-
 /// The keys of locked rows, and how many rows each has; in the order in which they appear.
-fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
+pub(super) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
     let mut counts = HashMap::<&String, i64>::new();
     rows.iter().flat_map(|row| &row.key).for_each(|key| *counts.entry(key).or_default() += 1);
     let firsts = rows.iter().filter_map(|row| counts.remove_entry(row.key.as_ref()?));
@@ -58,7 +38,7 @@ fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
 
 /// Picks what is ours. `unfinished` are the first unfinished rows of each key, as pairs of the key's place in `keys` and
 /// the row's id, in id order within each key, listed after the locks were taken.
-fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours {
+pub(super) fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours {
     let locked: HashSet<i64> = rows.iter().filter(|row| row.key.is_some()).map(|row| row.id).collect();
     let mut ours = Ours {
         ids: rows.iter().filter(|row| row.key.is_none()).map(|row| row.id).collect(),

@@ -14,11 +14,11 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
-use super::ask::{PostgresQueries, locked_reader};
 use super::batch::{Batch, ClaimScope, Left};
 use super::fetch::{self, lossy};
 use super::order::Locked;
-use super::search::{ClaimQueries, Search};
+use super::queries::{PostgresQueries, locked_reader};
+use super::steps::{ClaimQueries, Search, take};
 
 /// Most rows of such a claim. Each bad row costs a few round trips, and all must fit into the time of one call.
 const ROWS_MAX: usize = 32;
@@ -30,7 +30,7 @@ pub(super) fn take_again(mut asker: PostgresQueries<'_>, mut search: Search, err
     }
     asker.rollback()?;
     search.rows_max = search.rows_max.min(ROWS_MAX);
-    super::take(&mut Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() }, search)
+    take(&mut Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() }, search)
 }
 
 /// The reason for `last_error`, if the last query failed over a value.

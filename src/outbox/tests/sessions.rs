@@ -13,8 +13,7 @@ use crate::testing::simulated::{Pause, Wish};
 
 use super::rows::{Backend, Rows, kept};
 use super::statements::PostgresQueries;
-use crate::outbox::claim::search::Search;
-use crate::outbox::claim::take;
+use crate::outbox::claim::steps::{Search, take};
 use crate::outbox::{Batch, ClaimRequest, Late, LateConfirm, Settled};
 
 /// The way to the database.

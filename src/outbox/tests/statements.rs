@@ -9,7 +9,7 @@ use super::rows::{Row, Rows, event_id, micros};
 use super::sessions::Wire;
 use crate::event::Row as Fetched;
 use crate::outbox::claim::order::Locked;
-use crate::outbox::claim::search::{ClaimQueries, SPAN_ROWS};
+use crate::outbox::claim::steps::{ClaimQueries, SPAN_ROWS};
 use crate::outbox::{ClaimRequest, ClaimScope, ExcludedRows, Left};
 
 pub(super) struct PostgresQueries<'a, 'y> {

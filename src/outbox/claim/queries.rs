@@ -18,7 +18,7 @@ use crate::outbox::table::ids::renumber;
 use super::batch::{ClaimRequest, ClaimScope, Left};
 use super::fetch;
 use super::order::Locked;
-use super::search::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
+use super::steps::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
 
 const WHAT: &str = "claiming events";
 

@@ -7,7 +7,7 @@ use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
 use super::batch::{Batch, ClaimRequest, ClaimScope, Left};
-use super::order::{Locked, Ours};
+use super::order::{self, Locked, Ours};
 
 /// Most keys that a walk leaves out. Rows of further keys are locked, found not to be ours, and given back.
 pub(crate) const BLOCKED_KEYS_MAX: usize = 5000;
@@ -21,7 +21,7 @@ const TRIES_MAX: usize = 4;
 /// How many rows it scans after that, without locks, for the next one worth a try.
 pub(crate) const SPAN_ROWS: i64 = 20_000;
 
-/// The statements of a claim. `ask.rs` sends them to PostgreSQL; the simulation has a model of them.
+/// The statements of a claim. `queries.rs` sends them to PostgreSQL; the simulation has a model of them.
 pub(crate) trait ClaimQueries {
     /// Opens the transaction.
     fn begin(&mut self) -> Result<()>;
@@ -40,6 +40,26 @@ pub(crate) trait ClaimQueries {
     fn skip(&mut self, last: i64) -> Result<Option<i64>>;
 }
 
+/// The steps of a claim. The transaction stays open if the batch has events, and is rolled back if not.
+pub(in crate::outbox) fn take(ask: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
+    search.begin(ask)?;
+    loop {
+        // `sql::claim::WALK`: for no key update skip locked, within the bounds on rows and bytes.
+        let locked = search.lock(ask)?;
+        // `sql::order::UNFINISHED`: of each key, only the events that no other unfinished event comes before.
+        let (keys, counts) = order::keys(&locked);
+        let unfinished = if keys.is_empty() { Vec::new() } else { ask.order(&keys, &counts)? };
+        let ours = order::pick(&locked, keys, &unfinished);
+        if !ours.ids.is_empty() {
+            let fetched = ask.fetch(&ours.ids)?;
+            return search.found(ask, ours, fetched);
+        }
+        if !search.goes_on(ask, ours.blocked_keys)? {
+            return Ok(search.batch);
+        }
+    }
+}
+
 /// One claim's search for rows.
 #[derive(Clone)]
 pub(crate) struct Search {
@@ -47,7 +67,7 @@ pub(crate) struct Search {
     pub(super) rows_max: usize,
     bytes_max: usize,
     tries: usize,
-    pub(super) batch: Batch,
+    batch: Batch,
 }
 
 impl Search {
@@ -61,7 +81,7 @@ impl Search {
         }
     }
 
-    pub(super) fn begin(&mut self, ask: &mut impl ClaimQueries) -> Result<()> {
+    fn begin(&mut self, ask: &mut impl ClaimQueries) -> Result<()> {
         let ClaimScope::Walk { fresh: true, blocked_keys, .. } = &mut self.scope else { return ask.begin() };
         self.batch.blocked_keys = ask.begin_walk()?;
         blocked_keys.extend(self.batch.blocked_keys.iter().cloned());
@@ -69,7 +89,7 @@ impl Search {
     }
 
     /// Locks as many of the next due rows as fit into the byte bound. Sorted by id.
-    pub(super) fn lock(&mut self, ask: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
+    fn lock(&mut self, ask: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
         loop {
             let asked = self.rows_max.min(self.batch.rows_fitting);
             if let ClaimScope::Keys(names) | ClaimScope::Events(names) = &mut self.scope {
@@ -100,12 +120,7 @@ impl Search {
     }
 
     /// The batch of these events.
-    pub(super) fn found(
-        mut self,
-        ask: &mut impl ClaimQueries,
-        ours: Ours,
-        fetched: Vec<Row>,
-    ) -> Result<Batch> {
+    fn found(mut self, ask: &mut impl ClaimQueries, ours: Ours, fetched: Vec<Row>) -> Result<Batch> {
         if fetched.len() != ours.ids.len() {
             let text = format!("claiming events fetched {} of {} locked rows", fetched.len(), ours.ids.len());
             return Err(Error::new(Kind::Internal, text));
@@ -117,7 +132,7 @@ impl Search {
     }
 
     /// Gives the locked rows back, since none is ours. Returns whether to try again, without the `blocked_keys` keys.
-    pub(super) fn goes_on(&mut self, ask: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
+    fn goes_on(&mut self, ask: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
         self.batch.blocked_keys.extend(blocked_keys.iter().cloned());
         self.explain_left(ask)?;
         ask.rollback()?;
