@@ -57,8 +57,8 @@ pub use {
     inspect::{Grants, Inspector, Kind as EventKind, Onlooker, Plan, Sees, ServerFacts},
     listen::Listener,
     operate::{DEPTH_MAX, KEYS_MAX, PURGEABLE, RETRYABLE, SKIPPABLE, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS},
-    settle::apart::{Settled, Unsettled},
     settle::late::Late,
+    settle::{Settled, Unsettled},
     table::advice::advice,
 };
 
@@ -66,7 +66,7 @@ pub(crate) use claim::batch::{Batch, ClaimRequest, ClaimScope, ExcludedRows, Wri
 pub(crate) use claim::lease::Lease;
 pub(crate) use claim::steps::BLOCKED_KEYS_MAX;
 pub(crate) use operate::{SnapshotHolder, backlog::are_many_scheduled, checkpoint, listed, published, purge};
-pub(crate) use settle::{apart::confirms, late::LateConfirm, late::write_confirms};
+pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};
 
 /// The client whose transactions [`append`] takes: hosts that use it from here have the same version.

@@ -11,9 +11,8 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 use crate::policy::Settlement;
 
-use super::Settle;
-use super::apart::Unsettled;
-use super::halves::Before;
+use super::fallback::Before;
+use super::{Settle, Unsettled};
 
 /// A confirm that is not in the table yet.
 #[derive(Debug, Clone)]

@@ -1,27 +1,59 @@
 //! Settle: write what became of a claim's events in bulk, and commit. The commit ends the claim.
 
-pub(super) mod apart;
-mod halves;
+mod fallback;
 pub(super) mod late;
-mod others;
 pub(super) mod probe;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use postgres::Client;
 
+use crate::confirm::Receipt;
 use crate::error::Error;
-use crate::event::Tally;
+use crate::event::{Tally, last_error};
 use crate::policy::Settlement;
 
 use super::connect::failure::failure;
 use super::connect::session::Pending;
-use super::sql::{self, Run, Statements, Values, values};
+use super::sql::{self, Run, Statements, Values, integer, values};
 use super::{Claim, PooledSession};
-use apart::Settled;
 
 const WHAT: &str = "settling events";
+
+/// What a settle has written, and what not.
+#[derive(Debug, Default)]
+pub struct Settled {
+    /// How many events became what.
+    pub tally: Tally,
+    /// The rows that the table refused. They are unchanged.
+    pub refused: Vec<Unsettled>,
+    /// The confirms of rows that others have locked meanwhile. They are for `settle_late`.
+    pub confirmed: Vec<(i64, Receipt)>,
+}
+
+/// A row whose settlement the table refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unsettled {
+    /// Its id.
+    pub row: i64,
+    /// What it should have become.
+    pub settlement: Settlement,
+    /// Why it did not.
+    pub error: Error,
+    /// Whether it was refused alone. If not, there was no time to find the bad row among several.
+    pub alone: bool,
+}
+
+/// The confirms among settlements.
+pub(crate) fn confirms(settlements: &[(i64, Settlement)]) -> Vec<(i64, Receipt)> {
+    settlements.iter().filter_map(|(id, it)| Some((*id, it.receipt()?.clone()))).collect()
+}
+
+fn failed(error: postgres::Error) -> Error {
+    failure(WHAT, &error)
+}
 
 /// A settle that runs on its session's own thread. Its result comes with the time that it took.
 pub(crate) struct Settling {
@@ -55,7 +87,7 @@ struct Settle<'a> {
 
 impl Settle<'_> {
     fn together(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
-        let tally = self.write(settlements).map_err(apart::failed)?;
+        let tally = self.write(settlements).map_err(failed)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)
     }
@@ -74,6 +106,57 @@ impl Settle<'_> {
         Ok(tally)
     }
 
+    fn write_others(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
+        let mut tally = Tally::default();
+        let [mut failed, mut dead, mut expired, mut unconfirmed] = <[Arrays; 4]>::default();
+        for (id, settlement) in settlements {
+            tally.released += u64::from(*settlement == Settlement::Released);
+            let (arrays, fail_count, backoff, reason) = match settlement {
+                Settlement::Failed { fail_count, backoff, reason } => {
+                    (&mut failed, *fail_count, Some(*backoff), reason)
+                }
+                Settlement::Dead { fail_count, reason } => (&mut dead, *fail_count, None, reason),
+                Settlement::Expired { reason } => (&mut expired, 0, None, reason),
+                Settlement::Unconfirmed { backoff, reason } => (&mut unconfirmed, 0, *backoff, reason),
+                Settlement::Published(_) | Settlement::Released => continue,
+            };
+            arrays.ids.push(*id);
+            arrays.fail_counts.push(integer(fail_count));
+            arrays.backoffs_s.push(backoff.map(|it| it.as_secs_f64()));
+            arrays.reasons.push(self.storable(reason));
+        }
+        for (sql, mut arrays, written) in [
+            (sql::settle::FAILED, failed, &mut tally.failed),
+            (sql::settle::DEAD, dead, &mut tally.dead),
+            (sql::settle::EXPIRED, expired, &mut tally.expired),
+            (sql::settle::UNCONFIRMED, unconfirmed, &mut tally.unconfirmed),
+        ] {
+            if !arrays.ids.is_empty() {
+                self.escape_if_needed(&mut arrays.reasons)?;
+                *written = self.update(sql, arrays.parameters())?;
+                tally.gone += (arrays.ids.len() as u64).saturating_sub(*written);
+            }
+        }
+        Ok(tally)
+    }
+
+    /// A reason may quote a routing key with letters that the database's encoding lacks.
+    fn escape_if_needed(&mut self, reasons: &mut [String]) -> Result<(), postgres::Error> {
+        if reasons.iter().all(|it| it.is_ascii()) || self.client.value(sql::settle::ENCODING, values![])? {
+            return Ok(());
+        }
+        let escaped = |c: char| if c.is_ascii() { c.to_string() } else { c.escape_unicode().to_string() };
+        for reason in reasons {
+            *reason = self.storable(&reason.chars().map(escaped).collect::<String>());
+        }
+        Ok(())
+    }
+
+    /// A reason as `last_error` takes it.
+    fn storable(&self, reason: &str) -> String {
+        last_error::fitted(reason, self.statements.fit.last_error_max)
+    }
+
     /// The statement that finishes confirmed events.
     fn confirming(&self) -> &'static str {
         if self.statements.deletes { sql::settle::DELETED } else { sql::settle::PUBLISHED }
@@ -87,5 +170,30 @@ impl Settle<'_> {
 
     fn commit(&mut self) -> Result<(), Error> {
         self.client.batch_execute("commit").map_err(|error| failure("the commit of settled events", &error))
+    }
+
+    fn ids(&mut self, sql: &str, parameters: Values<'_>) -> Result<HashSet<i64>, Error> {
+        let rows = self.client.rows(&self.statements.of(sql), parameters);
+        rows.and_then(|rows| rows.iter().map(|row| row.try_get("id")).collect()).map_err(failed)
+    }
+
+    fn execute(&mut self, sql: &str) -> Result<(), Error> {
+        self.client.batch_execute(&self.statements.of(sql)).map_err(failed)
+    }
+}
+
+/// The rows of one kind. Each statement takes all four arrays, and uses those that it needs.
+#[derive(Default)]
+struct Arrays {
+    ids: Vec<i64>,
+    fail_counts: Vec<i32>,
+    backoffs_s: Vec<Option<f64>>,
+    reasons: Vec<String>,
+}
+
+impl Arrays {
+    fn parameters(&self) -> Values<'_> {
+        let Self { ids, fail_counts, backoffs_s: backoffs, reasons } = self;
+        values![ids].or(&values![fail_counts, backoffs, reasons])
     }
 }

@@ -11,8 +11,8 @@ use crate::outbox::connect::failure::{lacks_partition, met_moved_row};
 use crate::outbox::sql::{self, Statements, filled, numbered, values};
 use crate::outbox::{Claim, WriteProbe};
 
-use super::halves::{is_of_the_database, is_unsupported, refusal};
-use super::{Settle, apart::failed};
+use super::fallback::{is_of_the_database, is_unsupported, refusal};
+use super::{Settle, failed};
 
 pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
 

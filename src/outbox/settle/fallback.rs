@@ -1,23 +1,21 @@
-//! Whose fault is a refused update? Tells trouble with the whole table from a bad row, and finds that row by writing in
-//! halves.
+//! Settling a claim when the table refuses some of its rows, by an error or silently.
 
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use postgres::error::SqlState;
 
 use crate::error::{Error, Kind, Result};
-use crate::event::Tally;
+use crate::event::{Identity, Tally};
 use crate::outbox::connect::failure::{failure, lacks_partition, lacks_replica_identity};
 use crate::outbox::connect::words::is_inside;
-use crate::outbox::sql::{self, filled};
-use crate::policy::Settlement;
+use crate::outbox::sql::{self, filled, integer, values};
+use crate::policy::{self, Settlement};
 
-use super::apart::{Unsettled, failed, unsettled};
-use super::others::Arrays;
-use super::{Settle, WHAT};
+use super::{Arrays, Settle, Settled, Unsettled, WHAT, confirms, failed};
 
 /// After this time a settle stops halving, so that it can still commit within the default `grace` of 10 s.
-pub(super) const SETTLE_MAX: Duration = Duration::from_secs(8);
+const SETTLE_MAX: Duration = Duration::from_secs(8);
 
 /// How long each statement of a part may take.
 const PART_MAX: Duration = Duration::from_secs(2);
@@ -41,6 +39,110 @@ pub(super) enum Before {
 }
 
 impl Settle<'_> {
+    /// The bulk update failed with `why`, and took the locks with it. Locks the rows again, and writes them in halves.
+    pub(super) fn apart(
+        &mut self,
+        settlements: Vec<(i64, Settlement)>,
+        claimed: Instant,
+        rows: Vec<(i64, Identity)>,
+        why: Error,
+    ) -> Result<Settled> {
+        let before = if self.began.elapsed() > SETTLE_MAX / 2 { Before::Hanging } else { Before::Refused };
+        if let Err(lost) = self.execute("rollback") {
+            // What the server said as it ended the session tells more.
+            return Err(if why.is_transient() { why } else { lost });
+        }
+        self.execute(sql::claim::BEGIN)?;
+        let (ids, identities): (Vec<i64>, Vec<Identity>) = rows.into_iter().unzip();
+        let age = claimed.elapsed().as_secs_f64();
+        let ours = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
+        let is_ours = |(id, it): &(i64, Settlement)| *it == Settlement::Released || ours.contains(id);
+        let (ours, others): (Vec<_>, Vec<_>) = settlements.into_iter().partition(is_ours);
+
+        let (tally, refused) = self.write_in_halves(&ours, before)?;
+        let mut settled = self.account_for_unwritten(&ours, tally, refused)?;
+        settled.tally.gone += others.len() as u64;
+        settled.confirmed = confirms(&others);
+        self.commit().map(|()| settled)
+    }
+
+    /// Counts the rows that were not written. Where the table takes it, a confirmed one gets the reason in `last_error`:
+    /// an operator sees it, and its next message says that it may be a duplicate. Costs nothing if all were written.
+    pub(super) fn account_for_unwritten(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+        mut tally: Tally,
+        refused: Vec<Unsettled>,
+    ) -> Result<Settled> {
+        let refused = self.unwritten(settlements, &mut tally, refused)?;
+        tally.unwritten = refused.len() as u64;
+        let confirmed = refused.iter().filter(|it| it.alone && it.settlement.receipt().is_some());
+        let reasons: Vec<_> =
+            confirmed.map(|it| (it.row, policy::unwritten(&it.error.to_string()))).collect();
+        if self.has_time() {
+            self.write_in_halves(&reasons, Before::Hanging)?;
+        }
+        Ok(Settled { tally, refused, confirmed: Vec::new() })
+    }
+
+    /// All rows that stay unwritten: those `refused` with an error, and those refused silently.
+    ///
+    /// A confirmed event that cannot be deleted is marked instead, so that it is not sent again. The purge deletes it later.
+    pub(super) fn unwritten(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+        tally: &mut Tally,
+        mut refused: Vec<Unsettled>,
+    ) -> Result<Vec<Unsettled>> {
+        if tally.gone > 0 {
+            let silent = self.silently_refused(settlements, &refused)?;
+            tally.gone = tally.gone.saturating_sub(silent.len() as u64);
+            refused.extend(silent);
+        }
+        let is_undeleted = |it: &Unsettled| self.statements.deletes && it.settlement.receipt().is_some();
+        let (undeleted, mut refused): (Vec<_>, Vec<_>) = refused.into_iter().partition(is_undeleted);
+        if !undeleted.is_empty() {
+            let rows = Vec::from_iter(undeleted.into_iter().map(|it| (it.row, it.settlement)));
+            let statements = &self.statements.clone().deleting(false);
+            let mut marking = Settle { client: self.client, statements, began: self.began };
+            let (mut marked, unmarked) = marking.write_in_halves(&rows, Before::Untried)?;
+            refused.extend(marking.unwritten(&rows, &mut marked, unmarked)?);
+            *tally += marked;
+        }
+        Ok(refused)
+    }
+
+    /// The rows that are not as they were written, although there was no error.
+    fn silently_refused(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+        refused: &[Unsettled],
+    ) -> Result<Vec<Unsettled>> {
+        let refused: HashSet<i64> = refused.iter().map(|it| it.row).collect();
+        let (mut ids, mut fail_counts, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
+        for (row, settlement) in settlements.iter().filter(|(row, _)| !refused.contains(row)) {
+            let (fail_count, reason) = match settlement {
+                Settlement::Failed { fail_count, .. } => (Some(integer(*fail_count)), None),
+                Settlement::Unconfirmed { reason, .. } => (None, Some(self.storable(reason))),
+                Settlement::Released => continue,
+                _ => (None, None),
+            };
+            ids.push(*row);
+            fail_counts.push(fail_count);
+            reasons.push(reason);
+        }
+        let kept = self.ids(sql::settle::KEPT, values![ids, fail_counts, reasons])?;
+        Ok(unsettled(settlements.iter().filter(|(row, _)| kept.contains(row)), &self.undone(), true))
+    }
+
+    /// The error for a row that is refused silently.
+    pub(super) fn undone(&self) -> Error {
+        let twin = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
+        let remedy = format!("a trigger, rule or policy of the table does so{twin}: fix that, or the row");
+        Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
+            .with_remedy(remedy)
+    }
+
     /// Writes every row that the table takes. Returns what was written, and what was refused.
     ///
     /// # Errors
@@ -170,4 +272,13 @@ fn limit(rows: usize, hangs: bool) -> Duration {
         Ok(rows) if rows > 1 => (HANGING + HANGING_ROW * rows.min(1000)).min(HANGING_MAX),
         _ => HANGING_MAX,
     }
+}
+
+fn unsettled<'a>(
+    rows: impl IntoIterator<Item = &'a (i64, Settlement)>,
+    error: &Error,
+    alone: bool,
+) -> Vec<Unsettled> {
+    let one = |(row, settlement)| Unsettled { row, settlement, error: error.clone(), alone };
+    rows.into_iter().cloned().map(one).collect()
 }
