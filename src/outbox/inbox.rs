@@ -34,7 +34,8 @@ use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
 use super::bisect::Bisect;
-use super::connect::failure::{failure, is_vetoed};
+use super::connect::cause::is_vetoed;
+use super::connect::failure::failure;
 use super::connect::session::Opening;
 use super::sql::{self, Run, bigint, schema, values};
 use super::table::Queried;

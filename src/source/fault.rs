@@ -3,6 +3,7 @@
 use postgres::error::{ErrorPosition, SqlState};
 
 use crate::error::{Error, Kind};
+use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words::{is_inside, words};
 
@@ -48,17 +49,18 @@ impl From<postgres::Error> for Fault {
         let text = format!("{message} (SQLSTATE {})", db.code().code());
         let of_row = Self::SomeRow(refusal(&text, FIX_ROW));
         let of_settings = Self::Table(refusal(&text, "make the [[source]] fit the table"));
-        match (db.code(), db.code().code().get(..2).unwrap_or_default()) {
-            // A RAISE may give any code, and a policy refuses a row with that of a missing privilege.
+        let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
+        match Cause::of(&error) {
+            // A trigger's RAISE may use any SQLSTATE, and a policy rejects a row with the SQLSTATE of a missing privilege.
             _ if matches!(db.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions")) => of_row,
-            // A row refers to a large object that is gone.
-            (&SqlState::UNDEFINED_OBJECT, _) if db.routine() == Some("inv_open") => of_row,
-            (&SqlState::LOCK_NOT_AVAILABLE, _) if is_inside(db) => Self::SomeRow(general),
-            (&SqlState::LOCK_NOT_AVAILABLE, _) => Self::Locked(general),
-            (&SqlState::INSUFFICIENT_PRIVILEGE, _) | (_, "08" | "25" | "53" | "55" | "57" | "58") => {
+            // The row refers to a large object that no longer exists.
+            _ if *db.code() == SqlState::UNDEFINED_OBJECT && db.routine() == Some("inv_open") => of_row,
+            Cause::Contention if is_lock_timeout && is_inside(db) => Self::SomeRow(general),
+            Cause::Contention if is_lock_timeout => Self::Locked(general),
+            Cause::ReplicaIdentity | Cause::Environment | Cause::Resources | Cause::Interrupted => {
                 Self::Table(general)
             }
-            (_, "0A" | "3F" | "42") => of_settings,
+            Cause::Unsupported | Cause::Definition => of_settings,
             _ if is_placed => of_settings,
             _ => of_row,
         }

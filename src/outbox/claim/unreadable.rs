@@ -3,13 +3,14 @@
 //! id, because a confirm for one would mark all of them.
 
 use std::collections::HashMap;
-use std::error::Error as _;
-use std::str::Utf8Error;
+
+use postgres::error::SqlState;
 
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::event::Row;
 use crate::event::last_error::RESENT;
+use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
@@ -36,16 +37,14 @@ pub(super) fn take_again(mut asker: PostgresQueries<'_>, mut search: Search, err
 /// The reason for `last_error`, if the last query failed over a value.
 fn why_unreadable(asker: &mut PostgresQueries<'_>) -> Option<String> {
     let failed = asker.failed.take()?;
-    // The server checks a text only if it has to convert it. Otherwise the client is the first to notice.
-    let is_garbled = failed.source().is_some_and(|it| it.is::<Utf8Error>());
-    let code = if is_garbled { "22021" } else { failed.code()?.code() };
-    let why = match code {
-        "22021" | "22P05" => "a text has bytes that are no UTF-8, or have no UTF-8 form".into(),
-        "XX000" | "XX001" => format!("a value is damaged: {}", words(failed.as_db_error()?)),
-        // A number or a time out of range; a value too large or too deep to be written out.
-        "22003" | "22008" | "54000" | "54001" => words(failed.as_db_error()?).into_owned(),
+    let why = match Cause::of(&failed) {
+        Cause::Encoding => "a text has bytes that are no UTF-8, or have no UTF-8 form".into(),
+        Cause::Damaged => format!("a value is damaged: {}", words(failed.as_db_error()?)),
+        Cause::OutOfRange => words(failed.as_db_error()?).into_owned(),
         _ => return None,
     };
+    // Bad bytes that the client found have no SQLSTATE, so they are reported with the code that the server would use.
+    let code = failed.code().map_or("22021", SqlState::code);
     Some(format!(
         "its row cannot be read: {why} (SQLSTATE {code}); write the value anew and retry it, or skip it"
     ))

@@ -7,7 +7,8 @@ use postgres::error::{DbError, SqlState};
 
 use crate::error::{Error, Kind, Server};
 
-use super::words::{PARTITION_ROUTING, REPLICA_IDENTITY_CHECK, is_inside, words};
+use super::cause::lacks_replica_identity;
+use super::words::{is_inside, words};
 use crate::outbox::sql::quoted;
 use crate::shell;
 
@@ -160,21 +161,6 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
 /// such a row, but the next snapshot sees it in its new place.
 pub(crate) fn met_moved_row(error: &Error) -> bool {
     error.what().ends_with("(SQLSTATE 40001)")
-}
-
-/// Whether a constraint, or an exception that a trigger raised, stopped the statement.
-pub(crate) fn is_vetoed(error: &postgres::Error) -> bool {
-    error.code().is_some_and(|it| it.code().starts_with("23") || *it == SqlState::RAISE_EXCEPTION)
-}
-
-/// Whether a partitioned table has no partition for a row.
-pub(crate) fn lacks_partition(error: &postgres::Error) -> bool {
-    error.as_db_error().and_then(DbError::routine) == Some(PARTITION_ROUTING)
-}
-
-/// Whether a published table refuses every update because of its replica identity.
-pub(crate) fn lacks_replica_identity(db: &DbError) -> bool {
-    db.routine() == Some(REPLICA_IDENTITY_CHECK)
 }
 
 /// How to fix that. The server names the table only in its message.

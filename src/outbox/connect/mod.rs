@@ -1,5 +1,6 @@
 //! Database sessions: how a session is opened, and what its errors mean.
 
+pub(crate) mod cause;
 pub(crate) mod failure;
 mod login;
 mod passfile;

@@ -9,7 +9,8 @@ use postgres::types::FromSql;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
-use crate::outbox::connect::failure::{failure, is_vetoed};
+use crate::outbox::connect::cause::Cause;
+use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Run, Values, claim_values};
 
 /// A statement with its own parameters. Those of its parts come from the outbox's configuration.
@@ -116,13 +117,13 @@ pub(super) fn if_denied(error: Error, remedy: Option<&str>) -> Error {
 
 impl BadValue {
     fn of(what: &str, error: &postgres::Error, deletes: bool) -> Option<Self> {
-        let why = match *error.code()? {
-            // With a context, it comes from a trigger's function.
-            SqlState::INTERNAL_ERROR if error.as_db_error()?.where_().is_some() => return None,
-            SqlState::DATA_CORRUPTED | SqlState::INTERNAL_ERROR => "the stored value is damaged",
-            SqlState::CHARACTER_NOT_IN_REPERTOIRE => "it holds bytes that are not UTF-8",
-            SqlState::UNTRANSLATABLE_CHARACTER => "it holds bytes that cannot be converted to UTF-8",
-            _ if deletes && is_vetoed(error) => "a constraint or a trigger protects it",
+        let why = match Cause::of(error) {
+            Cause::Damaged => "the stored value is damaged",
+            Cause::Encoding if error.code() == Some(&SqlState::UNTRANSLATABLE_CHARACTER) => {
+                "it holds bytes that cannot be converted to UTF-8"
+            }
+            Cause::Encoding => "it holds bytes that are not UTF-8",
+            Cause::Constraint if deletes => "a constraint or a trigger protects it",
             _ => return None,
         };
         Some(Self { why, error: failure(what, error) })

@@ -3,11 +3,10 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use postgres::error::SqlState;
-
 use crate::error::{Error, Kind, Result};
 use crate::event::{Identity, Tally};
-use crate::outbox::connect::failure::{failure, lacks_partition, lacks_replica_identity};
+use crate::outbox::connect::cause::{Cause, lacks_partition};
+use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words::is_inside;
 use crate::outbox::sql::{self, filled, integer, values};
 use crate::policy::{self, Settlement};
@@ -228,37 +227,29 @@ impl Settle<'_> {
 
 /// Judges the error of an update of no row. What a statement trigger raises passes here, and is reported for the rows.
 fn table_trouble(error: &postgres::Error) -> Result<()> {
-    let ours = if is_unsupported(error) { refusal(error) } else { failure(WHAT, error) };
+    let ours = if Cause::of(error) == Cause::Unsupported { refusal(error) } else { failure(WHAT, error) };
     let is_own = error.as_db_error().is_some_and(|it| !is_inside(it));
     if is_own || ours.is_transient() || matches!(ours.kind(), Kind::Denied(_)) { Err(ours) } else { Ok(()) }
-}
-
-/// Whether the server cannot run our statement on such a table.
-pub(super) fn is_unsupported(error: &postgres::Error) -> bool {
-    error.as_db_error().is_some_and(|it| !is_inside(it) && *it.code() == SqlState::FEATURE_NOT_SUPPORTED)
 }
 
 /// The error for a row whose update failed so, with what to do.
 pub(super) fn refusal(error: &postgres::Error) -> Error {
     let ours = failure(WHAT, error);
-    let kind = if is_unsupported(error) { Kind::Configuration } else { ours.kind() };
-    ours.of_kind(kind).with_remedy(if is_unsupported(error) {
-        "if a rule replaces the statement, make it a trigger; if Citus distributes the table, use a local one"
-    } else if lacks_partition(error) {
-        "create the missing partition, or a default partition"
-    } else if error.code() == Some(&SqlState::DATA_CORRUPTED) {
-        "a damaged value keeps the row from being marked or skipped: write that value anew, or delete the row"
-    } else {
-        "a trigger or constraint of the table refuses it: fix that, or the row"
-    })
+    match Cause::of(error) {
+        Cause::Unsupported => ours.of_kind(Kind::Configuration).with_remedy(
+            "if a rule replaces the statement, make it a trigger; if Citus distributes the table, use a local one",
+        ),
+        Cause::Damaged => ours.with_remedy(
+            "a damaged value keeps the row from being marked or skipped: write that value anew, or delete the row",
+        ),
+        _ if lacks_partition(error) => ours.with_remedy("create the missing partition, or a default partition"),
+        _ => ours.with_remedy("a trigger or constraint of the table refuses it: fix that, or the row"),
+    }
 }
 
 /// A full disk or memory hits whichever row comes next. Too many connections can only be a trigger's, to another server.
 pub(super) fn is_of_the_database(error: &postgres::Error) -> bool {
-    error.as_db_error().is_some_and(|it| {
-        let lacks_room = it.code().code().starts_with("53") && *it.code() != SqlState::TOO_MANY_CONNECTIONS;
-        lacks_room || (it.where_().is_none() && lacks_replica_identity(it))
-    })
+    matches!(Cause::of(error), Cause::Resources | Cause::ReplicaIdentity)
 }
 
 fn halves(part: &[(i64, Settlement)]) -> [&[(i64, Settlement)]; 2] {

@@ -7,11 +7,12 @@ use postgres::error::SqlState;
 use postgres::{Client, SimpleQueryMessage};
 
 use crate::error::{Error, Result};
-use crate::outbox::connect::failure::{lacks_partition, met_moved_row};
+use crate::outbox::connect::cause::{Cause, lacks_partition};
+use crate::outbox::connect::failure::met_moved_row;
 use crate::outbox::sql::{self, Statements, filled, numbered, values};
 use crate::outbox::{Claim, WriteProbe};
 
-use super::fallback::{is_of_the_database, is_unsupported, refusal};
+use super::fallback::{is_of_the_database, refusal};
 use super::{Settle, failed};
 
 pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
@@ -77,6 +78,7 @@ impl Settle<'_> {
         };
         // A settle has more time than the probe, so a slow row may still be taken.
         let is_refused = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
-        Ok(is_refused.then(|| (refusal(&error), lacks_partition(&error) || is_unsupported(&error))))
+        let is_of_table = lacks_partition(&error) || Cause::of(&error) == Cause::Unsupported;
+        Ok(is_refused.then(|| (refusal(&error), is_of_table)))
     }
 }

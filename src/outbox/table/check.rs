@@ -12,7 +12,8 @@ use super::{Queried, init_command, missing, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::connect::failure::{failure, lacks_replica_identity};
+use crate::outbox::connect::cause::{Cause, lacks_replica_identity};
+use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
 
@@ -149,10 +150,12 @@ pub(crate) fn attempt(
     parameters: Values<'_>,
 ) -> Queried<Queried<Vec<Row>>> {
     client.batch_execute(sql::check::BEGIN)?;
-    let is_trouble =
-        |code: &SqlState| ["08", "40", "53", "55P03", "57"].iter().any(|it| code.code().starts_with(it));
     match client.rows(statement, parameters) {
-        Err(error) if error.code().is_none_or(is_trouble) => Err(error),
+        Err(error)
+            if matches!(Cause::of(&error), Cause::Resources | Cause::Contention | Cause::Interrupted) =>
+        {
+            Err(error)
+        }
         answer => client.batch_execute(sql::check::END).map(|()| answer),
     }
 }

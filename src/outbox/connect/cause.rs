@@ -1,0 +1,134 @@
+//! Decides whether a row, the table or the server caused a statement to fail. Claims, settles, sources, the operator's
+//! commands and the schema check all match on this one answer. This file does no I/O and writes no error texts.
+//!
+//! The classes of SQLSTATEs have the names from the appendix "PostgreSQL Error Codes" of the manual.
+
+use std::error::Error as _;
+use std::str::Utf8Error;
+
+use postgres::error::DbError;
+
+use super::words::{PARTITION_ROUTING, REPLICA_IDENTITY_CHECK, is_inside};
+
+/// Why a statement failed. Only the first three causes, which concern a stored value, may make an event DEAD.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// A text in a row is not valid in an encoding, or cannot be converted to it (22021 and 22P05).
+    Encoding,
+    /// A value in a row is damaged on disk (XX001, and XX000 outside a function; class XX, Internal Error).
+    Damaged,
+    /// A number or a time in a row is out of range (22003 and 22008), or a value is too large or too deeply nested to be
+    /// written out (54000 and 54001).
+    OutOfRange,
+    /// A constraint (class 23, Integrity Constraint Violation) or a trigger's plain RAISE (P0001) rejected a row.
+    Constraint,
+    /// The server cannot run our statement on this kind of table (0A000, Feature Not Supported, outside a function).
+    Unsupported,
+    /// The table is in a publication but has no usable replica identity, so the server rejects every update.
+    ReplicaIdentity,
+    /// A statement does not fit the definitions in the database: class 42 (Syntax Error or Access Rule Violation), class 3F
+    /// (Invalid Schema Name), and 0A000 inside a function.
+    Definition,
+    /// The role lacks a privilege (42501), or the server's state forbids the statement: classes 25 (Invalid Transaction
+    /// State), 55 (Object Not In Prerequisite State) and 58 (System Error).
+    Environment,
+    /// The server has run out of disk space, memory or another resource (class 53, Insufficient Resources).
+    Resources,
+    /// Another transaction was in the way: a lock timeout (55P03), or class 40 (Transaction Rollback).
+    Contention,
+    /// A connection failed, or the statement was canceled: classes 08 (Connection Exception) and 57 (Operator Intervention),
+    /// too many connections (53300), and errors without a SQLSTATE.
+    Interrupted,
+    /// The SQLSTATE does not show the cause. Most of these errors come from a trigger's function.
+    Unknown,
+}
+
+impl Cause {
+    pub(crate) fn of(error: &postgres::Error) -> Self {
+        match error.as_db_error() {
+            Some(db) => Self::classify(db.code().code(), db.routine(), is_inside(db)),
+            // The server validates a text only if it has to convert the text. Otherwise the client notices bad bytes first.
+            None if error.source().is_some_and(|it| it.is::<Utf8Error>()) => Self::Encoding,
+            None => Self::Interrupted,
+        }
+    }
+
+    /// Classifies a SQLSTATE. `routine` is the server's C function that reported the error, and `in_function` is true if the
+    /// error arose inside a user-defined function, such as a trigger's or a policy's.
+    fn classify(code: &str, routine: Option<&str>, in_function: bool) -> Self {
+        let class = code.get(..2).unwrap_or_default();
+        match (code, class) {
+            _ if routine == Some(REPLICA_IDENTITY_CHECK) && !in_function => Self::ReplicaIdentity,
+            ("22021" | "22P05", _) => Self::Encoding,
+            ("XX001", _) => Self::Damaged,
+            // XX000 is also the code of every error that names no other, so inside a function it proves nothing about a row.
+            ("XX000", _) if !in_function => Self::Damaged,
+            ("22003" | "22008" | "54000" | "54001", _) => Self::OutOfRange,
+            ("P0001", _) | (_, "23") => Self::Constraint,
+            ("0A000", _) if !in_function => Self::Unsupported,
+            ("55P03", _) | (_, "40") => Self::Contention,
+            // On an open session, only a trigger that connects to another server can meet too many connections.
+            ("53300", _) | (_, "08" | "57") => Self::Interrupted,
+            (_, "53") => Self::Resources,
+            ("42501", _) | (_, "25" | "55" | "58") => Self::Environment,
+            (_, "0A" | "3F" | "42") => Self::Definition,
+            _ => Self::Unknown,
+        }
+    }
+}
+
+/// Returns whether a constraint, or an exception that a trigger raised, stopped the statement.
+pub(crate) fn is_vetoed(error: &postgres::Error) -> bool {
+    Cause::of(error) == Cause::Constraint
+}
+
+/// Returns whether a partitioned table has no partition for a row. The server reports that as a violated constraint.
+pub(crate) fn lacks_partition(error: &postgres::Error) -> bool {
+    error.as_db_error().and_then(DbError::routine) == Some(PARTITION_ROUTING)
+}
+
+/// Returns whether some table rejected an update because of its replica identity. Unlike [`Cause::ReplicaIdentity`], this
+/// includes a table that a trigger writes to.
+pub(crate) fn lacks_replica_identity(db: &DbError) -> bool {
+    db.routine() == Some(REPLICA_IDENTITY_CHECK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_sqlstates_have_the_same_cause_inside_and_outside_a_function() {
+        let cases: &[(&[&str], Cause)] = &[
+            (&["22021", "22P05"], Cause::Encoding),
+            (&["XX001"], Cause::Damaged),
+            (&["22003", "22008", "54000", "54001"], Cause::OutOfRange),
+            (&["23503", "23514", "P0001"], Cause::Constraint),
+            (&["3F000", "42P01", "42703"], Cause::Definition),
+            (&["42501", "25006", "55000", "58030"], Cause::Environment),
+            (&["53100", "53200"], Cause::Resources),
+            (&["55P03", "40001", "40P01"], Cause::Contention),
+            (&["08006", "53300", "57014", "57P01"], Cause::Interrupted),
+            (&["22P02", "38000", "P0004", "XX002"], Cause::Unknown),
+        ];
+        for (codes, expected) in cases {
+            for code in *codes {
+                assert_eq!(Cause::classify(code, None, false), *expected, "{code}");
+                assert_eq!(Cause::classify(code, None, true), *expected, "{code} in a function");
+            }
+        }
+    }
+
+    #[test]
+    fn an_error_inside_a_function_proves_neither_a_damaged_row_nor_an_unusable_table() {
+        for (code, routine, outside, inside) in [
+            ("XX000", None, Cause::Damaged, Cause::Unknown),
+            ("0A000", None, Cause::Unsupported, Cause::Definition),
+            ("55000", Some(REPLICA_IDENTITY_CHECK), Cause::ReplicaIdentity, Cause::Environment),
+            ("42P10", Some(REPLICA_IDENTITY_CHECK), Cause::ReplicaIdentity, Cause::Definition),
+        ] {
+            assert_eq!(Cause::classify(code, routine, false), outside, "{code}");
+            assert_eq!(Cause::classify(code, routine, true), inside, "{code} in a function");
+        }
+    }
+}
