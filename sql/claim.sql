@@ -82,7 +82,7 @@ limit $rows_max
 for no key update skip locked
 
 -- name: backlog
--- `walk` with the columns that `along` needs. The two cost more to plan, so a walk's first claim, which often
+-- `walk` with the columns that `lock_and_fetch` needs. The two cost more to plan, so a walk's first claim, which often
 -- finds nothing, does not use them.
 -- Index and locks: as `walk`.
 -- $rows_max int4
@@ -141,7 +141,7 @@ case
 end::float8 as last_backoff,
 {identity} as identity
 
--- name: along
+-- name: lock_and_fetch
 -- Fetches rows in the statement that locks them, which may be any but `walk`: a round trip and an index scan fewer
 -- than with `fetch`. A row over its share of batch_bytes comes without payload and headers, so the answer is bounded.
 -- Index and locks: those of that statement. Sets the settle's time limit, as `fetch` does.
@@ -262,7 +262,7 @@ left join lateral (
     limit 1
 ) as outbox on true
 
--- name: twins
+-- name: duplicate_ids
 -- Which of these ids belong to several unfinished rows. Asked only of a table whose ids can repeat.
 -- Index: the partial ones on id, as the table may have no other. Locks: none.
 -- $ids int8[]
@@ -275,7 +275,7 @@ from (
 group by id
 having count(*) > 1
 
--- name: blind
+-- name: lock_ids
 -- Locks rows as `walk`, `keys` or `events` does, without reading their sizes and keys: the planner drops
 -- the columns of a subquery that nothing uses.
 -- Index and locks: those of that statement.
@@ -284,14 +284,14 @@ select id::bigint from (
 ) as locked
 
 -- name: sizes
--- The sizes and keys of rows that `blind` has locked.
+-- The sizes and keys of rows that `lock_ids` has locked.
 -- Index: the one of unfinished rows. Locks: none.
 -- $ids int8[]
 select id::bigint, {size} as bytes, ordering_key::text as key
 from {table}
 where id = any($ids) and status in ('WAITING', 'FAILED')
 
--- name: in_doubt
+-- name: fetch_without_last_error
 -- `fetch` for rows whose last_error may be all that cannot be read.
 -- Index and locks: as `fetch`.
 -- $ids int8[]

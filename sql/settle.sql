@@ -13,7 +13,7 @@ set status = 'PUBLISHED',
     last_error = null
 where id = any($ids)
     and status in ('WAITING', 'FAILED')
-    and not {twin}
+    and not {has_duplicate_id}
 returning coalesce(status = 'PUBLISHED', false)
 
 -- name: deleted
@@ -23,7 +23,7 @@ returning coalesce(status = 'PUBLISHED', false)
 delete from {table} as outbox
 where id = any($ids)
     and status in ('WAITING', 'FAILED')
-    and not {twin}
+    and not {has_duplicate_id}
 returning true
 
 -- part: entry
@@ -88,7 +88,7 @@ set status = 'EXPIRED',
     last_error = $reasons[{entry}]
 where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
-    and not {twin}
+    and not {has_duplicate_id}
 returning coalesce(outbox.status = 'EXPIRED', false)
 
 -- name: unconfirmed
@@ -109,12 +109,12 @@ where outbox.id = any($ids)
     and outbox.status in ('WAITING', 'FAILED')
 returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_part($reasons[{entry}], ':', 1), false)
 
--- part: twin
+-- part: has_duplicate_id
 -- Whether a row of `outbox` shares its id with another one that is still to be sent. A twin may have been committed since
 -- the claim. The planner drops this for a table whose ids are unique.
 (
     {loose_ids} and exists (
-        select from {table} as twin where twin.id = outbox.id and twin.status in ('WAITING', 'FAILED') offset 1
+        select from {table} as other where other.id = outbox.id and other.status in ('WAITING', 'FAILED') offset 1
     )
 )
 
@@ -178,7 +178,7 @@ where outbox.id = any($ids)
     )
 for no key update of outbox skip locked
 
--- name: apart
+-- name: per_row
 -- Prepares a transaction for writing rows apart. Constraints speak up in the statement that breaks them, also those that
 -- would wait for the commit, which can only be refused as a whole. And what a row waits for, in a trigger of its own,
 -- holds the others up for a moment only; `part` limits each part.

@@ -29,15 +29,15 @@ const SESSIONS_MAX: usize = 4;
 const REPEATS_MAX: usize = 64;
 
 /// How often [`Outbox::interruptible`] asks whether to go on waiting.
-const PATROL: Duration = Duration::from_millis(100);
+const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Pool {
     pub(crate) idle: Vec<PooledSession>,
     opening: Opening,
     /// Sessions that are being opened in the background.
-    spares: Option<Receiver<Result<PooledSession>>>,
-    spare_failed: Option<Instant>,
+    preopening: Option<Receiver<Result<PooledSession>>>,
+    preopen_failed: Option<Instant>,
     /// Counts the sessions wherever they are: each holds a weak reference.
     members: Arc<()>,
     /// What sessions show to other relays, and what the last one saw of them.
@@ -68,7 +68,8 @@ impl Outbox {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
     ) -> Task<T> {
-        let (pool, (reply, task)) = (std::mem::take(&mut self.pool), unbounded());
+        let pool = std::mem::take(&mut self.pool);
+        let (reply, task) = unbounded();
         let mut lent = Self { database: self.database.clone(), config: self.config.clone(), pool, ..*self };
         // Without a thread `reply` is dropped, which `finished` reports.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
@@ -97,14 +98,20 @@ impl Outbox {
         mut gives_up: impl FnMut() -> bool,
     ) -> Option<Result<T>> {
         let task = self.start(work);
-        let tries = std::iter::repeat_with(|| self.finished(&task, Instant::now() + PATROL));
-        tries.take_while(|result| result.is_some() || !gives_up()).flatten().next()
+        loop {
+            let result = self.finished(&task, Instant::now() + GIVE_UP_CHECK_INTERVAL);
+            if result.is_some() || gives_up() {
+                return result;
+            }
+        }
     }
 
     /// A second outbox with one of the sessions at rest, if that leaves another.
     pub(crate) fn split_off(&mut self) -> Option<Self> {
-        let has_two = self.pool.has_session() && self.pool.idle.len() > 1;
-        let idle = vec![has_two.then(|| self.pool.idle.remove(0))?];
+        if !self.pool.has_session() || self.pool.idle.len() < 2 {
+            return None;
+        }
+        let idle = vec![self.pool.idle.remove(0)];
         let (members, facts) = (Arc::clone(&self.pool.members), self.pool.facts.clone());
         Some(Self { pool: Pool { idle, members, facts, ..Pool::default() }, ..Self::with(&self.config) })
     }
@@ -127,7 +134,7 @@ impl Outbox {
         &mut self,
         work: impl Fn(&mut PooledSession) -> Result<T>,
     ) -> Result<(PooledSession, T)> {
-        self.pool.await_spare()?;
+        self.pool.await_preopened()?;
         if let Some(mut pooled) = self.pool.idle.pop() {
             match self.run_on(&mut pooled, &work) {
                 Ok(done) => return Ok((pooled, done)),
@@ -146,20 +153,21 @@ impl Outbox {
         pooled: &mut PooledSession,
         work: impl Fn(&mut PooledSession) -> Result<T>,
     ) -> Result<T> {
-        pooled.ahead = None; // rolls it back
+        // Dropping the receiver rolls back.
+        pooled.ahead = None;
         pooled.meet_peers(&self.database, &self.pool.facts)?;
         self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
         pooled.run(work)
     }
 
     /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
-    pub(super) fn open_spares(&mut self) {
+    pub(super) fn preopen_sessions(&mut self) {
         let pool = &mut self.pool;
-        let is_too_soon = pool.spare_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
-        if pool.has_session() || pool.spares.is_some() || is_too_soon {
+        let is_too_soon = pool.preopen_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
+        if pool.has_session() || pool.preopening.is_some() || is_too_soon {
             return;
         }
-        let (opened, spares) = unbounded();
+        let (opened, preopening) = unbounded();
         for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
             let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
             let (member, facts) = (Arc::downgrade(&pool.members), pool.facts.clone());
@@ -170,16 +178,16 @@ impl Outbox {
             // Without a thread there is no spare, and a claim opens its session itself.
             let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
         }
-        pool.spares = Some(spares);
+        pool.preopening = Some(preopening);
     }
 }
 
 impl Pool {
     pub(super) fn has_session(&mut self) -> bool {
-        while let Some(received) = self.spares.as_ref().map(Receiver::try_recv) {
+        while let Some(received) = self.preopening.as_ref().map(Receiver::try_recv) {
             match received {
-                Ok(spare) => drop(self.add(spare)),
-                Err(TryRecvError::Disconnected) => self.spares = None,
+                Ok(preopened) => drop(self.add(preopened)),
+                Err(TryRecvError::Disconnected) => self.preopening = None,
                 Err(TryRecvError::Empty) => break,
             }
         }
@@ -188,20 +196,20 @@ impl Pool {
     }
 
     /// If no session rests, waits for the spares that are being opened, which have their own deadlines. Fails if all do.
-    fn await_spare(&mut self) -> Result<()> {
+    fn await_preopened(&mut self) -> Result<()> {
         let mut last = Ok(());
         while !self.has_session() {
-            let Some(Ok(spare)) = self.spares.as_ref().map(Receiver::recv) else { return last };
-            last = self.add(spare);
+            let Some(Ok(preopened)) = self.preopening.as_ref().map(Receiver::recv) else { return last };
+            last = self.add(preopened);
         }
         Ok(())
     }
 
-    fn add(&mut self, spare: Result<PooledSession>) -> Result<()> {
+    fn add(&mut self, preopened: Result<PooledSession>) -> Result<()> {
         // At the bottom: sessions that were used last come first, and their threads have their memory already.
-        spare
+        preopened
             .map(|pooled| self.idle.insert(0, pooled))
-            .inspect_err(|_| self.spare_failed = Some(Instant::now()))
+            .inspect_err(|_| self.preopen_failed = Some(Instant::now()))
     }
 }
 
@@ -209,8 +217,9 @@ impl PooledSession {
     /// Does `work`, and again if it met a row that changed partition.
     fn run<T>(&mut self, work: impl Fn(&mut Self) -> Result<T>) -> Result<T> {
         let what = "rolling back";
-        let rollback =
-            move |it: &mut postgres::Client| it.batch_execute("rollback").map_err(|it| failure(what, &it));
+        let rollback = move |client: &mut postgres::Client| {
+            client.batch_execute("rollback").map_err(|error| failure(what, &error))
+        };
         for _ in 0..REPEATS_MAX {
             match work(self) {
                 Err(error) if met_moved_row(&error) => self.session.call(what, rollback).or(Err(error))?,

@@ -37,11 +37,12 @@ pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
 
 /// Opens a transaction, and rolls it back unless it is taken over. After an error the claim begins anew, and reports its own.
 fn begin(pooled: &mut PooledSession) {
-    let ((offer, ahead), statements) = (bounded(0), Arc::clone(&pooled.statements));
+    let (offer, ahead) = bounded(0);
+    let statements = Arc::clone(&pooled.statements);
     pooled.ahead = Some(ahead);
     pooled.session.start("opening a claim", move |client| {
         if !Hints::begin(client, &statements, true, true)
-            .is_ok_and(|it| offer.send_timeout(it, WAIT_MAX).is_ok())
+            .is_ok_and(|hints| offer.send_timeout(hints, WAIT_MAX).is_ok())
         {
             let _ = client.batch_execute("rollback");
         }

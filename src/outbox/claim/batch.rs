@@ -112,6 +112,7 @@ pub(crate) struct Batch {
 
 /// The events of one key that a claim may send, one after the other.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "KeyQueue")]
 pub struct Chain {
     /// Their ordering key.
     pub key: String,
@@ -123,6 +124,7 @@ pub struct Chain {
 
 /// Why a claim did not take an event that it was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "NotClaimedReason")]
 pub enum Left {
     /// No event has this id.
     NotFound,

@@ -10,13 +10,13 @@ use crate::outbox::connect::session::Pending;
 use crate::outbox::sql::{self, Run, values};
 
 /// Between two signs of life on a claim's session. A lost claim is noticed this soon.
-const TOUCH: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long the answer is waited for, before the other claims go on.
-const ANSWER_MAX: Duration = Duration::from_millis(50);
+const KEEP_ALIVE_WAIT: Duration = Duration::from_millis(50);
 
 /// From this age on a claim gives way to a migration. It has handed its followers back, and only waits for the broker.
-const GIVES_WAY: Duration = Duration::from_secs(2);
+const YIELD_TO_MIGRATION_AFTER: Duration = Duration::from_secs(2);
 
 /// What is known of an open claim.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,7 @@ pub(crate) enum Lease {
 /// Events that are this relay's alone while it holds the claim.
 ///
 /// Settling consumes it. If it is dropped instead, its session closes and the server frees the rows.
+#[doc(alias = "OpenClaim")]
 pub struct Claim {
     pub(in crate::outbox) pooled: PooledSession,
     /// Just after its rows were locked.
@@ -48,7 +49,8 @@ impl std::fmt::Debug for Claim {
 
 impl Claim {
     pub(super) fn new(pooled: PooledSession, rows: &[Row]) -> Self {
-        let (now, rows) = (Instant::now(), rows.iter().map(|it| (it.id, it.identity)).collect());
+        let now = Instant::now();
+        let rows = rows.iter().map(|it| (it.id, it.identity)).collect();
         Self { pooled, claimed: now, rows, touched: now, touching: None }
     }
 
@@ -75,25 +77,27 @@ impl Claim {
     /// Like [`Claim::touch`], but does not wait for a slow answer.
     pub(crate) fn keep_alive(&mut self) -> Result<Lease> {
         let mut until = Instant::now();
-        if self.touching.is_none() && until >= self.touched + TOUCH {
-            let (what, is_old) = ("keeping a claim alive", self.claimed.elapsed() >= GIVES_WAY);
+        if self.touching.is_none() && until >= self.touched + KEEP_ALIVE_INTERVAL {
+            let what = "keeping a claim alive";
+            let is_old = self.claimed.elapsed() >= YIELD_TO_MIGRATION_AFTER;
             self.touching = Some(self.pooled.session.start(what, move |client| {
-                let mut ask = |sql| client.value(sql, values![]).map_err(|it| failure(what, &it));
+                let mut ask = |sql| client.value(sql, values![]).map_err(|error| failure(what, &error));
                 let blocks = ask(sql::claim::TOUCH)? && is_old && ask(sql::claim::BLOCKS_MIGRATION)?;
                 Ok((if blocks { Lease::BlocksMigration } else { Lease::Held }, Instant::now()))
             }));
-            until += ANSWER_MAX;
+            until += KEEP_ALIVE_WAIT;
         }
         let Some(touching) = &self.touching else { return Ok(Lease::Held) };
-        let Some((hold, at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
-        (self.touching, self.touched) = (None, at);
+        let Some((lease, at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
+        self.touching = None;
+        self.touched = at;
         // The process may have been frozen since.
-        Ok(if at.elapsed() < TOUCH { hold } else { Lease::InDoubt })
+        Ok(if at.elapsed() < KEEP_ALIVE_INTERVAL { lease } else { Lease::InDoubt })
     }
 
     fn execute(&mut self, what: &'static str, sql: &'static str) -> Result<()> {
         self.pooled
             .session
-            .call(what, move |client| client.batch_execute(sql).map_err(|it| failure(what, &it)))
+            .call(what, move |client| client.batch_execute(sql).map_err(|error| failure(what, &error)))
     }
 }

@@ -29,27 +29,31 @@ impl Outbox {
     pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim>, Batch)> {
         let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
         let stale = request.excluded.drop_stale(&unfinished);
-        let (config, search) = (self.config.clone(), Search::new(&request, &self.config, self.rows_fitting));
+        let config = self.config.clone();
+        let search = Search::new(&request, &self.config, self.rows_fitting);
         ahead::prepare(&mut self.pool, &request.scope);
         let few_scheduled_until = self.few_scheduled_until;
         let (pooled, (mut batch, few_scheduled_until)) = self.take_session(|pooled| {
             let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
             let (config, request, search) = (config.clone(), request.clone(), search.clone());
             pooled.session.call("claiming events", move |client| {
-                let mut asker = PostgresQueries::new(client, &statements, &config, &request);
-                (asker.begun, asker.few_scheduled_until) = (begun, few_scheduled_until);
-                let (taken, until) = (take(&mut asker, search.clone()), asker.few_scheduled_until);
-                Ok((taken.or_else(|error| unreadable::take_again(asker, search, error))?, until))
+                let mut queries = PostgresQueries::new(client, &statements, &config, &request);
+                queries.begun = begun;
+                queries.few_scheduled_until = few_scheduled_until;
+                let taken = take(&mut queries, search.clone());
+                let until = queries.few_scheduled_until;
+                Ok((taken.or_else(|error| unreadable::retry_claim(queries, search, error))?, until))
             })
         })?;
         self.few_scheduled_until = few_scheduled_until;
-        (self.rows_fitting, batch.stale) = (batch.rows_fitting, stale);
+        self.rows_fitting = batch.rows_fitting;
+        batch.stale = stale;
         if batch.events.is_empty() {
             self.pool.idle.push(pooled);
             return Ok((None, batch));
         }
         if batch.more_after.is_some() {
-            self.open_spares();
+            self.preopen_sessions();
         }
         let mut claim = Claim::new(pooled, &batch.events);
         if request.write_probe != WriteProbe::None {

@@ -18,7 +18,7 @@ pub(crate) struct Locked {
 
 /// What is ours of the locked rows.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ours {
+pub(crate) struct Sendable {
     /// In id order.
     pub(crate) ids: Vec<i64>,
     pub(crate) chains: Vec<Chain>,
@@ -38,11 +38,11 @@ pub(super) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
 
 /// Picks what is ours. `unfinished` are the first unfinished rows of each key, as pairs of the key's place in `keys` and
 /// the row's id, in id order within each key, listed after the locks were taken.
-pub(super) fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Ours {
+pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Sendable {
     let locked: HashSet<i64> = rows.iter().filter(|row| row.key.is_some()).map(|row| row.id).collect();
-    let mut ours = Ours {
+    let mut sendable = Sendable {
         ids: rows.iter().filter(|row| row.key.is_none()).map(|row| row.id).collect(),
-        ..Ours::default()
+        ..Sendable::default()
     };
     let mut lists = vec![Vec::new(); keys.len()];
     for (place, id) in unfinished {
@@ -57,17 +57,17 @@ pub(super) fn pick(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64
             ids.push(id);
         }
         if ids.is_empty() {
-            ours.blocked_keys.push(key);
+            sendable.blocked_keys.push(key);
         } else {
-            ours.ids.extend(&ids);
-            ours.chains.push(Chain { key, ids, more: list.next().is_some() });
+            sendable.ids.extend(&ids);
+            sendable.chains.push(Chain { key, ids, more: list.next().is_some() });
         }
     }
-    ours.ids.sort_unstable();
+    sendable.ids.sort_unstable();
     // Rows that share an id are ended together.
-    ours.ids.dedup();
-    ours.withheld = rows.iter().map(|row| row.id).find(|id| ours.ids.binary_search(id).is_err());
-    ours
+    sendable.ids.dedup();
+    sendable.withheld = rows.iter().map(|row| row.id).find(|id| sendable.ids.binary_search(id).is_err());
+    sendable
 }
 
 #[cfg(test)]
@@ -79,22 +79,25 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_ours_up_to_its_first_gap() {
+    fn the_events_of_a_key_are_sendable_up_to_the_first_gap() {
         let rows = [row(1, "a"), row(2, ""), row(3, "a"), row(5, "a"), row(6, "b"), row(7, "c")];
         let (keys, counts) = keys(&rows);
         assert_eq!((keys.join(""), &counts[..]), ("abc".into(), &[3, 1, 1][..]));
         // Row 4 of a, and the first of b, are not ours. The list of a is one longer than what is locked.
         let unfinished = [(0, 1), (0, 3), (0, 4), (0, 5), (1, 0), (1, 6), (2, 7)];
-        let ours = pick(&rows, keys, &unfinished);
-        assert_eq!(ours.ids, [1, 2, 3, 7]);
-        assert_eq!(ours.blocked_keys, ["b"]);
+        let sendable = pick_sendable(&rows, keys, &unfinished);
+        assert_eq!(sendable.ids, [1, 2, 3, 7]);
+        assert_eq!(sendable.blocked_keys, ["b"]);
         let chain = |key: &str, ids: &[i64], more| Chain { key: key.into(), ids: ids.into(), more };
-        assert_eq!(ours.chains, [chain("a", &[1, 3], true), chain("c", &[7], false)]);
+        assert_eq!(sendable.chains, [chain("a", &[1, 3], true), chain("c", &[7], false)]);
     }
 
     #[test]
-    fn rows_without_a_key_are_all_ours() {
+    fn rows_without_a_key_are_all_sendable() {
         let rows = [row(1, ""), row(2, "")];
-        assert_eq!(pick(&rows, Vec::new(), &[]), Ours { ids: vec![1, 2], ..Ours::default() });
+        assert_eq!(
+            pick_sendable(&rows, Vec::new(), &[]),
+            Sendable { ids: vec![1, 2], ..Sendable::default() }
+        );
     }
 }

@@ -23,10 +23,10 @@ use super::steps::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
 const WHAT: &str = "claiming events";
 
 /// Most due rows that are looked up one by one. More are worth reading the scheduled events between them.
-const AMONG_MAX: i64 = 5000;
+const DUE_IDS_MAX: i64 = 5000;
 
 /// How long the answer holds that few events are scheduled. Asking would make a small claim a quarter slower.
-const FEW_SCHEDULED: Duration = Duration::from_secs(1);
+const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 
 /// What a transaction learns in the round trip that opens it.
 #[derive(Clone, Copy)]
@@ -42,11 +42,11 @@ impl Hints {
         // One round trip for all, as none has parameters.
         let all = [Some(sql::claim::BEGIN), held.then_some(sql::order::MAY_HOLD), are_many];
         let all = sql.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
-        let answers = client.simple_query(&all).map_err(|it| failure(WHAT, &it))?;
+        let answers = client.simple_query(&all).map_err(|error| failure(WHAT, &error))?;
         let says = |column: &str| {
-            answers
-                .iter()
-                .any(|it| matches!(it, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))))
+            answers.iter().any(
+                |answer| matches!(answer, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))),
+            )
         };
         Ok(Self { may_hold: says("may_hold"), are_many_scheduled: says("are_many") })
     }
@@ -69,7 +69,7 @@ pub(super) struct PostgresQueries<'a> {
     /// The server's own error, if the last query failed.
     pub(super) failed: Option<postgres::Error>,
     /// Whether a fetch was refused, because rows share an id.
-    pub(super) met_twins: bool,
+    pub(super) met_duplicate_ids: bool,
 }
 
 impl ClaimQueries for PostgresQueries<'_> {
@@ -96,10 +96,10 @@ impl ClaimQueries for PostgresQueries<'_> {
             return self.lock_within("{lock}", scope, rows_max, locked_reader());
         }
         let share = self.config.batch_bytes / rows_max.max(1);
-        let along = sql::claim::ALONG.replace("{share}", &share.to_string());
+        let lock_and_fetch = sql::claim::LOCK_AND_FETCH.replace("{share}", &share.to_string());
         let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());
         let mut fetched = Vec::new();
-        let locked = self.lock_within(&along, scope, rows_max, |row| {
+        let locked = self.lock_within(&lock_and_fetch, scope, rows_max, |row| {
             let locked = read_locked(row)?;
             fetched.extend((locked.bytes <= bigint(share)).then(|| read_fetched(row)).transpose()?);
             Ok(locked)
@@ -108,7 +108,7 @@ impl ClaimQueries for PostgresQueries<'_> {
         Ok(locked)
     }
 
-    fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
+    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
         let values = values![keys, locked, confirmed = &self.request.excluded.free];
         self.query(sql::order::UNFINISHED, values, |row| {
             let number: i64 = row.try_get("number")?;
@@ -117,8 +117,8 @@ impl ClaimQueries for PostgresQueries<'_> {
     }
 
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
-        if let Some(id) = self.twins(ids)?.first() {
-            self.met_twins = true;
+        if let Some(id) = self.duplicate_ids(ids)?.first() {
+            self.met_duplicate_ids = true;
             let what = format!("{WHAT} failed: several unfinished rows have the id {id}");
             return Err(Error::new(Kind::Configuration, what).with_remedy(renumber(None)));
         }
@@ -133,7 +133,7 @@ impl ClaimQueries for PostgresQueries<'_> {
         Ok(rows)
     }
 
-    fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
         self.query(sql::claim::LEFT, values![event_ids], |row| {
             let status: Option<String> = row.try_get("status")?;
             let left = match status {
@@ -149,7 +149,7 @@ impl ClaimQueries for PostgresQueries<'_> {
         })
     }
 
-    fn skip(&mut self, last: i64) -> Result<Option<i64>> {
+    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
         let excluded = &self.request.excluded;
         let values =
             values![after = last, span = SPAN_ROWS, skipped = &excluded.rows, confirmed = &excluded.free];
@@ -179,7 +179,7 @@ impl<'a> PostgresQueries<'a> {
             due: None,
             fetched: Vec::new(),
             failed: None,
-            met_twins: false,
+            met_duplicate_ids: false,
         }
     }
 
@@ -199,19 +199,19 @@ impl<'a> PostgresQueries<'a> {
         if let Some(first_id) = walk.filter(|_| hints.are_many_scheduled) {
             let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
             self.due =
-                self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = AMONG_MAX], read)?.pop();
+                self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = DUE_IDS_MAX], read)?.pop();
         } else if walk.is_some() {
-            self.few_scheduled_until = Instant::now() + FEW_SCHEDULED;
+            self.few_scheduled_until = Instant::now() + FEW_SCHEDULED_TTL;
         }
         Ok(hints.may_hold && matches!(self.due, Some((_, None))))
     }
 
     /// Those of `ids` that several unfinished rows have.
-    pub(super) fn twins(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
+    pub(super) fn duplicate_ids(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         if !self.statements.fit.loose_ids {
             return Ok(Vec::new());
         }
-        self.query(sql::claim::TWINS, values![ids], |row| row.try_get("id"))
+        self.query(sql::claim::DUPLICATE_IDS, values![ids], |row| row.try_get("id"))
     }
 
     /// Runs `outer` with the parameters of this area. `{lock}` in it stands for the statement that locks its rows.
@@ -276,10 +276,10 @@ impl<'a> PostgresQueries<'a> {
 
 /// Reads the rows of one statement that locks.
 pub(super) fn locked_reader() -> impl FnMut(&postgres::Row) -> Queried<Locked> {
-    columns!(Columns: id, bytes, key);
+    columns!(LockedColumns: id, bytes, key);
     let mut columns = None;
     move |row| {
-        let at = columns.get_or_insert_with(|| Columns::of(row));
+        let at = columns.get_or_insert_with(|| LockedColumns::of(row));
         Ok(Locked { id: row.try_get(at.id)?, bytes: row.try_get(at.bytes)?, key: row.try_get(at.key)? })
     }
 }

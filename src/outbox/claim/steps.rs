@@ -7,7 +7,7 @@ use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
 use super::batch::{Batch, ClaimRequest, ClaimScope, Left};
-use super::order::{self, Locked, Ours};
+use super::order::{self, Locked, Sendable};
 
 /// Most keys that a walk leaves out. Rows of further keys are locked, found not to be ours, and given back.
 pub(crate) const BLOCKED_KEYS_MAX: usize = 5000;
@@ -31,30 +31,31 @@ pub(crate) trait ClaimQueries {
     /// Locks the next due rows of the area.
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>>;
     /// The first unfinished rows of each key, one more than are locked: the key's place, and the row's id.
-    fn order(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
+    fn list_unfinished(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches locked rows. Both lists are in id order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
     /// Why these events were not taken.
-    fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
     /// How far a walk may skip ahead from `last`; none at the table's end.
-    fn skip(&mut self, last: i64) -> Result<Option<i64>>;
+    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>>;
 }
 
 /// The steps of a claim. The transaction stays open if the batch has events, and is rolled back if not.
-pub(in crate::outbox) fn take(ask: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
-    search.begin(ask)?;
+pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
+    search.begin(queries)?;
     loop {
         // `sql::claim::WALK`: for no key update skip locked, within the bounds on rows and bytes.
-        let locked = search.lock(ask)?;
+        let locked = search.lock(queries)?;
         // `sql::order::UNFINISHED`: of each key, only the events that no other unfinished event comes before.
         let (keys, counts) = order::keys(&locked);
-        let unfinished = if keys.is_empty() { Vec::new() } else { ask.order(&keys, &counts)? };
-        let ours = order::pick(&locked, keys, &unfinished);
-        if !ours.ids.is_empty() {
-            let fetched = ask.fetch(&ours.ids)?;
-            return search.found(ask, ours, fetched);
+        let unfinished =
+            if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
+        let sendable = order::pick_sendable(&locked, keys, &unfinished);
+        if !sendable.ids.is_empty() {
+            let fetched = queries.fetch(&sendable.ids)?;
+            return search.into_batch(queries, sendable, fetched);
         }
-        if !search.goes_on(ask, ours.blocked_keys)? {
+        if !search.should_retry(queries, sendable.blocked_keys)? {
             return Ok(search.batch);
         }
     }
@@ -81,23 +82,25 @@ impl Search {
         }
     }
 
-    fn begin(&mut self, ask: &mut impl ClaimQueries) -> Result<()> {
-        let ClaimScope::Walk { fresh: true, blocked_keys, .. } = &mut self.scope else { return ask.begin() };
-        self.batch.blocked_keys = ask.begin_walk()?;
+    fn begin(&mut self, queries: &mut impl ClaimQueries) -> Result<()> {
+        let ClaimScope::Walk { fresh: true, blocked_keys, .. } = &mut self.scope else {
+            return queries.begin();
+        };
+        self.batch.blocked_keys = queries.begin_walk()?;
         blocked_keys.extend(self.batch.blocked_keys.iter().cloned());
         Ok(())
     }
 
     /// Locks as many of the next due rows as fit into the byte bound. Sorted by id.
-    fn lock(&mut self, ask: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
+    fn lock(&mut self, queries: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
         loop {
             let asked = self.rows_max.min(self.batch.rows_fitting);
             if let ClaimScope::Keys(names) | ClaimScope::Events(names) = &mut self.scope {
                 self.batch.overflow.extend(names.drain(asked.min(names.len())..));
             }
-            let mut rows = ask.lock(&self.scope, asked)?;
+            let mut rows = queries.lock(&self.scope, asked)?;
             rows.sort_by_key(|row| row.id);
-            let (fit, bytes) = within(&rows, self.bytes_max);
+            let (fit, bytes) = count_fitting(&rows, self.bytes_max);
             // One event id may name several rows, and less than one cannot be asked for.
             if fit == rows.len() || asked <= 1 {
                 rows.truncate(fit);
@@ -107,8 +110,8 @@ impl Search {
             }
             // The rows over the bound are locked too, so other claims would skip them. Give all back, and ask for fewer.
             self.batch.rows_fitting = fit.min(asked - 1);
-            ask.rollback()?;
-            ask.begin()?;
+            queries.rollback()?;
+            queries.begin()?;
         }
     }
 
@@ -120,32 +123,38 @@ impl Search {
     }
 
     /// The batch of these events.
-    fn found(mut self, ask: &mut impl ClaimQueries, ours: Ours, fetched: Vec<Row>) -> Result<Batch> {
-        if fetched.len() != ours.ids.len() {
-            let text = format!("claiming events fetched {} of {} locked rows", fetched.len(), ours.ids.len());
+    fn into_batch(
+        mut self,
+        queries: &mut impl ClaimQueries,
+        sendable: Sendable,
+        fetched: Vec<Row>,
+    ) -> Result<Batch> {
+        if fetched.len() != sendable.ids.len() {
+            let text =
+                format!("claiming events fetched {} of {} locked rows", fetched.len(), sendable.ids.len());
             return Err(Error::new(Kind::Internal, text));
         }
         self.batch.events = fetched;
-        self.batch.blocked_keys.extend(ours.blocked_keys);
-        self.explain_left(ask)?;
-        Ok(Batch { chains: ours.chains, withheld: ours.withheld, ..self.batch })
+        self.batch.blocked_keys.extend(sendable.blocked_keys);
+        self.explain_left(queries)?;
+        Ok(Batch { chains: sendable.chains, withheld: sendable.withheld, ..self.batch })
     }
 
     /// Gives the locked rows back, since none is ours. Returns whether to try again, without the `blocked_keys` keys.
-    fn goes_on(&mut self, ask: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
+    fn should_retry(&mut self, queries: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
         self.batch.blocked_keys.extend(blocked_keys.iter().cloned());
-        self.explain_left(ask)?;
-        ask.rollback()?;
+        self.explain_left(queries)?;
+        queries.rollback()?;
         let (ClaimScope::Walk { after, blocked_keys: known, .. }, Some(last)) =
             (&mut self.scope, self.batch.more_after)
         else {
             return Ok(false);
         };
         self.tries += 1;
-        ask.begin()?;
+        queries.begin()?;
         if self.tries >= TRIES_MAX {
-            self.batch.more_after = ask.skip(last)?;
-            ask.rollback()?;
+            self.batch.more_after = queries.skip_ahead(last)?;
+            queries.rollback()?;
             return Ok(false);
         }
         if known.len() + blocked_keys.len() <= BLOCKED_KEYS_MAX {
@@ -157,19 +166,19 @@ impl Search {
     }
 
     /// Stage 1 tells its callers why their events were not taken.
-    fn explain_left(&mut self, ask: &mut impl ClaimQueries) -> Result<()> {
+    fn explain_left(&mut self, queries: &mut impl ClaimQueries) -> Result<()> {
         let ClaimScope::Events(event_ids) = &self.scope else { return Ok(()) };
         let taken: HashSet<&String> = self.batch.events.iter().map(|event| &event.event_id).collect();
         let others: Vec<String> = event_ids.iter().filter(|id| !taken.contains(id)).cloned().collect();
         if !others.is_empty() {
-            self.batch.left = ask.left(&others)?;
+            self.batch.left = queries.why_not_claimed(&others)?;
         }
         Ok(())
     }
 }
 
 /// How many rows fit into the byte bound, and their bytes. The first row always fits.
-fn within(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
+fn count_fitting(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
     let mut bytes = 0_usize;
     for (place, row) in rows.iter().enumerate() {
         let size = usize::try_from(row.bytes).unwrap_or(usize::MAX);
@@ -186,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_stays_within_its_bytes_but_for_a_single_event() {
+    fn a_claim_stays_within_batch_bytes_unless_it_has_a_single_event() {
         let cases: &[(&[i64], usize)] = &[
             (&[], 0),
             (&[50, 50, 1], 2),
@@ -198,7 +207,7 @@ mod tests {
         for (sizes, expected) in cases {
             let rows: Vec<_> =
                 (1..).zip(*sizes).map(|(id, bytes)| Locked { id, bytes: *bytes, key: None }).collect();
-            assert_eq!(within(&rows, 100).0, *expected, "{sizes:?}");
+            assert_eq!(count_fitting(&rows, 100).0, *expected, "{sizes:?}");
         }
     }
 }

@@ -25,18 +25,22 @@ use super::steps::{ClaimQueries, Search, take};
 const ROWS_MAX: usize = 32;
 
 /// Takes the claim again if `error` is about a value or a shared id. Any other error is returned.
-pub(super) fn take_again(mut asker: PostgresQueries<'_>, mut search: Search, error: Error) -> Result<Batch> {
-    if !asker.met_twins {
-        why_unreadable(&mut asker).ok_or(error)?;
+pub(super) fn retry_claim(
+    mut queries: PostgresQueries<'_>,
+    mut search: Search,
+    error: Error,
+) -> Result<Batch> {
+    if !queries.met_duplicate_ids {
+        why_unreadable(&mut queries).ok_or(error)?;
     }
-    asker.rollback()?;
+    queries.rollback()?;
     search.rows_max = search.rows_max.min(ROWS_MAX);
-    take(&mut Careful { asker, unreadable: HashMap::new(), unstorable: Vec::new() }, search)
+    take(&mut BisectingQueries { queries, unreadable: HashMap::new(), unstorable: Vec::new() }, search)
 }
 
 /// The reason for `last_error`, if the last query failed over a value.
-fn why_unreadable(asker: &mut PostgresQueries<'_>) -> Option<String> {
-    let failed = asker.failed.take()?;
+fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
+    let failed = queries.failed.take()?;
     let why = match Cause::of(&failed) {
         Cause::Encoding => "a text has bytes that are no UTF-8, or have no UTF-8 form".into(),
         Cause::Damaged => format!("a value is damaged: {}", words(failed.as_db_error()?)),
@@ -50,8 +54,8 @@ fn why_unreadable(asker: &mut PostgresQueries<'_>) -> Option<String> {
     ))
 }
 
-struct Careful<'a> {
-    asker: PostgresQueries<'a>,
+struct BisectingQueries<'a> {
+    queries: PostgresQueries<'a>,
     /// By row, with the reason.
     unreadable: HashMap<i64, String>,
     /// Event ids of the area that the database's encoding cannot hold.
@@ -59,23 +63,23 @@ struct Careful<'a> {
 }
 
 /// What was read, and the items that failed alone, each with its reason.
-type Parted<T, I> = (Vec<T>, Vec<(I, String)>);
+type Bisected<T, I> = (Vec<T>, Vec<(I, String)>);
 
-impl Careful<'_> {
-    fn in_halves<I: Clone, T>(
+impl BisectingQueries<'_> {
+    fn bisect<I: Clone, T>(
         &mut self,
         items: &[I],
         read: impl Fn(&mut PostgresQueries<'_>, &[I]) -> Result<Vec<T>>,
-    ) -> Result<Parted<T, I>> {
+    ) -> Result<Bisected<T, I>> {
         let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), vec![items]);
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
             // One for each part: rolling back to an earlier one would free the rows that were locked since.
-            self.asker.execute("savepoint part")?;
-            match read(&mut self.asker, part) {
+            self.queries.execute("savepoint part")?;
+            match read(&mut self.queries, part) {
                 Ok(rows) => good.extend(rows),
                 Err(error) => {
-                    let why = why_unreadable(&mut self.asker).ok_or(error)?;
-                    self.asker.execute("rollback to savepoint part; release savepoint part")?;
+                    let why = why_unreadable(&mut self.queries).ok_or(error)?;
+                    self.queries.execute("rollback to savepoint part; release savepoint part")?;
                     match part {
                         [item] => bad.push((item.clone(), why)),
                         _ => parts.extend(part.chunks(part.len().div_ceil(2))),
@@ -87,9 +91,9 @@ impl Careful<'_> {
     }
 }
 
-impl ClaimQueries for Careful<'_> {
+impl ClaimQueries for BisectingQueries<'_> {
     fn begin(&mut self) -> Result<()> {
-        self.asker.begin()
+        self.queries.begin()
     }
 
     /// The list of held keys is only a hint, and may be what cannot be read.
@@ -99,28 +103,30 @@ impl ClaimQueries for Careful<'_> {
 
     fn rollback(&mut self) -> Result<()> {
         self.unreadable.clear();
-        self.asker.rollback()
+        self.queries.rollback()
     }
 
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>> {
-        let blind = |asker: &mut PostgresQueries<'_>, scope: &ClaimScope| -> Result<Vec<i64>> {
-            asker.lock_within(sql::claim::BLIND, scope, rows_max, |row| row.try_get("id"))
+        let lock_ids = |queries: &mut PostgresQueries<'_>, scope: &ClaimScope| -> Result<Vec<i64>> {
+            queries.lock_within(sql::claim::LOCK_IDS, scope, rows_max, |row| row.try_get("id"))
         };
         let ids = match scope {
             ClaimScope::Events(all) => {
                 let (ids, bad) =
-                    self.in_halves(all, |asker, part| blind(asker, &ClaimScope::Events(part.into())))?;
+                    self.bisect(all, |queries, part| lock_ids(queries, &ClaimScope::Events(part.into())))?;
                 self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
                 ids
             }
-            _ => blind(&mut self.asker, scope)?,
+            _ => lock_ids(&mut self.queries, scope)?,
         };
-        let shared = self.asker.twins(&ids)?;
-        let (twins, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
-        let (mut rows, mut bad) =
-            self.in_halves(&ids, |asker, ids| asker.query(sql::claim::SIZES, values![ids], locked_reader()))?;
+        let shared = self.queries.duplicate_ids(&ids)?;
+        let (duplicate_ids, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
+        let (mut rows, mut bad) = self
+            .bisect(&ids, |queries, ids| queries.query(sql::claim::SIZES, values![ids], locked_reader()))?;
         bad.extend(
-            twins.iter().map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
+            duplicate_ids
+                .iter()
+                .map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
         );
         // Without a key a row is always ours. It leaves a gap in its real key, so its followers wait.
         rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
@@ -128,32 +134,33 @@ impl ClaimQueries for Careful<'_> {
         Ok(rows)
     }
 
-    fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        self.asker.order(keys, locked)
+    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
+        self.queries.list_unfinished(keys, locked)
     }
 
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
         let (mut bad, rest): (Vec<i64>, Vec<i64>) =
             ids.iter().partition(|id| self.unreadable.contains_key(id));
-        let (mut rows, failed) = self.in_halves(&rest, |asker, ids| asker.fetch(ids))?;
+        let (mut rows, failed) = self.bisect(&rest, |queries, ids| queries.fetch(ids))?;
         let failed: Vec<i64> = failed.into_iter().map(|(id, _)| id).collect();
-        let (sendable, failed) = self.in_halves(&failed, without_last_error)?;
+        let (sendable, failed) = self.bisect(&failed, without_last_error)?;
         rows.extend(sendable);
         bad.extend(failed.iter().map(|(id, _)| id));
         self.unreadable.extend(failed);
         for values in [3, 2, 1, 0] {
-            let (read, failed) = self.in_halves(&bad, |asker, ids| remains(asker, ids, values))?;
+            let (read, failed) = self.bisect(&bad, |queries, ids| remains(queries, ids, values))?;
             rows.extend(read);
             bad = failed.into_iter().map(|(id, _)| id).collect();
         }
         rows.iter_mut().for_each(|it| it.unreadable = self.unreadable.remove(&it.id));
         rows.sort_by_key(|it| it.id);
-        self.asker.execute(sql::settle::LIMITS)?;
+        self.queries.execute(sql::settle::LIMITS)?;
         Ok(rows)
     }
 
-    fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
-        let (mut left, bad) = self.in_halves(event_ids, |asker, event_ids| asker.left(event_ids))?;
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+        let (mut left, bad) =
+            self.bisect(event_ids, |queries, event_ids| queries.why_not_claimed(event_ids))?;
         for (event_id, _) in bad {
             let why = if self.unstorable.contains(&event_id) { Left::NotFound } else { Left::Locked(None) };
             left.push((event_id, why));
@@ -161,20 +168,20 @@ impl ClaimQueries for Careful<'_> {
         Ok(left)
     }
 
-    fn skip(&mut self, last: i64) -> Result<Option<i64>> {
-        self.asker.skip(last)
+    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
+        self.queries.skip_ahead(last)
     }
 }
 
 /// The lost text may have told of an earlier copy, so these go as possible duplicates. The part `confirmed` knows the note.
-fn without_last_error(asker: &mut PostgresQueries<'_>, ids: &[i64]) -> Result<Vec<Row>> {
+fn without_last_error(queries: &mut PostgresQueries<'_>, ids: &[i64]) -> Result<Vec<Row>> {
     let note = format!("{RESENT}, perhaps: last_error cannot be read");
-    asker.query(sql::claim::IN_DOUBT, values![ids, note], fetch::reader())
+    queries.query(sql::claim::FETCH_WITHOUT_LAST_ERROR, values![ids, note], fetch::reader())
 }
 
 /// What is needed to end and to name events whose rows cannot be fetched.
-fn remains(asker: &mut PostgresQueries<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
-    asker.query(sql::claim::REMAINS, values![ids, values], |row| {
+fn remains(queries: &mut PostgresQueries<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
+    queries.query(sql::claim::REMAINS, values![ids, values], |row| {
         let text = |column| lossy(row, column).map(Option::unwrap_or_default);
         let mut event = Event::new(row.try_get("id")?, text("event_id")?, text("event_type")?);
         event.fail_count = u32::try_from(row.try_get::<_, i32>("fail_count")?).unwrap_or(0);

@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sqlstates_say_who_can_mend_it() {
+    fn each_sqlstate_maps_to_the_kind_of_error_that_says_who_can_fix_it() {
         for (code, kind) in [
             ("28P01", Kind::Denied(Server::Database)),
             ("42501", Kind::Denied(Server::Database)),

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use postgres::error::DbError;
 
 /// Server routines whose messages never quote a row. Their names, unlike messages, are not translated.
-const HARMLESS: [&str; 9] = [
+const SAFE_ROUTINES: [&str; 9] = [
     // A RAISE or an ASSERT: the application's own words, whatever code it gives them.
     "exec_stmt_raise",
     "exec_stmt_assert",
@@ -32,7 +32,7 @@ pub(super) const PARTITION_ROUTING: &str = "ExecFindPartition";
 pub(super) const REPLICA_IDENTITY_CHECK: &str = "CheckCmdReplicaIdentity";
 
 /// Syntax errors and unknown names. Without a position in the statement, they come from a value.
-const SPELLED: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
+const SYNTAX_OR_NAME_CODES: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
 
 /// Replaces the message of a function that failed.
 const FUNCTION: &str = "a function of the table's own failed, and the database's log says why";
@@ -49,7 +49,7 @@ struct ServerError<'a> {
     /// Whether it has a context, as errors inside a function do.
     is_inside: bool,
     /// Whether it is about a place in a statement.
-    is_placed: bool,
+    has_position: bool,
 }
 
 /// What went wrong, without any value. The server's detail, hint and context are never shown.
@@ -62,7 +62,7 @@ pub(crate) fn words(error: &DbError) -> Cow<'_, str> {
         column: error.column(),
         constraint: error.constraint(),
         is_inside: is_inside(error),
-        is_placed: error.position().is_some(),
+        has_position: error.position().is_some(),
     })
 }
 
@@ -71,23 +71,23 @@ pub(crate) fn is_inside(error: &DbError) -> bool {
     error.where_().is_some()
 }
 
-fn of(said: ServerError<'_>) -> Cow<'_, str> {
-    if said.routine.is_some_and(|it| HARMLESS.contains(&it)) {
-        return said.message.into();
+fn of(error: ServerError<'_>) -> Cow<'_, str> {
+    if error.routine.is_some_and(|it| SAFE_ROUTINES.contains(&it)) {
+        return error.message.into();
     }
-    match said.code.get(..2) {
-        Some("22") => format!("{}, and the database's log says which", value(said.code)).into(),
-        Some("23") => constraint(said).into(),
+    match error.code.get(..2) {
+        Some("22") => format!("{}, and the database's log says which", value(error.code)).into(),
+        Some("23") => constraint(error).into(),
         // These have a context in a parallel worker, too, so no function need be at fault.
-        Some("53" | "58") if said.is_inside => {
+        Some("53" | "58") if error.is_inside => {
             "the server ran out of a resource or had a system error, and the database's log says what".into()
         }
         Some("38" | "39") => FUNCTION.into(),
-        _ if said.is_inside => FUNCTION.into(),
-        _ if SPELLED.contains(&said.code) && !said.is_placed => {
+        _ if error.is_inside => FUNCTION.into(),
+        _ if SYNTAX_OR_NAME_CODES.contains(&error.code) && !error.has_position => {
             "a value has bad syntax or names an unknown object, and the database's log says which".into()
         }
-        _ => said.message.into(),
+        _ => error.message.into(),
     }
 }
 
@@ -104,9 +104,9 @@ pub(crate) fn value(code: &str) -> &'static str {
 }
 
 /// `a row of table "t" violates the check constraint "c"`
-fn constraint(said: ServerError<'_>) -> String {
-    let table = said.table.map(|it| format!(" of table {it:?}")).unwrap_or_default();
-    let kind = match said.code {
+fn constraint(error: ServerError<'_>) -> String {
+    let table = error.table.map(|it| format!(" of table {it:?}")).unwrap_or_default();
+    let kind = match error.code {
         "23502" => "a not-null constraint",
         "23503" => "the foreign key",
         "23505" => "the unique constraint",
@@ -114,7 +114,7 @@ fn constraint(said: ServerError<'_>) -> String {
         "23P01" => "the exclusion constraint",
         _ => "a constraint",
     };
-    match (said.constraint, said.column) {
+    match (error.constraint, error.column) {
         (Some(name), _) => format!("a row{table} violates {kind} {name:?}"),
         (None, Some(column)) => format!("a row{table} violates {kind} of column {column:?}"),
         (None, None) => format!("a row{table} violates {kind}"),
@@ -126,33 +126,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_not_shown_and_names_are() {
+    fn values_are_hidden_and_names_are_shown() {
         let secret = r#"invalid input syntax for type integer: "s3cr3t""#;
-        let said = |code: &'static str| ServerError { code, message: secret, ..ServerError::default() };
-        for (said, expected) in [
+        let error = |code: &'static str| ServerError { code, message: secret, ..ServerError::default() };
+        for (error, expected) in [
             (
-                said("22P02"),
+                error("22P02"),
                 "a value has not the form that its type takes, and the database's log says which",
             ),
-            (said("22003"), "a number is out of range, and the database's log says which"),
-            (said("22999"), "a value is refused, and the database's log says which"),
+            (error("22003"), "a number is out of range, and the database's log says which"),
+            (error("22999"), "a value is refused, and the database's log says which"),
             (
-                ServerError { table: Some("t"), constraint: Some("c"), ..said("23514") },
+                ServerError { table: Some("t"), constraint: Some("c"), ..error("23514") },
                 r#"a row of table "t" violates the check constraint "c""#,
             ),
             (
-                ServerError { table: Some("t"), column: Some("x"), ..said("23502") },
+                ServerError { table: Some("t"), column: Some("x"), ..error("23502") },
                 r#"a row of table "t" violates a not-null constraint of column "x""#,
             ),
-            (said("23505"), "a row violates the unique constraint"),
-            (said("38000"), "a function of the table's own failed, and the database's log says why"),
+            (error("23505"), "a row violates the unique constraint"),
+            (error("38000"), "a function of the table's own failed, and the database's log says why"),
         ] {
-            assert_eq!(of(said), expected, "{said:?}");
+            assert_eq!(of(error), expected, "{error:?}");
         }
     }
 
     #[test]
-    fn what_fails_inside_a_function_is_not_shown_whatever_it_is() {
+    fn the_message_of_an_error_inside_a_function_is_hidden() {
         let secret = "syntax error in tsquery: \"s3cr3t\"";
         for (code, routine, expected) in [
             ("42601", "makepol", "a function of the table's own failed"),
@@ -170,25 +170,29 @@ mod tests {
             ("23514", "ExecConstraints", "a row violates the check constraint"),
         ] {
             let routine = Some(routine);
-            let said = ServerError {
+            let error = ServerError {
                 code,
                 routine,
                 message: secret,
                 is_inside: true,
-                is_placed: true,
+                has_position: true,
                 ..ServerError::default()
             };
-            assert!(of(said).starts_with(expected), "{said:?}: {}", of(said));
+            assert!(of(error).starts_with(expected), "{error:?}: {}", of(error));
         }
-        let said =
-            |is_placed| ServerError { code: "42601", message: secret, is_placed, ..ServerError::default() };
+        let error = |has_position| ServerError {
+            code: "42601",
+            message: secret,
+            has_position,
+            ..ServerError::default()
+        };
         // As a CHECK may have it; as a statement of ours might.
-        assert!(!of(said(false)).contains("s3cr3t"));
-        assert_eq!(of(said(true)), secret);
+        assert!(!of(error(false)).contains("s3cr3t"));
+        assert_eq!(of(error(true)), secret);
     }
 
     #[test]
-    fn what_is_not_about_values_and_what_the_application_says_itself_is_kept() {
+    fn messages_that_quote_no_value_or_come_from_a_raise_are_kept() {
         for (code, routine, is_inside) in [
             ("42P07", None, false),
             ("53100", Some("mdextend"), false),
@@ -202,9 +206,9 @@ mod tests {
             ("23514", Some("exec_stmt_raise"), true),
             ("P0004", Some("exec_stmt_assert"), true),
         ] {
-            let said =
+            let error =
                 ServerError { code, routine, is_inside, message: "its words", ..ServerError::default() };
-            assert_eq!(of(said), "its words", "{said:?}");
+            assert_eq!(of(error), "its words", "{error:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::outbox::connect::words::is_inside;
 use crate::outbox::sql::{self, filled, integer, values};
 use crate::policy::{self, Settlement};
 
-use super::{Arrays, Settle, Settled, Unsettled, WHAT, confirms, failed};
+use super::{OutcomeArrays, Settle, Settled, Unsettled, WHAT, confirms, settle_error};
 
 /// After this time a settle stops halving, so that it can still commit within the default `grace` of 10 s.
 const SETTLE_MAX: Duration = Duration::from_secs(8);
@@ -20,33 +20,34 @@ const SETTLE_MAX: Duration = Duration::from_secs(8);
 const PART_MAX: Duration = Duration::from_secs(2);
 
 /// The limit for a single row, once a part has timed out.
-const HANGING_MAX: Duration = Duration::from_secs(1);
+const AFTER_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
-/// The limit for several rows then: a base, plus some time for each row, up to [`HANGING_MAX`].
-const HANGING: Duration = Duration::from_millis(250);
-const HANGING_ROW: Duration = Duration::from_millis(5);
+/// The limit for several rows then: a base, plus some time for each row, up to [`AFTER_TIMEOUT_MAX`].
+const AFTER_TIMEOUT_BASE: Duration = Duration::from_millis(250);
+const AFTER_TIMEOUT_PER_ROW: Duration = Duration::from_millis(5);
 
 /// How long an update of no row may take.
-const NOTHING_MAX: Duration = Duration::from_secs(5);
+const EMPTY_UPDATE_MAX: Duration = Duration::from_secs(5);
 
 /// How writing the rows together went.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Before {
+pub(super) enum BulkWrite {
     Untried,
-    Refused,
-    Hanging,
+    Rejected,
+    TimedOut,
 }
 
 impl Settle<'_> {
     /// The bulk update failed with `why`, and took the locks with it. Locks the rows again, and writes them in halves.
-    pub(super) fn apart(
+    pub(super) fn write_per_row(
         &mut self,
         settlements: Vec<(i64, Settlement)>,
         claimed: Instant,
         rows: Vec<(i64, Identity)>,
         why: Error,
     ) -> Result<Settled> {
-        let before = if self.began.elapsed() > SETTLE_MAX / 2 { Before::Hanging } else { Before::Refused };
+        let bulk =
+            if self.began.elapsed() > SETTLE_MAX / 2 { BulkWrite::TimedOut } else { BulkWrite::Rejected };
         if let Err(lost) = self.execute("rollback") {
             // What the server said as it ended the session tells more.
             return Err(if why.is_transient() { why } else { lost });
@@ -55,10 +56,10 @@ impl Settle<'_> {
         let (ids, identities): (Vec<i64>, Vec<Identity>) = rows.into_iter().unzip();
         let age = claimed.elapsed().as_secs_f64();
         let ours = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
-        let is_ours = |(id, it): &(i64, Settlement)| *it == Settlement::Released || ours.contains(id);
-        let (ours, others): (Vec<_>, Vec<_>) = settlements.into_iter().partition(is_ours);
+        let is_relocked = |(id, it): &(i64, Settlement)| *it == Settlement::Released || ours.contains(id);
+        let (ours, others): (Vec<_>, Vec<_>) = settlements.into_iter().partition(is_relocked);
 
-        let (tally, refused) = self.write_in_halves(&ours, before)?;
+        let (tally, refused) = self.write_bisecting(&ours, bulk)?;
         let mut settled = self.account_for_unwritten(&ours, tally, refused)?;
         settled.tally.gone += others.len() as u64;
         settled.confirmed = confirms(&others);
@@ -79,7 +80,7 @@ impl Settle<'_> {
         let reasons: Vec<_> =
             confirmed.map(|it| (it.row, policy::unwritten(&it.error.to_string()))).collect();
         if self.has_time() {
-            self.write_in_halves(&reasons, Before::Hanging)?;
+            self.write_bisecting(&reasons, BulkWrite::TimedOut)?;
         }
         Ok(Settled { tally, refused, confirmed: Vec::new() })
     }
@@ -94,7 +95,7 @@ impl Settle<'_> {
         mut refused: Vec<Unsettled>,
     ) -> Result<Vec<Unsettled>> {
         if tally.gone > 0 {
-            let silent = self.silently_refused(settlements, &refused)?;
+            let silent = self.silently_rejected(settlements, &refused)?;
             tally.gone = tally.gone.saturating_sub(silent.len() as u64);
             refused.extend(silent);
         }
@@ -104,7 +105,7 @@ impl Settle<'_> {
             let rows = Vec::from_iter(undeleted.into_iter().map(|it| (it.row, it.settlement)));
             let statements = &self.statements.clone().deleting(false);
             let mut marking = Settle { client: self.client, statements, began: self.began };
-            let (mut marked, unmarked) = marking.write_in_halves(&rows, Before::Untried)?;
+            let (mut marked, unmarked) = marking.write_bisecting(&rows, BulkWrite::Untried)?;
             refused.extend(marking.unwritten(&rows, &mut marked, unmarked)?);
             *tally += marked;
         }
@@ -112,7 +113,7 @@ impl Settle<'_> {
     }
 
     /// The rows that are not as they were written, although there was no error.
-    fn silently_refused(
+    fn silently_rejected(
         &mut self,
         settlements: &[(i64, Settlement)],
         refused: &[Unsettled],
@@ -131,13 +132,18 @@ impl Settle<'_> {
             reasons.push(reason);
         }
         let kept = self.ids(sql::settle::KEPT, values![ids, fail_counts, reasons])?;
-        Ok(unsettled(settlements.iter().filter(|(row, _)| kept.contains(row)), &self.undone(), true))
+        Ok(unsettled(
+            settlements.iter().filter(|(row, _)| kept.contains(row)),
+            &self.silent_rejection(),
+            true,
+        ))
     }
 
     /// The error for a row that is refused silently.
-    pub(super) fn undone(&self) -> Error {
-        let twin = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
-        let remedy = format!("a trigger, rule or policy of the table does so{twin}: fix that, or the row");
+    pub(super) fn silent_rejection(&self) -> Error {
+        let duplicate = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
+        let remedy =
+            format!("a trigger, rule or policy of the table does so{duplicate}: fix that, or the row");
         Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
             .with_remedy(remedy)
     }
@@ -146,10 +152,10 @@ impl Settle<'_> {
     ///
     /// # Errors
     /// What is no row's fault: the server is gone, its disk is full, or the table takes no update at all.
-    pub(super) fn write_in_halves(
+    pub(super) fn write_bisecting(
         &mut self,
         settlements: &[(i64, Settlement)],
-        before: Before,
+        bulk: BulkWrite,
     ) -> Result<(Tally, Vec<Unsettled>)> {
         let rows: Vec<_> =
             settlements.iter().filter(|(_, it)| *it != Settlement::Released).cloned().collect();
@@ -159,9 +165,9 @@ impl Settle<'_> {
             return Ok((tally, refused));
         }
         self.update_no_row()?;
-        self.execute(sql::settle::APART)?;
-        let mut hangs = before == Before::Hanging;
-        let mut parts = if before == Before::Untried { [rows.as_slice(), &[]] } else { halves(&rows) };
+        self.execute(sql::settle::PER_ROW)?;
+        let mut has_timed_out = bulk == BulkWrite::TimedOut;
+        let mut parts = if bulk == BulkWrite::Untried { [rows.as_slice(), &[]] } else { halves(&rows) };
         let (mut suspects, mut last_error) = (Vec::new(), None);
         loop {
             // Both halves are tried before either is halved again, so that a slow refusal delays only its own half.
@@ -170,13 +176,13 @@ impl Settle<'_> {
                     refused.extend(unsettled(part, error, false));
                     continue;
                 }
-                let (began, limit) = (Instant::now(), limit(part.len(), hangs));
+                let (began, limit) = (Instant::now(), limit(part.len(), has_timed_out));
                 match self.attempt(limit, |settle| settle.write(part))? {
                     Ok(written) => tally += written,
-                    Err(error) if is_of_the_database(&error) => return Err(failed(error)),
-                    Err(error) => suspects.push((part, last_error.insert(refusal(&error)).clone())),
+                    Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
+                    Err(error) => suspects.push((part, last_error.insert(rejection(&error)).clone())),
                 }
-                hangs |= began.elapsed() >= limit;
+                has_timed_out |= began.elapsed() >= limit;
             }
             match suspects.pop() {
                 Some((part, _)) if part.len() > 1 && self.has_time() => parts = halves(part),
@@ -196,8 +202,9 @@ impl Settle<'_> {
     pub(super) fn update_no_row(&mut self) -> Result<()> {
         // Together these two write every column that any settle writes.
         for sql in [self.confirming(), sql::settle::FAILED] {
-            let updated = self.attempt(NOTHING_MAX, |it| it.update(sql, Arrays::default().parameters()))?;
-            updated.map(drop).or_else(|error| table_trouble(&error))?;
+            let updated =
+                self.attempt(EMPTY_UPDATE_MAX, |it| it.update(sql, OutcomeArrays::default().parameters()))?;
+            updated.map(drop).or_else(|error| fail_if_table_wide(&error))?;
         }
         Ok(())
     }
@@ -220,20 +227,20 @@ impl Settle<'_> {
         match self.execute("rollback to savepoint part; release savepoint part") {
             Ok(()) => Ok(error),
             // What the server said as it ended the session tells more.
-            Err(lost) => Err(Some(failed(error)).filter(Error::is_transient).unwrap_or(lost)),
+            Err(lost) => Err(Some(settle_error(error)).filter(Error::is_transient).unwrap_or(lost)),
         }
     }
 }
 
 /// Judges the error of an update of no row. What a statement trigger raises passes here, and is reported for the rows.
-fn table_trouble(error: &postgres::Error) -> Result<()> {
-    let ours = if Cause::of(error) == Cause::Unsupported { refusal(error) } else { failure(WHAT, error) };
+fn fail_if_table_wide(error: &postgres::Error) -> Result<()> {
+    let ours = if Cause::of(error) == Cause::Unsupported { rejection(error) } else { failure(WHAT, error) };
     let is_own = error.as_db_error().is_some_and(|it| !is_inside(it));
     if is_own || ours.is_transient() || matches!(ours.kind(), Kind::Denied(_)) { Err(ours) } else { Ok(()) }
 }
 
 /// The error for a row whose update failed so, with what to do.
-pub(super) fn refusal(error: &postgres::Error) -> Error {
+pub(super) fn rejection(error: &postgres::Error) -> Error {
     let ours = failure(WHAT, error);
     match Cause::of(error) {
         Cause::Unsupported => ours.of_kind(Kind::Configuration).with_remedy(
@@ -248,7 +255,7 @@ pub(super) fn refusal(error: &postgres::Error) -> Error {
 }
 
 /// A full disk or memory hits whichever row comes next. Too many connections can only be a trigger's, to another server.
-pub(super) fn is_of_the_database(error: &postgres::Error) -> bool {
+pub(super) fn affects_every_row(error: &postgres::Error) -> bool {
     matches!(Cause::of(error), Cause::Resources | Cause::ReplicaIdentity)
 }
 
@@ -257,11 +264,13 @@ fn halves(part: &[(i64, Settlement)]) -> [&[(i64, Settlement)]; 2] {
 }
 
 /// How long each statement of a part of so many rows may take.
-fn limit(rows: usize, hangs: bool) -> Duration {
+fn limit(rows: usize, has_timed_out: bool) -> Duration {
     match u32::try_from(rows) {
-        _ if !hangs => PART_MAX,
-        Ok(rows) if rows > 1 => (HANGING + HANGING_ROW * rows.min(1000)).min(HANGING_MAX),
-        _ => HANGING_MAX,
+        _ if !has_timed_out => PART_MAX,
+        Ok(rows) if rows > 1 => {
+            (AFTER_TIMEOUT_BASE + AFTER_TIMEOUT_PER_ROW * rows.min(1000)).min(AFTER_TIMEOUT_MAX)
+        }
+        _ => AFTER_TIMEOUT_MAX,
     }
 }
 

@@ -11,7 +11,7 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 use crate::policy::Settlement;
 
-use super::fallback::Before;
+use super::fallback::BulkWrite;
 use super::{Settle, Unsettled};
 
 /// A confirm that is not in the table yet.
@@ -27,6 +27,7 @@ pub(crate) struct LateConfirm {
 
 /// What became of such confirms.
 #[derive(Debug, Default)]
+#[doc(alias = "PendingConfirmsResult")]
 pub struct Late {
     /// The rows that are PUBLISHED now, or deleted by a `retention` of zero.
     pub written: Vec<i64>,
@@ -60,7 +61,7 @@ impl Settle<'_> {
         let ours = ask(self, sql::settle::LATE_LOCK)?;
         let rows = confirmed.iter().filter(|it| ours.contains(&it.row));
         let rows: Vec<_> = rows.map(|it| (it.row, Settlement::Published(it.receipt.clone()))).collect();
-        let (mut tally, refused) = self.write_in_halves(&rows, Before::Untried)?;
+        let (mut tally, refused) = self.write_bisecting(&rows, BulkWrite::Untried)?;
         let refused = self.unwritten(&rows, &mut tally, refused)?;
         let open = ask(self, sql::settle::LATE_OPEN)?;
         self.commit()?;

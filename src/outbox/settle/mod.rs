@@ -24,6 +24,7 @@ const WHAT: &str = "settling events";
 
 /// What a settle has written, and what not.
 #[derive(Debug, Default)]
+#[doc(alias = "SettleResult")]
 pub struct Settled {
     /// How many events became what.
     pub tally: Tally,
@@ -35,6 +36,7 @@ pub struct Settled {
 
 /// A row whose settlement the table refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "RejectedRow")]
 pub struct Unsettled {
     /// Its id.
     pub row: i64,
@@ -51,7 +53,7 @@ pub(crate) fn confirms(settlements: &[(i64, Settlement)]) -> Vec<(i64, Receipt)>
     settlements.iter().filter_map(|(id, it)| Some((*id, it.receipt()?.clone()))).collect()
 }
 
-fn failed(error: postgres::Error) -> Error {
+fn settle_error(error: postgres::Error) -> Error {
     failure(WHAT, &error)
 }
 
@@ -69,8 +71,8 @@ pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settli
         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
         // A trigger or a constraint may refuse one row. The others are then written without it.
         let settled = settle
-            .together(&settlements)
-            .or_else(|why| settle.apart(settlements, claimed, rows, why))
+            .write_in_bulk(&settlements)
+            .or_else(|why| settle.write_per_row(settlements, claimed, rows, why))
             // The result may not be looked at for a while, and the locks must not stay until then.
             .inspect_err(|_| drop(settle.execute("rollback")))?;
         Ok((settled, settle.began.elapsed()))
@@ -86,8 +88,8 @@ struct Settle<'a> {
 }
 
 impl Settle<'_> {
-    fn together(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
-        let tally = self.write(settlements).map_err(failed)?;
+    fn write_in_bulk(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
+        let tally = self.write(settlements).map_err(settle_error)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)
     }
@@ -108,7 +110,7 @@ impl Settle<'_> {
 
     fn write_others(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
-        let [mut failed, mut dead, mut expired, mut unconfirmed] = <[Arrays; 4]>::default();
+        let [mut failed, mut dead, mut expired, mut unconfirmed] = <[OutcomeArrays; 4]>::default();
         for (id, settlement) in settlements {
             tally.released += u64::from(*settlement == Settlement::Released);
             let (arrays, fail_count, backoff, reason) = match settlement {
@@ -174,24 +176,24 @@ impl Settle<'_> {
 
     fn ids(&mut self, sql: &str, parameters: Values<'_>) -> Result<HashSet<i64>, Error> {
         let rows = self.client.rows(&self.statements.of(sql), parameters);
-        rows.and_then(|rows| rows.iter().map(|row| row.try_get("id")).collect()).map_err(failed)
+        rows.and_then(|rows| rows.iter().map(|row| row.try_get("id")).collect()).map_err(settle_error)
     }
 
     fn execute(&mut self, sql: &str) -> Result<(), Error> {
-        self.client.batch_execute(&self.statements.of(sql)).map_err(failed)
+        self.client.batch_execute(&self.statements.of(sql)).map_err(settle_error)
     }
 }
 
 /// The rows of one kind. Each statement takes all four arrays, and uses those that it needs.
 #[derive(Default)]
-struct Arrays {
+struct OutcomeArrays {
     ids: Vec<i64>,
     fail_counts: Vec<i32>,
     backoffs_s: Vec<Option<f64>>,
     reasons: Vec<String>,
 }
 
-impl Arrays {
+impl OutcomeArrays {
     fn parameters(&self) -> Values<'_> {
         let Self { ids, fail_counts, backoffs_s: backoffs, reasons } = self;
         values![ids].or(&values![fail_counts, backoffs, reasons])

@@ -12,17 +12,18 @@ use crate::outbox::connect::failure::met_moved_row;
 use crate::outbox::sql::{self, Statements, filled, numbered, values};
 use crate::outbox::{Claim, WriteProbe};
 
-use super::fallback::{is_of_the_database, refusal};
-use super::{Settle, failed};
+use super::fallback::{affects_every_row, rejection};
+use super::{Settle, settle_error};
 
 pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
 
 /// Fewer refused rows say nothing about the table. They are sent, as they would be among rows that it takes.
-const REFUSED_MIN: usize = 3;
+const REJECTED_MIN: usize = 3;
 
 impl Claim {
     pub(in crate::outbox) fn probe(&mut self, how: WriteProbe) -> Result<()> {
-        let (sql, ids) = (self.pooled.statements.clone(), Vec::from_iter(self.rows.iter().map(|it| it.0)));
+        let sql = self.pooled.statements.clone();
+        let ids: Vec<i64> = self.rows.iter().map(|(id, _)| *id).collect();
         self.pooled.session.call(PROBING, move |client| probe(client, &sql, &ids, how))
     }
 }
@@ -43,42 +44,47 @@ pub(in crate::outbox) fn probe(
 impl Settle<'_> {
     fn probe(&mut self, claimed: &[i64], is_strict: bool) -> Result<()> {
         if let Some(first) = claimed.first() {
-            let Some(_) = self.refusal_of(*first, is_strict)? else { return Ok(()) };
+            if self.probe_row(*first, is_strict)?.is_none() {
+                return Ok(());
+            }
         }
         self.execute("savepoint sample")?;
         self.update_no_row()?;
-        let mut refusals = Vec::new();
+        let mut rejections = Vec::new();
         let sample = self.ids(sql::settle::SAMPLE, values![ids = claimed]);
         // A row that has just moved to another partition shows that the table takes updates.
         for id in sample.or_else(|error| met_moved_row(&error).then(Default::default).ok_or(error))? {
-            match self.refusal_of(id, is_strict)? {
-                Some(refusal) => refusals.push(refusal),
-                None => refusals.clear(),
+            match self.probe_row(id, is_strict)? {
+                Some(rejection) => rejections.push(rejection),
+                None => rejections.clear(),
             }
-            if refusals.is_empty() || !self.has_time() {
+            if rejections.is_empty() || !self.has_time() {
                 break;
             }
         }
         self.execute("rollback to savepoint sample; release savepoint sample")?;
-        let are_many = refusals.len() >= REFUSED_MIN;
-        refusals.into_iter().find(|(_, is_of_table)| are_many || *is_of_table).map_or(Ok(()), |it| Err(it.0))
+        let are_many = rejections.len() >= REJECTED_MIN;
+        rejections
+            .into_iter()
+            .find(|(_, blames_table)| are_many || *blames_table)
+            .map_or(Ok(()), |it| Err(it.0))
     }
 
     /// Why the table refuses this row, if it does, and whether that reason is enough to blame the table.
-    fn refusal_of(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
+    fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
         // Statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
         let statement = numbered(self.confirming()).0.replace("$1", &ids);
         let probe = filled(sql::settle::PROBE, &[("statement", &statement), ("ids", &ids)]);
         let is_kept = |it: &_| matches!(it, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());
         let error = match self.client.simple_query(&self.statements.of(&probe)) {
-            Ok(answers) => return Ok(answers.iter().any(is_kept).then(|| (self.undone(), false))),
-            Err(error) if is_of_the_database(&error) => return Err(failed(error)),
+            Ok(answers) => return Ok(answers.iter().any(is_kept).then(|| (self.silent_rejection(), false))),
+            Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
             Err(error) => self.undo_part(error)?,
         };
         // A settle has more time than the probe, so a slow row may still be taken.
-        let is_refused = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
-        let is_of_table = lacks_partition(&error) || Cause::of(&error) == Cause::Unsupported;
-        Ok(is_refused.then(|| (refusal(&error), is_of_table)))
+        let is_rejected = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
+        let blames_table = lacks_partition(&error) || Cause::of(&error) == Cause::Unsupported;
+        Ok(is_rejected.then(|| (rejection(&error), blames_table)))
     }
 }

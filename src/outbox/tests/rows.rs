@@ -13,7 +13,7 @@ use crate::testing::simulated::Chance;
 use crate::outbox::{Late, LateConfirm, Unsettled};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Status {
+pub(crate) enum ModelStatus {
     Waiting,
     Failed,
     Published,
@@ -24,13 +24,13 @@ pub(crate) enum Status {
 
 /// A committed row. Times are the database's own, in microseconds.
 #[derive(Debug, Clone)]
-pub(crate) struct Row {
+pub(crate) struct ModelRow {
     pub(crate) id: i64,
     pub(crate) event_type: &'static str,
     pub(crate) exchange: Option<&'static str>,
     pub(crate) key: Option<&'static str>,
     pub(crate) bytes: usize,
-    pub(crate) status: Status,
+    pub(crate) status: ModelStatus,
     pub(crate) created_at: u64,
     pub(crate) available_at: Option<u64>,
     pub(crate) expired_at: Option<u64>,
@@ -45,18 +45,18 @@ pub(crate) struct Row {
     pub(crate) outside: bool,
 }
 
-impl Row {
+impl ModelRow {
     pub(crate) fn event_id(&self) -> String {
         event_id(self.id)
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {
-        matches!(self.status, Status::Waiting | Status::Failed)
+        matches!(self.status, ModelStatus::Waiting | ModelStatus::Failed)
     }
 
     /// Whether it holds back what follows it.
     pub(crate) fn holds(&self, on_dead: OnDead) -> bool {
-        self.is_unfinished() || (self.status == Status::Dead && on_dead == OnDead::Block)
+        self.is_unfinished() || (self.status == ModelStatus::Dead && on_dead == OnDead::Block)
     }
 
     /// The state `over_max_age`. The age of a scheduled event counts from its due time, until a back-off replaces that.
@@ -64,19 +64,20 @@ impl Row {
         let is_schedule =
             |at: &u64| self.fail_count == 0 && self.last_retried_at.is_none_or(|tried| *at < tried);
         let since = self.available_at.filter(is_schedule).unwrap_or(0).max(self.created_at);
-        self.status == Status::Waiting && config.max_age.is_some_and(|max_age| since + micros(max_age) < now)
+        self.status == ModelStatus::Waiting
+            && config.max_age.is_some_and(|max_age| since + micros(max_age) < now)
     }
 
     /// Whether it is over `max_age` or past its time.
     fn is_over(&self, config: &Settings, now: u64) -> bool {
         self.expired_at.is_some_and(|at| at <= now)
             || self.is_over_max_age(config, now)
-            || (self.status == Status::Failed && self.fail_count >= config.max_failures)
+            || (self.status == ModelStatus::Failed && self.fail_count >= config.max_failures)
     }
 
     /// The condition of `{due}`.
     pub(super) fn is_due(&self, config: &Settings, now: u64, drain_age: u64) -> bool {
-        let is_old = self.status == Status::Failed || self.created_at + micros(config.min_age) <= now;
+        let is_old = self.status == ModelStatus::Failed || self.created_at + micros(config.min_age) <= now;
         let is_tried = self.last_retried_at.is_some_and(|at| at + drain_age >= now);
         self.is_unfinished()
             && (self.is_over(config, now)
@@ -86,11 +87,12 @@ impl Row {
     /// The last condition of `{held}`: a head that is not to be had for a while.
     pub(super) fn is_held(&self, config: &Settings, now: u64) -> bool {
         let waits = self.available_at.is_some_and(|at| at > now) && !self.is_over(config, now);
-        self.status == Status::Dead || waits
+        self.status == ModelStatus::Dead || waits
     }
 
     fn last_backoff(&self) -> std::time::Duration {
-        let times = self.available_at.zip(self.last_retried_at).filter(|_| self.status == Status::Failed);
+        let times =
+            self.available_at.zip(self.last_retried_at).filter(|_| self.status == ModelStatus::Failed);
         std::time::Duration::from_micros(times.map_or(0, |(due, tried)| due.saturating_sub(tried)))
     }
 
@@ -103,7 +105,7 @@ impl Row {
             created_at: Some(self.created_at / 1_000_000),
             expires_in: self.expired_at.map(left),
             over_max_age: self.is_over_max_age(config, now),
-            failed: self.status == Status::Failed,
+            failed: self.status == ModelStatus::Failed,
             fail_count: self.fail_count,
             last_backoff: self.last_backoff(),
             last_error: self.last_error.clone(),
@@ -136,11 +138,11 @@ pub(crate) struct Backend {
 
 /// The database.
 #[derive(Debug)]
-pub(crate) struct Rows {
+pub(crate) struct ModelDatabase {
     pub(crate) chance: Chance,
     pub(crate) now: u64,
     /// In the order of their ids.
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Vec<ModelRow>,
     pub(crate) backends: BTreeMap<u64, Backend>,
     pub(crate) is_up: bool,
     /// One statement in so many loses its session, before it or after it.
@@ -156,7 +158,7 @@ pub(crate) struct Rows {
     pub(crate) lost_at: BTreeMap<(usize, i64), u64>,
 }
 
-impl Rows {
+impl ModelDatabase {
     pub(crate) fn new(seed: u64, claim_max_idle: u64) -> Self {
         Self {
             chance: Chance::new(seed ^ 0xDB),
@@ -173,16 +175,16 @@ impl Rows {
         }
     }
 
-    pub(crate) fn get(&self, id: i64) -> Option<&Row> {
+    pub(crate) fn get(&self, id: i64) -> Option<&ModelRow> {
         self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|place| &self.rows[place])
     }
 
-    pub(super) fn get_mut(&mut self, id: i64) -> Option<&mut Row> {
+    pub(super) fn get_mut(&mut self, id: i64) -> Option<&mut ModelRow> {
         self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|place| &mut self.rows[place])
     }
 
     /// A row that is committed now.
-    pub(crate) fn insert(&mut self, row: Row) {
+    pub(crate) fn insert(&mut self, row: ModelRow) {
         let place = self.rows.partition_point(|it| it.id < row.id);
         self.rows.insert(place, row);
     }
@@ -211,7 +213,7 @@ impl Rows {
     }
 
     /// The unfinished rows of a key, and its dead ones if these hold it back, in their order.
-    pub(super) fn holding(&self, key: &str, on_dead: OnDead) -> impl Iterator<Item = &Row> {
+    pub(super) fn holding(&self, key: &str, on_dead: OnDead) -> impl Iterator<Item = &ModelRow> {
         self.rows.iter().filter(move |it| it.key == Some(key) && it.holds(on_dead))
     }
 
@@ -228,7 +230,7 @@ impl Rows {
         match settlement {
             Settlement::Published(_) => self.publish(id),
             Settlement::Failed { fail_count, backoff, reason } => {
-                row.status = Status::Failed;
+                row.status = ModelStatus::Failed;
                 row.fail_count = *fail_count;
                 row.available_at = Some(due(*backoff));
                 row.last_retried_at = Some(now);
@@ -238,12 +240,12 @@ impl Rows {
                 if row.fail_count != *fail_count {
                     row.last_retried_at = Some(now);
                 }
-                (row.status, row.outside) = (Status::Dead, true);
+                (row.status, row.outside) = (ModelStatus::Dead, true);
                 row.fail_count = *fail_count;
                 row.last_error = Some(reason.clone());
             }
             Settlement::Expired { reason } => {
-                (row.status, row.outside) = (Status::Expired, true);
+                (row.status, row.outside) = (ModelStatus::Expired, true);
                 row.available_at = Some(now);
                 row.last_error = Some(reason.clone());
             }
@@ -260,24 +262,24 @@ impl Rows {
     /// `sql::settle::LATE_LOCK`, what follows it, and `sql::settle::LATE_OPEN`.
     pub(super) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Late {
         let (mut late, now) = (Late::default(), self.now);
-        for it in confirmed {
-            let Some(row) = self.get_mut(it.row).filter(|row| row.is_unfinished()) else { continue };
+        for confirm in confirmed {
+            let Some(row) = self.get_mut(confirm.row).filter(|row| row.is_unfinished()) else { continue };
             let retried = row.last_error.as_deref().filter(|it| was_retried(Some(it)));
-            if retried.is_some() && retried != it.version.retried.as_deref() {
+            if retried.is_some() && retried != confirm.version.retried.as_deref() {
                 continue;
             }
-            let since = now.saturating_sub(micros(clock::since(it.since)));
-            if row.status == Status::Failed && row.last_retried_at.is_some_and(|at| at > since) {
+            let since = now.saturating_sub(micros(clock::since(confirm.since)));
+            if row.status == ModelStatus::Failed && row.last_retried_at.is_some_and(|at| at > since) {
                 continue;
             }
             if row.lock.is_none() && !row.is_kept {
-                self.publish(it.row);
-                late.written.push(it.row);
+                self.publish(confirm.row);
+                late.written.push(confirm.row);
                 continue;
             }
-            late.open.push(it.row);
+            late.open.push(confirm.row);
             if row.lock.is_none() {
-                late.refused.push(kept(it.row, Settlement::Published(it.receipt.clone())));
+                late.refused.push(kept(confirm.row, Settlement::Published(confirm.receipt.clone())));
             }
         }
         late
@@ -286,7 +288,7 @@ impl Rows {
     fn publish(&mut self, id: i64) {
         let now = self.now;
         let Some(row) = self.get_mut(id) else { return };
-        row.status = Status::Published;
+        row.status = ModelStatus::Published;
         row.last_retried_at = Some(now);
         row.last_error = None;
         self.published.push(id);
@@ -296,15 +298,16 @@ impl Rows {
     pub(crate) fn retry(&mut self, id: i64) -> bool {
         let now = self.now;
         let Some(row) = self.get_mut(id).filter(|it| it.lock.is_none() && !it.is_kept) else { return false };
-        if !matches!(row.status, Status::Dead | Status::Expired | Status::Published) {
+        if !matches!(row.status, ModelStatus::Dead | ModelStatus::Expired | ModelStatus::Published) {
             return false;
         }
         let before = row.last_error.take().unwrap_or_default();
-        let was_sent =
-            row.status == Status::Published || before.starts_with(RESENT) || before.starts_with(UNCONFIRMED);
+        let was_sent = row.status == ModelStatus::Published
+            || before.starts_with(RESENT)
+            || before.starts_with(UNCONFIRMED);
         row.last_error =
             Some(format!("{}; was {:?}: {before}", if was_sent { RESENT } else { RETRIED }, row.status));
-        (row.status, row.fail_count, row.outside) = (Status::Failed, 0, true);
+        (row.status, row.fail_count, row.outside) = (ModelStatus::Failed, 0, true);
         (row.available_at, row.last_retried_at, row.expired_at) = (Some(now), None, None);
         true
     }
@@ -312,10 +315,10 @@ impl Rows {
     /// What `skip` does by hand; whether it did.
     pub(crate) fn skip(&mut self, id: i64) -> bool {
         let Some(row) = self.get_mut(id).filter(|it| it.lock.is_none() && !it.is_kept) else { return false };
-        if !row.is_unfinished() && row.status != Status::Dead {
+        if !row.is_unfinished() && row.status != ModelStatus::Dead {
             return false;
         }
-        (row.status, row.outside) = (Status::Skipped, true);
+        (row.status, row.outside) = (ModelStatus::Skipped, true);
         true
     }
 }

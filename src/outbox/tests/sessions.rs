@@ -11,35 +11,35 @@ use crate::event::Tally;
 use crate::policy::Settlement;
 use crate::testing::simulated::{Pause, Wish};
 
-use super::rows::{Backend, Rows, kept};
-use super::statements::PostgresQueries;
+use super::rows::{Backend, ModelDatabase, kept};
+use super::statements::ModelQueries;
 use crate::outbox::claim::steps::{Search, take};
 use crate::outbox::{Batch, ClaimRequest, Late, LateConfirm, Settled};
 
 /// The way to the database.
 #[derive(Clone)]
 pub(crate) struct Wire<'y> {
-    pub(crate) rows: Rc<RefCell<Rows>>,
+    pub(crate) rows: Rc<RefCell<ModelDatabase>>,
     pub(crate) pause: &'y Pause<'y>,
     pub(crate) config: Settings,
     pub(crate) relay: usize,
 }
 
 /// The outbox with its sessions at rest.
-pub(crate) struct Table<'y> {
+pub(crate) struct ModelOutbox<'y> {
     wire: Wire<'y>,
-    idle: Vec<Session<'y>>,
+    idle: Vec<ModelSession<'y>>,
     rows_fitting: usize,
 }
 
-struct Session<'y> {
+struct ModelSession<'y> {
     wire: Wire<'y>,
     number: u64,
 }
 
 /// A claim. Dropped, its session closes; the server may take its time to notice.
-pub(crate) struct Claim<'y> {
-    session: Session<'y>,
+pub(crate) struct ModelClaim<'y> {
+    session: ModelSession<'y>,
     touched: Instant,
     rows: Vec<i64>,
 }
@@ -62,7 +62,7 @@ impl Wire<'_> {
     }
 
     /// A statement up to the moment at which it is done on the server.
-    pub(super) fn begin_to_ask<T>(&self, session: u64, what: impl FnOnce(&mut Rows) -> T) -> Result<T> {
+    pub(super) fn execute<T>(&self, session: u64, what: impl FnOnce(&mut ModelDatabase) -> T) -> Result<T> {
         self.lose_by_chance(session);
         if let Some(it) = self.rows.borrow_mut().backends.get_mut(&session) {
             it.idle_since = None;
@@ -76,8 +76,12 @@ impl Wire<'_> {
     }
 
     /// A statement, and the way back of its answer.
-    pub(super) fn ask<T>(&self, session: u64, what: impl FnOnce(&mut Rows) -> T) -> Result<T> {
-        let answer = self.begin_to_ask(session, what)?;
+    pub(super) fn round_trip<T>(
+        &self,
+        session: u64,
+        what: impl FnOnce(&mut ModelDatabase) -> T,
+    ) -> Result<T> {
+        let answer = self.execute(session, what)?;
         self.lose_by_chance(session);
         (self.pause)(Wish::Time(self.delay()));
         let mut rows = self.rows.borrow_mut();
@@ -90,12 +94,12 @@ impl Wire<'_> {
     }
 }
 
-impl<'y> Table<'y> {
+impl<'y> ModelOutbox<'y> {
     pub(crate) fn new(wire: Wire<'y>) -> Self {
         Self { wire, idle: Vec::new(), rows_fitting: usize::MAX }
     }
 
-    fn open(&self) -> Result<Session<'y>> {
+    fn open(&self) -> Result<ModelSession<'y>> {
         (self.wire.pause)(Wish::Time(self.wire.delay() * 3));
         let mut rows = self.wire.rows.borrow_mut();
         if !rows.is_up {
@@ -104,11 +108,14 @@ impl<'y> Table<'y> {
         rows.last_session += 1;
         let number = rows.last_session;
         rows.backends.insert(number, Backend { relay: self.wire.relay, idle_since: None });
-        Ok(Session { wire: self.wire.clone(), number })
+        Ok(ModelSession { wire: self.wire.clone(), number })
     }
 
     /// On a session at rest, which may be gone; then on a new one. As `Outbox` does it.
-    fn with_session<T>(&mut self, work: impl Fn(&Session<'y>) -> Result<T>) -> Result<(Session<'y>, T)> {
+    fn with_session<T>(
+        &mut self,
+        work: impl Fn(&ModelSession<'y>) -> Result<T>,
+    ) -> Result<(ModelSession<'y>, T)> {
         if let Some(session) = self.idle.pop() {
             match work(&session) {
                 Ok(done) => return Ok((session, done)),
@@ -120,7 +127,7 @@ impl<'y> Table<'y> {
         Ok((session, done))
     }
 
-    fn rest(&mut self, session: Session<'y>) {
+    fn return_to_pool(&mut self, session: ModelSession<'y>) {
         if let Some(it) = self.wire.rows.borrow_mut().backends.get_mut(&session.number) {
             it.idle_since = None;
         }
@@ -128,52 +135,52 @@ impl<'y> Table<'y> {
     }
 
     /// A claim may take its time both to happen and to be known.
-    pub(crate) fn claimed(&mut self, task: &mut Claiming<'y>) -> Option<Result<(Option<Claim<'y>>, Batch)>> {
+    pub(crate) fn claimed(
+        &mut self,
+        task: &mut ModelClaiming<'y>,
+    ) -> Option<Result<(Option<ModelClaim<'y>>, Batch)>> {
         let rows = Rc::clone(&self.wire.rows);
-        let goes_on = || !rows.borrow_mut().chance.one_in(3);
-        if let Some(request) = task.todo.take_if(|_| goes_on()) {
+        let proceeds = || !rows.borrow_mut().chance.one_in(3);
+        if let Some(request) = task.todo.take_if(|_| proceeds()) {
             task.result = Some(self.claim(request));
         }
-        task.result.take_if(|_| goes_on())
+        task.result.take_if(|_| proceeds())
     }
 
-    fn claim(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim<'y>>, Batch)> {
-        let owed: Vec<i64> = request.excluded.identities.keys().copied().collect();
-        let unfinished = if owed.is_empty() { owed } else { self.unfinished(&owed)? };
+    fn claim(&mut self, mut request: ClaimRequest) -> Result<(Option<ModelClaim<'y>>, Batch)> {
+        let pending: Vec<i64> = request.excluded.identities.keys().copied().collect();
+        let unfinished = if pending.is_empty() { pending } else { self.unfinished(&pending)? };
         let stale = request.excluded.drop_stale(&unfinished.into_iter().map(|row| (row, row)).collect());
         let request = &request;
         let search = Search::new(request, &self.wire.config, self.rows_fitting);
         let (session, batch) = self.with_session(|session| {
-            take(
-                &mut PostgresQueries { wire: &session.wire, session: session.number, request },
-                search.clone(),
-            )
+            take(&mut ModelQueries { wire: &session.wire, session: session.number, request }, search.clone())
         })?;
         let batch = Batch { stale, ..batch };
         self.rows_fitting = batch.rows_fitting;
         if batch.events.is_empty() {
-            self.rest(session);
+            self.return_to_pool(session);
             return Ok((None, batch));
         }
         let rows = batch.events.iter().map(|event| event.id).collect();
-        Ok((Some(Claim { session, touched: clock::now(), rows }), batch))
+        Ok((Some(ModelClaim { session, touched: clock::now(), rows }), batch))
     }
 
     /// Unless it is waited for, a settle may take its time both to happen and to be known.
     pub(crate) fn settled(
         &mut self,
-        settling: &mut Settling<'y>,
+        settling: &mut ModelSettling<'y>,
         until: Instant,
     ) -> Option<Result<(Settled, Duration)>> {
         let (rows, is_awaited) = (Rc::clone(&self.wire.rows), until > clock::now());
-        let goes_on = || is_awaited || rows.borrow_mut().chance.one_in(2);
-        if let Some((claim, settlements)) = settling.todo.take_if(|_| goes_on()) {
+        let proceeds = || is_awaited || rows.borrow_mut().chance.one_in(2);
+        if let Some((claim, settlements)) = settling.todo.take_if(|_| proceeds()) {
             settling.result = Some(self.write(claim, &settlements));
         }
-        settling.result.take_if(|_| goes_on()).map(|result| result.map(|it| (it, Duration::ZERO)))
+        settling.result.take_if(|_| proceeds()).map(|result| result.map(|it| (it, Duration::ZERO)))
     }
 
-    fn write(&mut self, claim: Claim<'y>, settlements: &[(i64, Settlement)]) -> Result<Settled> {
+    fn write(&mut self, claim: ModelClaim<'y>, settlements: &[(i64, Settlement)]) -> Result<Settled> {
         let mut ids: Vec<i64> = settlements.iter().map(|(id, _)| *id).collect();
         ids.sort_unstable();
         ids.dedup();
@@ -181,8 +188,8 @@ impl<'y> Table<'y> {
         assert!(ids.iter().all(|id| claim.rows.contains(id)), "an event is settled that is not the claim's");
         let session = claim.session.number;
         // The updates are nobody's business before the commit, and the commit is all of them or nothing.
-        let written = self.wire.ask(session, |_| ()).and_then(|()| {
-            self.wire.ask(session, |rows| {
+        let written = self.wire.round_trip(session, |_| ()).and_then(|()| {
+            self.wire.round_trip(session, |rows| {
                 let (mut tally, mut refused) = (Tally::default(), Vec::new());
                 for (id, settlement) in settlements {
                     let is_kept = rows.get(*id).is_some_and(|it| it.is_kept);
@@ -208,7 +215,7 @@ impl<'y> Table<'y> {
         });
         match written {
             Ok((tally, refused)) => {
-                self.rest(claim.session);
+                self.return_to_pool(claim.session);
                 Ok(Settled { tally, refused, ..Settled::default() })
             }
             Err(error) => Err(error),
@@ -216,35 +223,37 @@ impl<'y> Table<'y> {
     }
 
     fn unfinished(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
-        let among = |rows: &mut Rows| {
+        let among = |rows: &mut ModelDatabase| {
             ids.iter().copied().filter(|id| rows.get(*id).is_some_and(|it| it.is_unfinished())).collect()
         };
-        let (session, unfinished) = self.with_session(|it| it.wire.ask(it.number, among))?;
-        self.rest(session);
+        let (session, unfinished) =
+            self.with_session(|session| session.wire.round_trip(session.number, among))?;
+        self.return_to_pool(session);
         Ok(unfinished)
     }
 
     pub(crate) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Result<Late> {
-        let (session, late) =
-            self.with_session(|it| it.wire.ask(it.number, |rows| rows.settle_late(confirmed)))?;
-        self.rest(session);
+        let (session, late) = self.with_session(|session| {
+            session.wire.round_trip(session.number, |rows| rows.settle_late(confirmed))
+        })?;
+        self.return_to_pool(session);
         Ok(late)
     }
 }
 
-pub(crate) struct Claiming<'y> {
+pub(crate) struct ModelClaiming<'y> {
     pub(crate) todo: Option<ClaimRequest>,
-    pub(crate) result: Option<Result<(Option<Claim<'y>>, Batch)>>,
+    pub(crate) result: Option<Result<(Option<ModelClaim<'y>>, Batch)>>,
 }
 
-pub(crate) struct Settling<'y> {
-    todo: Option<(Claim<'y>, Vec<(i64, Settlement)>)>,
+pub(crate) struct ModelSettling<'y> {
+    todo: Option<(ModelClaim<'y>, Vec<(i64, Settlement)>)>,
     result: Option<Result<Settled>>,
 }
 
-impl<'y> Claim<'y> {
-    pub(crate) fn begin_settle(self, settlements: Vec<(i64, Settlement)>) -> Settling<'y> {
-        Settling { todo: Some((self, settlements)), result: None }
+impl<'y> ModelClaim<'y> {
+    pub(crate) fn begin_settle(self, settlements: Vec<(i64, Settlement)>) -> ModelSettling<'y> {
+        ModelSettling { todo: Some((self, settlements)), result: None }
     }
 
     pub(crate) fn touch(&mut self, after: Duration) -> Result<()> {
@@ -252,11 +261,11 @@ impl<'y> Claim<'y> {
             return Ok(());
         }
         self.touched = clock::now();
-        self.session.wire.ask(self.session.number, |_| ())
+        self.session.wire.round_trip(self.session.number, |_| ())
     }
 }
 
-impl Drop for Session<'_> {
+impl Drop for ModelSession<'_> {
     fn drop(&mut self) {
         let mut rows = self.wire.rows.borrow_mut();
         // A host that vanishes closes nothing: its claims live until the server's limit ends them.

@@ -5,46 +5,49 @@ use crate::clock;
 use crate::error::Result;
 use crate::event::Payload;
 
-use super::rows::{Row, Rows, event_id, micros};
+use super::rows::{ModelDatabase, ModelRow, event_id, micros};
 use super::sessions::Wire;
 use crate::event::Row as Fetched;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::steps::{ClaimQueries, SPAN_ROWS};
 use crate::outbox::{ClaimRequest, ClaimScope, ExcludedRows, Left};
 
-pub(super) struct PostgresQueries<'a, 'y> {
+pub(super) struct ModelQueries<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
     pub(super) session: u64,
     pub(super) request: &'a ClaimRequest,
 }
 
-impl PostgresQueries<'_, '_> {
-    fn ask<T>(&self, what: impl FnOnce(&mut Rows) -> T) -> Result<T> {
-        self.wire.ask(self.session, what)
+impl ModelQueries<'_, '_> {
+    fn round_trip<T>(&self, what: impl FnOnce(&mut ModelDatabase) -> T) -> Result<T> {
+        self.wire.round_trip(self.session, what)
     }
 }
 
-impl ClaimQueries for PostgresQueries<'_, '_> {
+impl ClaimQueries for ModelQueries<'_, '_> {
     fn begin(&mut self) -> Result<()> {
-        self.ask(|_| ())
+        self.round_trip(|_| ())
     }
 
     fn rollback(&mut self) -> Result<()> {
         let session = self.session;
-        self.ask(|rows| {
-            rows.rows.iter_mut().filter(|it| it.lock == Some(session)).for_each(|it| it.lock = None);
+        self.round_trip(|rows| {
+            rows.rows.iter_mut().filter(|row| row.lock == Some(session)).for_each(|row| row.lock = None);
         })
     }
 
     fn begin_walk(&mut self) -> Result<Vec<String>> {
         let config = &self.wire.config;
-        self.ask(|rows| {
-            let heads = rows.rows.iter().filter(|it| {
-                it.key.is_some_and(|key| {
-                    rows.holding(key, config.on_dead).next().map(|it| it.id) == Some(it.id)
+        self.round_trip(|rows| {
+            let heads = rows.rows.iter().filter(|row| {
+                row.key.is_some_and(|key| {
+                    rows.holding(key, config.on_dead).next().map(|head| head.id) == Some(row.id)
                 })
             });
-            heads.filter(|it| it.is_held(config, rows.now)).filter_map(|it| it.key.map(Into::into)).collect()
+            heads
+                .filter(|row| row.is_held(config, rows.now))
+                .filter_map(|row| row.key.map(Into::into))
+                .collect()
         })
     }
 
@@ -53,41 +56,42 @@ impl ClaimQueries for PostgresQueries<'_, '_> {
             (&self.wire.config, self.session, micros(clock::since(self.request.drain_began)));
         let (relay, excluded) = (self.wire.relay, &self.request.excluded.rows);
         // The statement's own time is the snapshot's, whatever happens while it runs.
-        let seen = |rows: &mut Rows| {
-            let is_due = |it: &&Row| it.is_due(config, rows.now, drain_age);
+        let seen = |rows: &mut ModelDatabase| {
+            let is_due = |row: &&ModelRow| row.is_due(config, rows.now, drain_age);
             let due = rows.rows.iter().filter(is_due);
             let seen: Vec<(i64, Option<&'static str>)> = match scope {
                 ClaimScope::Walk { after, blocked_keys, .. } => {
-                    let is_barred =
-                        |it: &&Row| it.key.is_some_and(|key| blocked_keys.iter().any(|it| it == key));
-                    due.filter(|it| it.id > *after && !is_barred(it) && !excluded.contains(&it.id))
-                        .map(|it| (it.id, it.key))
+                    let is_blocked = |row: &&ModelRow| {
+                        row.key.is_some_and(|key| blocked_keys.iter().any(|blocked| blocked == key))
+                    };
+                    due.filter(|row| row.id > *after && !is_blocked(row) && !excluded.contains(&row.id))
+                        .map(|row| (row.id, row.key))
                         .collect()
                 }
                 ClaimScope::Newest { blocked_keys } => {
                     let is_head =
-                        |key, id| rows.holding(key, config.on_dead).next().is_some_and(|it| it.id == id);
+                        |key, id| rows.holding(key, config.on_dead).next().is_some_and(|row| row.id == id);
                     due.rev()
-                        .filter(|it| !excluded.contains(&it.id))
-                        .filter(|it| {
-                            it.key
-                                .is_none_or(|key| !blocked_keys.contains(&key.into()) && is_head(key, it.id))
+                        .filter(|row| !excluded.contains(&row.id))
+                        .filter(|row| {
+                            row.key
+                                .is_none_or(|key| !blocked_keys.contains(&key.into()) && is_head(key, row.id))
                         })
-                        .map(|it| (it.id, it.key))
+                        .map(|row| (row.id, row.key))
                         .collect()
                 }
                 ClaimScope::Keys(keys) => due
-                    .filter(|it| keys.iter().any(|key| it.key == Some(key)))
-                    .filter(|it| !excluded.contains(&it.id))
-                    .map(|it| (it.id, it.key))
+                    .filter(|row| keys.iter().any(|key| row.key == Some(key)))
+                    .filter(|row| !excluded.contains(&row.id))
+                    .map(|row| (row.id, row.key))
                     .collect(),
                 ClaimScope::Events(ids) => {
-                    due.filter(|it| ids.contains(&it.event_id())).map(|it| (it.id, it.key)).collect()
+                    due.filter(|row| ids.contains(&row.event_id())).map(|row| (row.id, row.key)).collect()
                 }
             };
             (rows.now, seen)
         };
-        let (began, seen) = self.wire.begin_to_ask(session, seen)?;
+        let (began, seen) = self.wire.execute(session, seen)?;
         let each = match scope {
             ClaimScope::Keys(keys) => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,
@@ -97,14 +101,14 @@ impl ClaimQueries for PostgresQueries<'_, '_> {
         } else {
             usize::MAX
         };
-        let lock = |rows: &mut Rows| {
+        let lock = |rows: &mut ModelDatabase| {
             let mut locked: Vec<Locked> = Vec::new();
             for (id, key) in seen {
-                let of_key = locked.iter().filter(|it| it.key.as_deref() == key).count();
+                let of_key = locked.iter().filter(|row| row.key.as_deref() == key).count();
                 if locked.len() >= most || (of_key >= each && key.is_some()) {
                     continue;
                 }
-                let Some(row) = rows.get_mut(id).filter(|it| it.lock.is_none()) else { continue };
+                let Some(row) = rows.get_mut(id).filter(|row| row.lock.is_none()) else { continue };
                 if row.is_due(config, began, drain_age) {
                     row.lock = Some(session);
                     let bytes = i64::try_from(row.bytes).unwrap();
@@ -114,18 +118,18 @@ impl ClaimQueries for PostgresQueries<'_, '_> {
             }
             locked
         };
-        self.wire.ask(session, lock)
+        self.wire.round_trip(session, lock)
     }
 
-    fn order(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
+    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
         let (on_dead, free) = (self.wire.config.on_dead, &self.request.excluded.free);
-        self.ask(|rows| {
+        self.round_trip(|rows| {
             let lists = keys.iter().zip(locked).enumerate().flat_map(|(place, (key, locked))| {
                 let firsts = rows
                     .holding(key, on_dead)
-                    .filter(|it| !free.contains(&it.id))
+                    .filter(|row| !free.contains(&row.id))
                     .take(usize::try_from(*locked).unwrap() + 1);
-                firsts.map(|it| (place, it.id)).collect::<Vec<_>>()
+                firsts.map(|row| (place, row.id)).collect::<Vec<_>>()
             });
             lists.collect()
         })
@@ -133,22 +137,22 @@ impl ClaimQueries for PostgresQueries<'_, '_> {
 
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
         let config = &self.wire.config;
-        self.ask(|rows| {
-            let rows = ids.iter().filter_map(|id| rows.get(*id).map(|it| (it, rows.now)));
-            rows.map(|(it, now)| Fetched {
-                payload: Payload::Stored(vec![b' '; it.bytes]),
-                identity: it.id,
-                ..it.event(config, now).into()
+        self.round_trip(|rows| {
+            let rows = ids.iter().filter_map(|id| rows.get(*id).map(|row| (row, rows.now)));
+            rows.map(|(row, now)| Fetched {
+                payload: Payload::Stored(vec![b' '; row.bytes]),
+                identity: row.id,
+                ..row.event(config, now).into()
             })
             .collect()
         })
     }
 
-    fn left(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
         let on_dead = self.wire.config.on_dead;
-        self.ask(|rows| {
+        self.round_trip(|rows| {
             let left = |request: &String| {
-                let Some(row) = rows.rows.iter().find(|it| event_id(it.id) == *request) else {
+                let Some(row) = rows.rows.iter().find(|row| event_id(row.id) == *request) else {
                     return Left::NotFound;
                 };
                 let is_held =
@@ -160,23 +164,24 @@ impl ClaimQueries for PostgresQueries<'_, '_> {
                     key => Left::Locked(key.map(Into::into)),
                 }
             };
-            event_ids.iter().map(|it| (it.clone(), left(it))).collect()
+            event_ids.iter().map(|id| (id.clone(), left(id))).collect()
         })
     }
 
-    fn skip(&mut self, last: i64) -> Result<Option<i64>> {
+    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
         let (config, drain_age) = (&self.wire.config, micros(clock::since(self.request.drain_began)));
         let ExcludedRows { rows: excluded, free, .. } = &self.request.excluded;
-        self.ask(|rows| {
+        self.round_trip(|rows| {
             assert!(rows.rows.len() < usize::try_from(SPAN_ROWS).unwrap());
-            let is_head = |it: &&Row| {
-                it.key.is_none_or(|key| {
+            let is_head = |row: &&ModelRow| {
+                row.key.is_none_or(|key| {
                     let mut holding = rows.holding(key, config.on_dead);
-                    holding.find(|it| !free.contains(&it.id)).is_some_and(|head| head.id >= it.id)
+                    holding.find(|earlier| !free.contains(&earlier.id)).is_some_and(|head| head.id >= row.id)
                 })
             };
-            let behind = rows.rows.iter().filter(|it| it.id > last && it.is_due(config, rows.now, drain_age));
-            behind.filter(|it| !excluded.contains(&it.id)).filter(is_head).map(|it| it.id - 1).next()
+            let behind =
+                rows.rows.iter().filter(|row| row.id > last && row.is_due(config, rows.now, drain_age));
+            behind.filter(|row| !excluded.contains(&row.id)).filter(is_head).map(|row| row.id - 1).next()
         })
     }
 }

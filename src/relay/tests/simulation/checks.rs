@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::outbox::tests::rows::{Row, Status};
+use crate::outbox::tests::rows::{ModelRow as Row, ModelStatus as Status};
 use crate::publisher::tests::broker;
 
 use super::world::{SECOND, World};

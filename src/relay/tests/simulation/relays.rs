@@ -9,8 +9,8 @@ use corosensei::{Coroutine, Yielder};
 
 use crate::config::Settings;
 use crate::error::Result;
-use crate::outbox::tests::rows::Rows;
-use crate::outbox::tests::sessions::{Claim, Claiming, Settling, Table as ModelledTable, Wire};
+use crate::outbox::tests::rows::ModelDatabase as Rows;
+use crate::outbox::tests::sessions::{ModelClaim as Claim, ModelClaiming as Claiming, ModelSettling as Settling, ModelOutbox as ModelledTable, Wire};
 use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Settled, Store};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};

@@ -9,7 +9,7 @@ use corosensei::CoroutineResult;
 
 use crate::config::OnDead;
 use crate::config::Settings;
-use crate::outbox::tests::rows::Rows;
+use crate::outbox::tests::rows::ModelDatabase as Rows;
 use crate::publisher::tests::session::Hub;
 use crate::relay::Stop;
 use crate::testing::simulated::{Chance, Wish, set_clock};
@@ -146,7 +146,7 @@ impl World {
         is_done && self.servers.hub.borrow().broker.ghosts.is_empty()
     }
 
-    fn unfinished(&self) -> Vec<crate::outbox::tests::rows::Row> {
+    fn unfinished(&self) -> Vec<crate::outbox::tests::rows::ModelRow> {
         let rows = self.servers.rows.borrow();
         rows.rows.iter().filter(|it| it.holds(OnDead::Block)).cloned().collect()
     }
