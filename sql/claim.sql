@@ -1,13 +1,13 @@
--- Claim: lock due rows, and fetch those whose turn it is.
+-- The statements of a claim, which lock due rows and fetch the rows that may be sent.
 
 -- name: begin
--- Opens a claim's transaction. The row locks taken in it are the lease, and these limits are the lease's length:
--- the server itself ends a claim whose relay was frozen, or whose host or network vanished.
+-- Opens a claim's transaction. The row locks taken in it are the lease, and the timeouts below limit the lease: the
+-- server itself ends a claim whose relay is frozen, or whose host or network has vanished.
 --
--- SET LOCAL, because a transaction pooler drops or refuses settings of the session. READ COMMITTED by name,
--- because a role's default may be stricter, and a claim would then fail with 40001 beside another relay.
+-- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings. READ COMMITTED is explicit,
+-- because a role's default may be stricter, and a claim would then fail with 40001 when another relay is running.
 -- The plan must not depend on statistics: on a table that was never analysed the planner would sort the whole
--- backlog for each claim. Switching the alternatives off leaves the walk along the index of unfinished rows.
+-- backlog for each claim. With the other plan types disabled, only a scan of the index of unfinished rows remains.
 begin isolation level read committed read write;
 set local statement_timeout = '15s';
 set local lock_timeout = '2s';
@@ -27,17 +27,19 @@ set local jit = off;
 -- for it, and an ALTER TABLE in the same migration would deadlock. Unlike LOCK TABLE this works with privileges on
 -- columns, and unlike an UPDATE it fires no trigger.
 explain (costs off) update {table} set status = status where false;
--- Only PostgreSQL 17 and later have this limit. It would end a claim that is waiting for its confirms.
+-- Only PostgreSQL 17 and later have transaction_timeout. Disable it, or it would end a claim that is waiting for its confirms.
 select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null
 
 -- name: touch
--- Keeps an open claim alive. Says whether the role may run `blocks_migration`, whose failure would end the claim.
+-- Keeps an open claim alive. Returns whether the role may run `blocks_migration`, because an error in that statement
+-- would abort the claim.
 select has_table_privilege('pg_catalog.pg_locks', 'select')
     and has_function_privilege('pg_catalog.pg_lock_status()', 'execute')
     and has_function_privilege('pg_catalog.pg_blocking_pids(integer)', 'execute')
 
 -- name: blocks_migration
--- Whether a session waits for this claim to lock a table against writers. These wait behind that session.
+-- Returns whether this claim blocks a session that wants to lock a table against writers, as a migration does. The
+-- application's writers queue behind that session.
 select exists (
     select
     from pg_locks
@@ -48,15 +50,15 @@ select exists (
 )
 
 -- name: walk
--- Locks the next due rows in id order, and says how large they are and which key they have. They stay locked, and so
--- are this relay's alone, until the claim's transaction ends.
--- Index: the partial one on (id) of unfinished rows. Locks: the rows, against other relays' claims and against
--- changes; rows that are locked already are skipped.
+-- Locks the next due rows in id order, and returns their sizes and keys. No other relay can take the rows until the
+-- claim's transaction ends.
+-- Index: the partial index on the ids of unfinished rows. Locks: the rows, against other relays' claims and against
+-- changes. Rows that are already locked are skipped.
 -- $rows_max int4
 -- $first_id int8
--- $among int8[]: if not null, only these rows. See `scheduled::due_ids`
+-- $among int8[]: if not null, only these rows are considered. See `scheduled::due_ids`
 -- $blocked_keys text[]: keys to leave out
--- $skipped int8[]: rows to leave out, because the table does not hold their last outcome
+-- $skipped int8[]: the excluded rows, whose last outcome is not in the table yet
 --
 -- Plan: an index scan that stops at $rows_max rows, whatever the statistics say (see `begin`). Measured on PostgreSQL 15,
 -- two cores, for 500 rows:
@@ -65,7 +67,7 @@ select exists (
 --   the same, 200,000 of them just published, behind a
 --   snapshot from before                                  5,600 pages and the locks     27 to 33 ms
 --   the same after the snapshot's end and a vacuum        17 pages and the locks        0.6 ms
---   behind 100,000 followers of two keys in $blocked_keys       2,900 pages and the locks     27 to 29 ms
+--   behind 100,000 events of two keys in $blocked_keys    2,900 pages and the locks     27 to 29 ms
 select
     outbox.id::bigint,
     {size} as bytes,
@@ -82,9 +84,9 @@ limit $rows_max
 for no key update skip locked
 
 -- name: backlog
--- `walk` with the columns that `lock_and_fetch` needs. The two cost more to plan, so a walk's first claim, which often
--- finds nothing, does not use them.
--- Index and locks: as `walk`.
+-- Locks rows as `walk` does, but returns the columns that `lock_and_fetch` needs. That combination costs more to plan,
+-- so the first claim of a walk, which often finds nothing, uses `walk` instead.
+-- Index and locks: as in `walk`.
 -- $rows_max int4
 -- $first_id int8
 -- $among int8[]
@@ -103,17 +105,17 @@ limit $rows_max
 for no key update skip locked
 
 -- part: stored
--- The columns that `fetched` reads, besides last_error.
+-- The table's columns that the part `fetched` reads, except last_error.
 id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at
 
 -- part: fetched
--- What a claim fetches of a row of `outbox`, with the payload as the stored bytes. `claim/fetch.rs` reads it.
+-- The columns that a claim fetches from a row of `outbox`, with the payload as stored. `claim/fetch.rs` reads them.
 -- $payload_max int4: in bytes. A larger payload comes as null, as it does where `fits` is false
--- $headers_max int4: the same for the text of the headers
+-- $headers_max int4: in bytes. Headers with a longer text come as null
 --
--- Texts that a message cannot carry beyond 255 bytes are cut just above that. A time without a zone is read in the
--- session's, and 'infinity' becomes null.
+-- A message cannot carry more than 255 bytes of some texts, so those are cut at 256 characters, which still shows that they
+-- are too long. A time without a zone is read in the session's time zone, and 'infinity' becomes null.
 outbox.id::bigint,
 left(coalesce(event_id::text, ''), 256) as event_id,
 left(coalesce(event_type::text, ''), 256) as event_type,
@@ -142,9 +144,10 @@ end::float8 as last_backoff,
 {identity} as identity
 
 -- name: lock_and_fetch
--- Fetches rows in the statement that locks them, which may be any but `walk`: a round trip and an index scan fewer
--- than with `fetch`. A row over its share of batch_bytes comes without payload and headers, so the answer is bounded.
--- Index and locks: those of that statement. Sets the settle's time limit, as `fetch` does.
+-- Locks and fetches rows in one statement, which saves the round trip and the index scan of `fetch`. The inner
+-- statement may be any locking statement except `walk`. A row that exceeds its share of batch_bytes is returned without
+-- payload and headers, which bounds the size of the result. Also sets the settle's statement timeout, as `fetch` does.
+-- Index and locks: as in the inner statement.
 select {fetched}, bytes, ordering_key::text as key
 from (
 {lock}
@@ -152,21 +155,23 @@ from (
 where (select set_config('statement_timeout', '5s', true)) is not null
 
 -- name: fetch
--- Fetches locked rows.
--- Index: the one of unfinished rows. Locks: none beyond those the claim holds.
+-- Fetches rows that the claim has locked.
+-- Index: the partial index on the ids of unfinished rows. Locks: none beyond those that the claim holds.
 -- $ids int8[]
 --
--- The settle's time limit is set here, where it costs no round trip. A trigger that hangs on one row must leave time to
--- write the others.
+-- The settle's statement timeout is set here, where it costs no extra round trip. The timeout is short, so that a trigger
+-- that hangs on one row leaves time to write the other rows.
 select {fetched}
 from {table} as outbox, (select true as fits) as always
 where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
     and (select set_config('statement_timeout', '5s', true)) is not null
 
 -- name: newest
--- Locks the newest due rows that have no key or are the head of their key, so that new events pass an old backlog.
--- Index: the one of unfinished rows, backwards, and the one on key and id. Locks: as `walk`.
--- Its work is bounded: it skips at most 200,000 rows that are not due, and considers 5,000 that are.
+-- Locks the newest due rows that have no key or are the first of their key, so that new events overtake an old backlog.
+-- The work is bounded: the statement skips at most 200,000 rows that are not due, and considers at most 5,000 that are
+-- due.
+-- Index: the partial index on the ids of unfinished rows, backwards, and the partial index on key and id. Locks: as in
+-- `walk`.
 -- $rows_max int4
 -- $blocked_keys text[]: as in `walk`
 -- $skipped int8[]: as in `walk`
@@ -200,9 +205,9 @@ limit $rows_max
 for no key update skip locked
 
 -- name: keys
--- Locks the next due rows of some keys, as `walk` does along the table: for keys whose last events just went
--- through, and whose next ones may be far behind what else the walk has passed.
--- Index: the one on key and id of unfinished rows. Locks: as `walk`.
+-- Locks the next due rows of the given keys. The relay uses this after it has published a key's earlier events, because
+-- the key's next events may be far from the position that the walk has reached.
+-- Index: the partial index on key and id. Locks: as in `walk`.
 -- $keys text[]
 -- $rows_max int4: for each key
 -- $skipped int8[]: as in `walk`
@@ -222,25 +227,25 @@ cross join lateral (
 ) as outbox
 
 -- name: events
--- Locks the due rows among some events, by their event ids, as `walk` does along the table: for an application that
--- wants to have published at once what it just committed.
--- Index: the unique one on event_id, which a varchar finds whether the column is text, varchar or char(n); a text reads all of
--- a table with char(n). Locks: as `walk`.
+-- Locks the due rows that have the given event ids. Stage 1 uses this to publish the events that the application has
+-- just committed.
+-- Index: the unique index on event_id. The ids are cast to varchar, which uses that index whether the column is text,
+-- varchar or char(n); comparing with text would scan a whole table with char(n). Locks: as in `walk`.
 -- $event_ids text[]
 select {stored}, last_error, {size} as bytes
 from {table}
 where event_id = any($event_ids::varchar[])
     and status in ('WAITING', 'FAILED')
-    -- `id is not null` could draw the planner to an index of ids.
+    -- This means `id is not null`, but that spelling could make the planner choose an index on id.
     and num_nulls(id) = 0
     and {due}
--- Keeps it from reading all unfinished rows when the statistics say that there are none.
+-- The ORDER BY keeps the planner from scanning all unfinished rows when the statistics say that there are none.
 order by event_id
 for no key update skip locked
 
 -- name: left
--- Why some events were not claimed, by their event ids.
--- Index: the unique one on event_id, and the one on key and id of unfinished rows. Locks: none.
+-- Returns the state of the events with the given event ids, which shows why a claim did not take them.
+-- Index: the unique index on event_id, and the partial index on key and id. Locks: none.
 -- $event_ids text[]
 select
     wanted.event_id,
@@ -257,14 +262,15 @@ left join lateral (
         coalesce(own.id > (select id {head_of own.ordering_key}), false) as is_held
     from {table} as own
     where own.event_id = wanted.event_id::varchar
-    -- Where ids are unique only within a partition, the newest event is meant. `+ 0` keeps the planner off the index of ids.
+    -- If several partitions have the event id, take the newest event. `+ 0` keeps the planner off the index on id.
     order by own.id + 0 desc nulls last
     limit 1
 ) as outbox on true
 
 -- name: duplicate_ids
--- Which of these ids belong to several unfinished rows. Asked only of a table whose ids can repeat.
--- Index: the partial ones on id, as the table may have no other. Locks: none.
+-- Returns each of the given ids that belongs to several unfinished rows. It runs only on a table that allows duplicate
+-- ids.
+-- Index: the partial indexes on id, because such a table may have no other. Locks: none.
 -- $ids int8[]
 select id::bigint
 from (
@@ -276,24 +282,24 @@ group by id
 having count(*) > 1
 
 -- name: lock_ids
--- Locks rows as `walk`, `keys` or `events` does, without reading their sizes and keys: the planner drops
--- the columns of a subquery that nothing uses.
--- Index and locks: those of that statement.
+-- Locks rows with the inner statement, but returns only their ids. The planner drops the unused columns of a subquery,
+-- so an unreadable size or key cannot fail this statement.
+-- Index and locks: as in the inner statement.
 select id::bigint from (
 {lock}
 ) as locked
 
 -- name: sizes
--- The sizes and keys of rows that `lock_ids` has locked.
--- Index: the one of unfinished rows. Locks: none.
+-- Returns the sizes and keys of rows that `lock_ids` has locked.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
 select id::bigint, {size} as bytes, ordering_key::text as key
 from {table}
 where id = any($ids) and status in ('WAITING', 'FAILED')
 
 -- name: fetch_without_last_error
--- `fetch` for rows whose last_error may be all that cannot be read.
--- Index and locks: as `fetch`.
+-- Fetches rows as `fetch` does, but without reading last_error, which may be their only unreadable value.
+-- Index and locks: as in `fetch`.
 -- $ids int8[]
 -- $note text: stands in for last_error
 select {fetched}
@@ -304,10 +310,11 @@ from (
 ) as outbox
 
 -- name: remains
--- What can still be read of locked rows that `fetch` fails on. SQL_ASCII asks for the stored bytes, unconverted.
--- Index: the one of unfinished rows. Locks: none.
+-- Reads the few values that are needed to name locked rows on which `fetch` fails. Converting to SQL_ASCII returns the
+-- stored bytes unchanged, so an invalid text causes no error.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
--- $values int4: how many of the values to read that may be damaged themselves, the most useful first
+-- $values int4: how many of event_id, event_type and last_error to read, since each may be damaged too
 select distinct on (outbox.id)
     id::bigint,
     case when $values >= 2 then {identity} else 0 end as identity,

@@ -1,28 +1,29 @@
--- What a claim asks to keep the events of each key in order.
+-- The statements with which a claim keeps the events of each key in order.
 
 -- part: of_key
--- Whether a row has this key. Together with `key_order` it leaves the planner only the index on key and id. With `=` it
--- might go along an index of ids, through the whole backlog for each key.
+-- True if a row has the given key. Together with `key_order`, this spelling leaves the planner only the index on key
+-- and id. With `=`, the planner might scan an index on id, and so read the whole backlog for each key.
 (ordering_key collate "C") between {column} and {column} and ordering_key is not null
 
 -- part: key_order
--- The order of that index.
+-- Sorts rows in the order of the index on key and id.
 order by (ordering_key collate "C"), id
 
 -- part: head_of
--- The first unfinished event of this key.
+-- Finds the head of the given key, which is the key's first unfinished event.
 from {table} as head where {of_key {column}} and status in ({holding}) {key_order} limit 1
 
 -- name: unfinished
--- The first unfinished events of each claimed key, in id order: as many as are locked by the claim, and one more.
--- Index: the one on key and id of unfinished rows. Locks: none.
+-- Lists the first unfinished events of each claimed key in id order: as many as the claim has locked, plus one.
+-- Index: the partial index on key and id. Locks: none.
 -- $keys text[]
 -- $locked int8[]: for each key, how many of its rows the claim has locked
--- $confirmed int8[]: rows that are confirmed but not marked yet. They hold no key back
+-- $confirmed int8[]: rows that are confirmed but not marked yet. They do not block their key
 --
--- A statement of its own, after the locks: under READ COMMITTED it sees what other relays committed until then, which
--- the statement that took the locks does not. Whatever is in this list and not locked by the claim is in other hands,
--- or not due, or dead: its followers are not to be sent. For 500 keys it reads 2,500 pages of the index in 9 ms.
+-- This must be a separate statement that runs after the locks are taken. Under READ COMMITTED it then sees what other
+-- relays have committed meanwhile, which the locking statement does not. A listed event that the claim has not locked is
+-- locked by another claim, not due, or DEAD, so the later events of its key must not be sent.
+-- For 500 keys the statement reads 2,500 pages of the index in 9 ms.
 select
     claimed.number,
     unfinished.id::bigint
@@ -39,10 +40,10 @@ cross join lateral (
 ) as unfinished
 
 -- name: may_hold
--- Whether any key may be held back: goes to the server with `claim::begin`, for a claim that begins a walk.
--- Index: the one of unfinished events that may hold their key back, of which it reads one entry. Locks: none.
+-- Returns whether any key may be blocked. The first claim of a walk sends this together with `claim::begin`.
+-- Index: the partial index on events that may block their key, of which one entry is read. Locks: none.
 --
--- Most tables have none, and `held_keys` costs more to plan than the rest of a small claim takes.
+-- Most tables have no blocked key, and `held_keys` costs more to plan than the rest of a small claim takes.
 select exists (
     select
     from {table}
@@ -52,20 +53,21 @@ select exists (
 ) as may_hold
 
 -- name: held_keys
--- The keys that are held back for a while. A walk leaves them out, and so does not pay for the events that wait in them.
--- Index and locks: those of the part.
+-- Lists the keys that are blocked for a while. A walk leaves these keys out, so it does not lock their waiting events.
+-- Index and locks: as in the part `held`.
 select convert_to(key, {wire}) from (
 {held}
 ) as keys
 
 -- name: skip_ahead
--- How far a walk may skip ahead after it has met only followers of held keys. Scans a bounded span of rows, and returns its
--- first due event that has no key or is the head of its key; its last row; and its length.
--- Index: the one of unfinished rows, and the one on key and id. Locks: none. 20,000 followers take about 0.2 s.
+-- Finds how far a walk may skip ahead after it has met only events of blocked keys. Scans a bounded span of rows, and
+-- returns the span's first due event that has no key or is the head of its key, the span's last row, and its length.
+-- Index: the partial index on the ids of unfinished rows, and the partial index on key and id. Locks: none.
+-- Scanning 20,000 events of blocked keys takes about 0.2 s.
 -- $after int8: a row id
 -- $span int8: how many rows to scan
 -- $skipped int8[]: rows that claims leave out
--- $confirmed int8[]: those among them that hold no key back
+-- $confirmed int8[]: the confirmed rows among $skipped, which do not block their key
 with span as materialized (
     select id, ordering_key, id <> all ($skipped) and {due} as is_due
     from {table}

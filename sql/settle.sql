@@ -1,10 +1,10 @@
--- Settle: write what became of a claim's events. Arrays have one entry for each event.
+-- The statements of a settle, which write the outcomes of a claim's events. Array parameters have one element per event.
 
 -- name: published
--- Marks confirmed events as published.
--- Index: primary key. Locks: the rows, held by the claim already.
--- The status is asked for again, although the claim holds the rows: whatever was decided elsewhere stands.
--- Returns whether each row is so now. A trigger may let it be written as something else.
+-- Marks confirmed events as published. The status is checked again although the claim holds the rows, so that a
+-- decision made elsewhere is never overwritten. Returns for each row whether it is PUBLISHED now, since a trigger may
+-- have changed the write.
+-- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
 update {table} as outbox
 set status = 'PUBLISHED',
@@ -17,8 +17,9 @@ where id = any($ids)
 returning coalesce(status = 'PUBLISHED', false)
 
 -- name: deleted
--- Deletes confirmed events. With a retention of 0s it takes the place of `published`.
--- Index: primary key. Locks: the rows, held by the claim already; it waits for a transaction that adds a reference to one.
+-- Deletes confirmed events. This statement replaces `published` when the retention is 0s.
+-- Index: primary key. Locks: the rows, which the claim already holds. The delete waits for a transaction that is adding
+-- a foreign key reference to one of the rows.
 -- $ids int8[]
 delete from {table} as outbox
 where id = any($ids)
@@ -27,16 +28,17 @@ where id = any($ids)
 returning true
 
 -- part: entry
--- Where the arrays have the entry for a row of `outbox`. A join with them would depend on the statistics: if these say that
--- nothing is unfinished, the planner compares every unfinished row with every entry.
+-- The position of a row of `outbox` in the parameter arrays. A join with the arrays would depend on the statistics: if
+-- those say that no row is unfinished, the planner compares every unfinished row with every array element.
 -- $ids int8[]
 array_position($ids, outbox.id::bigint)
 
 -- name: failed
--- Marks refused events as failed, each due again after a moment between half its back-off and all of it.
--- Returns whether each row is so now, as `published`; one whose back-off something has kept would be sent again at
--- once. A column may hold whole seconds only.
--- Index: primary key. Locks: the rows, held by the claim already.
+-- Marks events as FAILED. Each event is due again after a random time between half of its back-off and all of it.
+-- Returns for each row whether it ended up as intended. That test includes available_at, because an event whose
+-- back-off a trigger has undone would be sent again at once. The test allows one second, because the column may store
+-- whole seconds only.
+-- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
 -- $fail_counts int4[]
 -- $backoffs float8[]: in seconds
@@ -57,9 +59,9 @@ returning coalesce(
 )
 
 -- name: dead
--- Marks events as dead: refused for the last time, or unsendable. They wait for an operator.
--- Returns whether each row is so now, as `published`.
--- Index: primary key. Locks: the rows, held by the claim already.
+-- Marks events as DEAD, because they have failed for the last time or cannot be sent. They then wait for an operator.
+-- Returns for each row whether it ended up as intended.
+-- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
 -- $fail_counts int4[]
 -- $reasons text[]
@@ -76,10 +78,10 @@ where outbox.id = any($ids)
 returning coalesce(outbox.status = 'DEAD', false)
 
 -- name: expired
--- Marks events as expired: their time passed before they were sent. The time of it goes into available_at, from which
--- retention counts: an event that expired long before anyone saw it must not be purged unseen.
--- Returns whether each row is so now, as `published`.
--- Index: primary key. Locks: the rows, held by the claim already.
+-- Marks events as EXPIRED, because their deadline passed before they were sent. The current time goes into
+-- available_at, from which the retention counts, so that an event that expired long ago is not purged before anyone has
+-- seen it. Returns for each row whether it ended up as intended.
+-- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
 -- $reasons text[]
 update {table} as outbox
@@ -92,11 +94,12 @@ where outbox.id = any($ids)
 returning coalesce(outbox.status = 'EXPIRED', false)
 
 -- name: unconfirmed
--- Notes on events that they were sent without learning whether they arrived. Status and count stay.
--- Returns whether each row says so now: how often, which stands before the first colon. A trigger may cut the rest.
--- Index: primary key. Locks: the rows, held by the claim already.
+-- Records in last_error that events were sent but neither confirmed nor rejected. Their status and fail_count do not
+-- change. Returns for each row whether the note was stored. Only the text before the first colon, which has the number
+-- of unconfirmed sends, is compared, because a trigger may truncate the rest.
+-- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
--- $backoffs float8[]: in seconds. Null is due at once
+-- $backoffs float8[]: in seconds. Null leaves the due time unchanged
 -- $reasons text[]
 update {table} as outbox
 set available_at = coalesce(
@@ -110,8 +113,8 @@ where outbox.id = any($ids)
 returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_part($reasons[{entry}], ':', 1), false)
 
 -- part: has_duplicate_id
--- Whether a row of `outbox` shares its id with another one that is still to be sent. A twin may have been committed since
--- the claim. The planner drops this for a table whose ids are unique.
+-- True if a row of `outbox` has the same id as another unfinished row, which may have been committed after the claim.
+-- For a table whose ids are unique, the planner removes this condition.
 (
     {loose_ids} and exists (
         select from {table} as other where other.id = outbox.id and other.status in ('WAITING', 'FAILED') offset 1
@@ -119,13 +122,13 @@ returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_par
 )
 
 -- name: encoding
--- Whether the database can store any character.
+-- Returns whether the database's encoding can store every character.
 select getdatabaseencoding() in ('UTF8', 'SQL_ASCII')
 
 -- name: probe
--- Tries `published` or `deleted` on a locked row, with the constraints that would wait for the commit, and rolls back.
+-- The write probe. Runs `published` or `deleted` on a locked row, checks the deferred constraints, and rolls back.
 -- Returns the row as `kept` if a trigger or a policy has silently left it unfinished.
--- Index: primary key. Locks: none that stay. Each try costs a multixact, so it is not for every claim.
+-- Index: primary key. Locks: none remain afterwards. Each probe uses up a multixact, so not every claim runs one.
 savepoint part;
 set local statement_timeout = '1s';
 {statement};
@@ -135,9 +138,9 @@ rollback to savepoint part;
 release savepoint part
 
 -- name: sample
--- Locks a few unfinished rows for `probe`: from both ends of the backlog, and from the claim. The latter differ each time,
--- so that the same refused rows cannot keep the others waiting.
--- Index: the one of unfinished rows. Locks: as `claim::walk`, until the rollback.
+-- Locks a few unfinished rows for `probe`, from both ends of the backlog and from the claim. The claim's rows are
+-- chosen at random, so that the same few rejected rows cannot fail every probe and keep the other events waiting.
+-- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::walk`, until the rollback.
 -- $ids int8[]: the rows of the claim
 with oldest as (
     select id from {table} where status in ('WAITING', 'FAILED') order by id limit 8 for no key update skip locked
@@ -151,9 +154,10 @@ from (table oldest union all table newest union all table claimed) as sample
 where id is not null
 
 -- name: lock
--- Locks a claim's rows again, after the table refused one of them and the claim was rolled back. Leaves out rows that were
--- claimed, tried, retried or replaced since. `retry` clears the time of the last attempt.
--- Index: primary key. Locks: as `claim::walk`.
+-- Locks a claim's rows again, after the table rejected one of them and the claim was rolled back. Leaves out rows that
+-- were claimed, attempted, retried or replaced in the meantime. `outboxd retry` sets last_retried_at to null, which is
+-- how a retried row is recognised.
+-- Index: primary key. Locks: as in `claim::walk`.
 -- $ids int8[]
 -- $identities int8[]
 -- $age float8: how long ago they were claimed, in seconds
@@ -163,7 +167,8 @@ where outbox.id = any($ids)
     -- 0 stands for an identity that cannot be read.
     and case $identities[{entry}] when 0 then true else {identity} = $identities[{entry}] end
     and status in ('WAITING', 'FAILED')
-    -- An attempt that is dated ahead was made before the clock was set back. A column may hold whole seconds only.
+    -- An attempt dated in the future was made before the clock was set back, so it does not count. The extra second
+    -- allows for a column that stores whole seconds only.
     and not coalesce(
         last_retried_at between statement_timestamp() - make_interval(secs => $age) and clock_timestamp() + interval '1 second',
         false
@@ -171,7 +176,7 @@ where outbox.id = any($ids)
     and not coalesce(
         status = 'FAILED'
             and last_retried_at is null
-            -- What is over its deadline is claimed whenever it is due, and was not made due again.
+            -- An expired event is claimed whatever its available_at, so a recent available_at does not show a retry.
             and not coalesce(expired_at <= statement_timestamp(), false)
             and available_at > statement_timestamp() - make_interval(secs => $age),
         false
@@ -179,30 +184,30 @@ where outbox.id = any($ids)
 for no key update of outbox skip locked
 
 -- name: per_row
--- Prepares a transaction for writing rows apart. Constraints speak up in the statement that breaks them, also those that
--- would wait for the commit, which can only be refused as a whole. And what a row waits for, in a trigger of its own,
--- holds the others up for a moment only; `part` limits each part.
+-- Prepares a transaction for the per-row fallback. Deferred constraints are checked in each statement, because a
+-- failure at the commit would not show which row caused it. The lock timeout is short, so that one row whose trigger
+-- waits for a lock delays the other rows only briefly.
 set constraints all immediate;
 set local lock_timeout = '200ms'
 
 -- name: part
--- Begins to write a part of the rows apart, within a limit that goes with their number.
--- The limit is filled in, which SET LOCAL cannot take as a parameter.
+-- Opens the savepoint in which the per-row fallback writes one part of the rows, and sets that part's statement
+-- timeout. The timeout is filled into the text, because SET LOCAL takes no parameters.
 set local statement_timeout = {milliseconds};
 savepoint part
 
 -- name: limits
--- Gives the transaction the limits of a settle back, as `claim::fetch` and `claim::begin` have them.
+-- Restores the ordinary timeouts of a settle, which `claim::fetch` and `claim::begin` had set.
 set local statement_timeout = '5s';
 set local lock_timeout = '2s'
 
 -- name: kept
--- Which of these events are unfinished and not as this transaction wrote them: a trigger has silently undone the change.
--- The tests are those that the settle statements return.
+-- Returns the given events that are unfinished and lack the values that this transaction wrote, which means that a
+-- trigger has silently undone the write. The conditions are the ones that the settle statements return.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
--- $fail_counts int4[]: if the event is to be FAILED
--- $reasons text[]: if it is unconfirmed. An event with neither is to be finished
+-- $fail_counts int4[]: the new count if the event should be FAILED, otherwise null
+-- $reasons text[]: the note if the event is unconfirmed. An event with neither value should be finished
 select outbox.id::bigint
 from {table} as outbox
 where outbox.id = any($ids)
@@ -218,12 +223,13 @@ where outbox.id = any($ids)
     )
 
 -- part: confirmed
--- The rows that a late confirm is still good for: unfinished, holding the same event, and not retried by an operator since.
--- A retry shows in last_error until the next attempt, and makes the row FAILED.
--- Index: primary key. A column may hold whole seconds only.
+-- Selects the rows to which a pending confirm still applies: the row is unfinished, holds the same event, and was not
+-- retried by an operator since. A retry makes the row FAILED, and shows in last_error until the next attempt. The
+-- comparison of times allows one second, because the column may store whole seconds only.
+-- Index: primary key.
 -- $ids int8[]
 -- $retried text[]: last_error at the claim, if it showed a retry
--- $ages float8[]: how long ago the event was last known to be ours, in seconds
+-- $ages float8[]: how long ago this relay last held the row, in seconds
 -- $identities int8[]: 0 where unknown
 -- $marks text[]: for all events, the LIKE patterns that show a retry
 from {table} as outbox
@@ -231,7 +237,7 @@ where outbox.id = any($ids)
     and $identities[{entry}] in (0, {identity})
     and outbox.status in ('WAITING', 'FAILED')
     and case
-        -- See `claim/unreadable.rs`. Reading it here would fail all late confirms.
+        -- `claim/unreadable.rs` found this last_error unreadable. Reading it here would fail all pending confirms.
         when $retried[{entry}] like '%: last_error cannot be read' then true
         else not coalesce(outbox.last_error collate "C" like any ($marks), false)
             or left(outbox.last_error, 1000) = $retried[{entry}]
@@ -243,21 +249,22 @@ where outbox.id = any($ids)
     )
 
 -- name: late_lock
--- Locks the rows of confirms that outlived their claim or were refused by the table, to mark them as published.
--- Index: primary key. Locks: the rows; one that another relay holds is skipped, it is sending the event again.
--- Only confirms are written without a claim: they are facts. A refusal would count twice.
+-- Locks the rows of pending confirms, so that they can be marked as published. Only confirms are written without a
+-- claim: writing a confirm twice is harmless, but a failure would be counted twice.
+-- Index: primary key. Locks: the rows. A row that another relay has locked is skipped, since that relay is sending it
+-- again.
 select outbox.id::bigint
 {confirmed}
 for no key update of outbox skip locked
 
 -- name: late_open
--- Which of these confirms still have to be written.
+-- Returns the rows whose pending confirm still has to be written.
 -- Index: primary key. Locks: none.
 select outbox.id::bigint
 {confirmed}
 
 -- name: late_identities
--- Which unfinished events these rows hold now.
+-- Returns the identity of the event in each of the given rows that is still unfinished.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select id::bigint, {identity} as identity

@@ -1,6 +1,8 @@
-//! Finds the rows that make a statement fail, by trying it on halves of a batch. Pure.
+//! Helps to find the rows that make a statement fail, by trying the statement on ever smaller halves of a batch. This
+//! file does no I/O; the caller runs the statement.
 
-/// Yields the batch, and then both halves of each part that is [split](Self::split). Rows keep their order.
+/// The parts of a batch that remain to be tried: first the whole batch, then both halves of each part that is passed to
+/// [`Self::split`]. The parts come in the order of the batch.
 pub(super) struct Bisect<'a, T>(Vec<&'a [T]>);
 
 impl<'a, T> Bisect<'a, T> {
@@ -12,7 +14,8 @@ impl<'a, T> Bisect<'a, T> {
         self.0.pop().filter(|part| !part.is_empty())
     }
 
-    /// Takes a part that failed. Returns its row if it has only one.
+    /// Queues both halves of a part that failed. If the part has only one row, returns that row instead, because the
+    /// row is at fault.
     pub(super) fn split(&mut self, part: &'a [T]) -> Option<&'a T> {
         if let [row] = part {
             return Some(row);

@@ -1,5 +1,6 @@
-//! The outbox's sessions: reused while they are young, opened ahead for a backlog, and lent to a thread for work
-//! that its caller cannot wait for.
+//! The pool of PostgreSQL sessions. It reuses a session for a limited time, pre-opens sessions during a backlog, and
+//! lends its sessions to a background thread for work that the caller cannot wait for. The pool does not know what the
+//! work does.
 
 use std::sync::{Arc, Weak};
 use std::thread;
@@ -18,52 +19,63 @@ use super::inspect::Peer;
 use super::sql::Statements;
 use super::{Outbox, table};
 
-/// How long a session is reused. A smart shutdown waits for all sessions to end. And only a new session notices that the
-/// server has become read-only, or that its name leads elsewhere.
+/// How long a session is reused after it was opened. Sessions must end regularly, because a smart shutdown of the
+/// server waits for them. Also, only a new session notices that the server has become read-only, or that its host name
+/// has a new address.
 const SESSION_LIFE: Duration = Duration::from_secs(30);
 
-/// Spares are opened up to this number of sessions: one for each open claim.
+/// Sessions are pre-opened until the pool has this number in all, which is one for each claim that can be open at a
+/// time.
 const SESSIONS_MAX: usize = 4;
 
-/// How often work is repeated because a row changed partition. Each time another transaction has made progress.
+/// The maximum number of times that work is repeated because it met a row that had just moved to another partition.
+/// Each such failure means that another transaction has made progress.
 const REPEATS_MAX: usize = 64;
 
-/// How often [`Outbox::interruptible`] asks whether to go on waiting.
+/// The time between two calls of `gives_up` while [`Outbox::interruptible`] waits.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The idle sessions of an outbox, and the sessions that are being pre-opened for it.
 #[derive(Default)]
 pub(crate) struct Pool {
+    /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
     opening: Opening,
-    /// Sessions that are being opened in the background.
+    /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
+    /// The last time at which pre-opening a session failed. The pool does not try again for [`SESSION_LIFE`].
     preopen_failed: Option<Instant>,
-    /// Counts the sessions wherever they are: each holds a weak reference.
+    /// Each session holds a weak reference to this value, so the weak count is the number of sessions, idle or in use.
     members: Arc<()>,
-    /// What sessions show to other relays, and what the last one saw of them.
+    /// The facts about this relay that each new session shows to the other relays on the table.
     pub(super) facts: Vec<String>,
+    /// The other relays that the newest session has found, until the relay reads them.
     pub(super) peers: Option<Vec<Peer>>,
 }
 
-/// A session on a table that was looked at, with the statements that fit it.
+/// A session that has checked the table's columns, together with the statements that were fitted to those columns.
 pub(crate) struct PooledSession {
     pub(crate) session: DatabaseSession,
     pub(crate) statements: Arc<Statements>,
     opened: Instant,
     pub(super) has_met_peers: bool,
-    /// The other relays, until the pool takes them.
+    /// The other relays that this session has found, until the pool takes the list.
     pub(super) peers: Option<Vec<Peer>>,
-    /// A transaction that is opened for the next claim, and one that this claim has taken over: see `claim/ahead.rs`.
+    /// Receives the hints of a transaction that this session is opening in advance for the next claim. See
+    /// `claim/ahead.rs`.
     pub(super) ahead: Option<Receiver<Hints>>,
+    /// The hints of a transaction that was opened in advance, once the current claim has taken the transaction over.
     pub(super) begun: Option<Hints>,
     _member: Weak<()>,
 }
 
-/// Work on a thread that has borrowed the sessions at rest. If this is dropped, they close when the work ends.
+/// A handle for work on a background thread that has borrowed the idle sessions. If the handle is dropped, those
+/// sessions close when the work ends.
 pub(crate) type Task<T> = Receiver<(Outbox, Result<T>)>;
 
 impl Outbox {
-    /// Starts `work`, and does not wait for it.
+    /// Starts `work` on a background thread, and lends the pool to that thread. [`Outbox::finished`] takes the pool
+    /// back.
     pub(crate) fn start<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
@@ -71,7 +83,7 @@ impl Outbox {
         let pool = std::mem::take(&mut self.pool);
         let (reply, task) = unbounded();
         let mut lent = Self { database: self.database.clone(), config: self.config.clone(), pool, ..*self };
-        // Without a thread `reply` is dropped, which `finished` reports.
+        // If the thread cannot be spawned, `reply` is dropped, and `finished` reports that as an error.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
             let result = work(&mut lent);
             let _ = reply.send((lent, result));
@@ -79,7 +91,8 @@ impl Outbox {
         task
     }
 
-    /// The task's result, if it is known by `until`. The sessions come back with it.
+    /// Waits until `until` for the task's result, and takes back the sessions that the task borrowed. Returns `None` if
+    /// the task is still running.
     pub(crate) fn finished<T>(&mut self, task: &Task<T>, until: Instant) -> Option<Result<T>> {
         match task.recv_deadline(until) {
             Ok((lent, result)) => {
@@ -91,7 +104,8 @@ impl Outbox {
         }
     }
 
-    /// Does `work`, and waits for it unless `gives_up`. Work that is given up may still commit.
+    /// Runs `work` on a background thread and waits for its result. Returns `None` if `gives_up` returns true first;
+    /// the abandoned work keeps running and may still commit.
     pub(crate) fn interruptible<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
@@ -106,7 +120,8 @@ impl Outbox {
         }
     }
 
-    /// A second outbox with one of the sessions at rest, if that leaves another.
+    /// Moves one idle session into a second outbox, for work that runs beside this outbox's. Returns `None` unless at
+    /// least two sessions are idle.
     pub(crate) fn split_off(&mut self) -> Option<Self> {
         if !self.pool.has_session() || self.pool.idle.len() < 2 {
             return None;
@@ -116,20 +131,23 @@ impl Outbox {
         Some(Self { pool: Pool { idle, members, facts, ..Pool::default() }, ..Self::with(&self.config) })
     }
 
+    /// Takes back the idle sessions of an outbox that [`Outbox::split_off`] made.
     pub(crate) fn rejoin(&mut self, other: Self) {
         self.pool.idle.splice(..0, other.pool.idle);
     }
 
-    /// Does `work` on a session, which then goes back to rest.
+    /// Runs `work` on a session as [`Outbox::take_session`] does, and then returns the session to the pool.
     pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut PooledSession) -> Result<T>) -> Result<T> {
         let (pooled, done) = self.take_session(work)?;
         self.pool.idle.push(pooled);
         Ok(done)
     }
 
-    /// Does `work` on a session, and hands the session over. An error drops it, and with it any open transaction.
+    /// Runs `work` on a session, and hands the session to the caller. After an error the session is closed, which rolls
+    /// back any open transaction.
     ///
-    /// A resting session may have been closed meanwhile. `work` is then done again on a new one, so it must be repeatable.
+    /// The server may have closed an idle session in the meantime. `work` then runs again on a new session, so it must
+    /// be safe to repeat.
     pub(crate) fn take_session<T>(
         &mut self,
         work: impl Fn(&mut PooledSession) -> Result<T>,
@@ -139,7 +157,7 @@ impl Outbox {
             match self.run_on(&mut pooled, &work) {
                 Ok(done) => return Ok((pooled, done)),
                 Err(error) if !error.is_transient() => return Err(error),
-                // The others are as old, and not worth a try.
+                // The other idle sessions are about as old, so they are probably closed too.
                 Err(_) => self.pool.idle.clear(),
             }
         }
@@ -153,14 +171,16 @@ impl Outbox {
         pooled: &mut PooledSession,
         work: impl Fn(&mut PooledSession) -> Result<T>,
     ) -> Result<T> {
-        // Dropping the receiver rolls back.
+        // Dropping the receiver makes the session roll back a transaction that it opened in advance and no claim took
+        // over.
         pooled.ahead = None;
         pooled.meet_peers(&self.database, &self.pool.facts)?;
         self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
         pooled.run(work)
     }
 
-    /// Opens sessions in the background for a backlog, so that no claim waits for their half a dozen round trips.
+    /// Opens sessions in the background during a backlog, so that no claim has to wait for the half a dozen round trips
+    /// that opening a session takes.
     pub(super) fn preopen_sessions(&mut self) {
         let pool = &mut self.pool;
         let is_too_soon = pool.preopen_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
@@ -175,7 +195,7 @@ impl Outbox {
                 let mut pooled = PooledSession::open(&database, Some(&claim), &mut Opening::default())?;
                 pooled.meet_peers(&database, &facts).map(|()| PooledSession { _member: member, ..pooled })
             };
-            // Without a thread there is no spare, and a claim opens its session itself.
+            // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.
             let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
         }
         pool.preopening = Some(preopening);
@@ -183,6 +203,8 @@ impl Outbox {
 }
 
 impl Pool {
+    /// Collects the sessions that have been pre-opened, closes the expired ones, and returns true if an idle session
+    /// remains.
     pub(super) fn has_session(&mut self) -> bool {
         while let Some(received) = self.preopening.as_ref().map(Receiver::try_recv) {
             match received {
@@ -195,7 +217,8 @@ impl Pool {
         !self.idle.is_empty()
     }
 
-    /// If no session rests, waits for the spares that are being opened, which have their own deadlines. Fails if all do.
+    /// If no session is idle, waits for a session that is being pre-opened. Opening has its own deadline, so the wait
+    /// is bounded. Fails if every session that it waited for failed to open.
     fn await_preopened(&mut self) -> Result<()> {
         let mut last = Ok(());
         while !self.has_session() {
@@ -206,7 +229,8 @@ impl Pool {
     }
 
     fn add(&mut self, preopened: Result<PooledSession>) -> Result<()> {
-        // At the bottom: sessions that were used last come first, and their threads have their memory already.
+        // A new session goes to the bottom of the list. Recently used sessions are preferred, because their threads
+        // have already allocated the memory for a claim.
         preopened
             .map(|pooled| self.idle.insert(0, pooled))
             .inspect_err(|_| self.preopen_failed = Some(Instant::now()))
@@ -214,7 +238,7 @@ impl Pool {
 }
 
 impl PooledSession {
-    /// Does `work`, and again if it met a row that changed partition.
+    /// Runs `work`, and repeats it after a rollback if it met a row that had just moved to another partition.
     fn run<T>(&mut self, work: impl Fn(&mut Self) -> Result<T>) -> Result<T> {
         let what = "rolling back";
         let rollback = move |client: &mut postgres::Client| {
@@ -229,7 +253,8 @@ impl PooledSession {
         work(self)
     }
 
-    /// Without a claim's configuration it is not for claiming.
+    /// Opens a session, checks the table, and fits the statements to it. `claim` has the relay's settings; a session
+    /// that is opened without them must not be used for claims.
     pub(crate) fn open(database: &Database, claim: Option<&Settings>, opening: &mut Opening) -> Result<Self> {
         let mut session = opening.open(database)?;
         let table = database.table.clone();

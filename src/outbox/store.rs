@@ -1,5 +1,5 @@
-//! All that a drain asks of the database. It is a trait so that the simulation can put a model in its place. No method
-//! waits for longer than its caller says.
+//! The interface through which a drain uses the database. It is a trait so that the simulation can replace PostgreSQL
+//! with a model. No method may wait for longer than its caller allows.
 
 use std::time::{Duration, Instant};
 
@@ -11,42 +11,51 @@ use super::pool::Task;
 use super::settle::{self, Settling, late};
 use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
 
-/// A claim, if any events were due, and what it brought.
+/// The result of claiming: the open claim, which is `None` if no event was taken, and the batch.
 pub(crate) type ClaimResult<C> = (Option<C>, Batch);
 
+/// The database operations of a drain. Claims and settles run in the background: one method starts each, and another
+/// polls it.
 pub(crate) trait Store {
-    /// Dropped, it frees its rows.
+    /// An open claim. Dropping the claim releases its rows.
     type Claim;
+    /// A claim that is still being taken.
     type Claiming;
+    /// A settle that is still running.
     type Settling;
 
-    /// Whether a claim could begin without opening a session first.
+    /// Returns true if an idle session is available, so that a claim could begin without connecting first.
     fn has_session(&mut self) -> bool;
 
+    /// Starts taking a claim, and returns without waiting for it.
     fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming;
 
-    /// The claim, if it is taken by `until`.
+    /// Waits until `until` for a claim that was started. Returns `None` if the claim is still being taken.
     fn claimed(
         &mut self,
         task: &mut Self::Claiming,
         until: Instant,
     ) -> Option<Result<ClaimResult<Self::Claim>>>;
 
-    /// Keeps the server from ending a claim. Fails if it is lost.
+    /// Keeps the server from ending an open claim as idle, and returns the state of its lease. Fails if the claim is
+    /// lost.
     fn keep_alive(claim: &mut Self::Claim) -> Result<Lease>;
 
+    /// Starts writing the claim's outcomes and committing, and returns without waiting.
     fn begin_settle(claim: Self::Claim, settlements: Vec<(i64, Settlement)>) -> Self::Settling;
 
-    /// A settle's result and duration, if it has ended by `until`. After an error nobody knows whether it was committed.
+    /// Waits until `until` for a settle, and returns its result and duration, or `None` if it is still running. After
+    /// an error it is unknown whether the settle has committed.
     fn settled(&mut self, task: &mut Self::Settling, until: Instant) -> Option<Result<(Settled, Duration)>>;
 
-    /// Writes confirms without a claim, and waits for that unless `gives_up`.
+    /// Writes pending confirms outside a claim, and waits for the result. Returns `None` if `gives_up` returns true
+    /// first.
     fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
-    /// What new sessions show to other relays from now on.
+    /// Sets the facts about this relay that each new session shows to the other relays on the table.
     fn show_to_peers(&mut self, _facts: Vec<String>) {}
 
-    /// The other relays, if a session has looked since the last call.
+    /// Returns the other relays on the table, if a new session has looked for them since the last call.
     fn peers(&mut self) -> Option<Vec<Peer>>;
 }
 

@@ -1,5 +1,5 @@
-//! The table as the simulation of the relay has it: a model of its rows, locks, transactions and sessions. What a claim
-//! asks, and in which order, is the real one.
+//! A model of the outbox table for the relay's simulation, with rows, locks, transactions and sessions in memory. The
+//! model only answers statements; the steps of a claim are the product's own code.
 
 pub(crate) mod rows;
 pub(crate) mod sessions;

@@ -1,4 +1,5 @@
-//! Why a transaction on a source was rolled back: because of a row, of the table, or of the session. Pure.
+//! Says why a transaction on a source was rolled back: because of a row, the table, or the session. This file does no
+//! I/O.
 
 use postgres::error::{ErrorPosition, SqlState};
 
@@ -10,25 +11,25 @@ use crate::outbox::connect::words::{is_inside, words};
 pub(super) type Tried<T> = Result<T, Fault>;
 
 pub(super) enum Fault {
-    /// These row versions cannot be moved.
+    /// These row versions cannot be moved, each for the given reason.
     Rows(Vec<(String, Error)>),
     /// A row cannot be moved, and the server does not say which.
     SomeRow(Error),
     /// Another relay is moving rows of this table.
     Busy,
-    /// A table is locked, as during a migration.
+    /// The source or the outbox is locked, as during a migration.
     Locked(Error),
-    /// No row can be moved.
+    /// No row can be moved, because of a problem with the table, the settings or the server.
     Table(Error),
     /// The session is unusable.
     Session(Error),
 }
 
 impl Fault {
-    /// What to report of the table, if anything.
+    /// Returns the error to report for this source, or `None` if another relay is merely busy with it.
     ///
     /// # Errors
-    /// The fault concerns all tables.
+    /// Fails if the session is unusable, which affects all sources.
     pub(super) fn outage(self) -> Result<Option<Error>, Error> {
         match self {
             Self::Session(error) => Err(error),
@@ -43,7 +44,7 @@ impl From<postgres::Error> for Fault {
     fn from(error: postgres::Error) -> Self {
         let general = failure("moving rows", &error);
         let Some(db) = error.as_db_error() else { return Self::Session(general) };
-        // An error with a place in the statement arose before any row was read, so it quotes none.
+        // An error with a position in the statement arose before any row was read, so its message cannot quote a row.
         let is_placed = matches!(db.position(), Some(ErrorPosition::Original(_)));
         let message = if is_placed { db.message().into() } else { words(db) };
         let text = format!("{message} (SQLSTATE {})", db.code().code());

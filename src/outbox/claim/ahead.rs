@@ -1,5 +1,8 @@
-//! Claims are taken one after another, so far from the database their round trips limit the rate. While one claim of a
-//! backlog locks its rows, another session therefore opens the transaction of the next.
+//! Opens the transaction of the next claim in advance.
+//!
+//! Claims are taken one after another, so their round trips limit the rate when the database is far away. While one
+//! claim of a backlog locks its rows, a second session therefore runs the BEGIN of the next claim. This file locks no
+//! rows.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,20 +15,24 @@ use crate::outbox::pool::{Pool, PooledSession};
 use super::batch::ClaimScope;
 use super::queries::Hints;
 
-/// How long such a transaction waits for its claim, and the claim for it. It holds up a migration, and a pooler's connection.
+/// How long a transaction that was opened in advance waits for its claim, and how long a claim waits for that
+/// transaction. The wait is short because the open transaction holds up migrations and occupies a pooler's connection.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// Nearer than this it gains nothing. Further away the waits would run out.
+/// The round-trip times for which transactions are opened in advance. A shorter round trip is not worth saving, and
+/// with a longer one [`WAIT_MAX`] would run out.
 const ROUND_TRIPS: Range<Duration> = Duration::from_millis(5)..Duration::from_millis(200);
 
-/// Puts the session for a claim of `scope` on top, and has another one begin if more claims are likely to follow.
+/// Moves the session that the claim should use to the top of the idle list. If more claims are likely to follow, also
+/// makes a second idle session open the next claim's transaction.
 pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     pool.has_session();
     pool.idle.sort_by_key(|it| it.ahead.is_some());
     let Some((own, others)) = pool.idle.split_last_mut() else { return };
     let is_backlog = !matches!(scope, ClaimScope::Walk { fresh: true, .. } | ClaimScope::Events(_));
     let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
-    // This claim's transaction comes first: a pooler may have only one connection to give.
+    // Open this claim's transaction before the next claim's, because a pooler may have only one server connection to
+    // give.
     if next.is_some() && own.ahead.is_none() {
         begin(own);
     }
@@ -35,7 +42,8 @@ pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     }
 }
 
-/// Opens a transaction, and rolls it back unless it is taken over. After an error the claim begins anew, and reports its own.
+/// Opens a transaction on the session's thread, and rolls it back unless a claim takes it over within [`WAIT_MAX`].
+/// Errors are ignored here: the claim then opens a transaction itself, and reports any error from that.
 fn begin(pooled: &mut PooledSession) {
     let (offer, ahead) = bounded(0);
     let statements = Arc::clone(&pooled.statements);

@@ -1,28 +1,30 @@
-//! What a claim is asked for, and what it brings. No I/O.
+//! The types that describe a claim's request and its result. This file does no I/O.
 
 use std::collections::HashMap;
 use std::time::Instant;
 
 use crate::event::{Identity, Row};
 
-/// What to claim.
+/// Tells a claim where to look for due events, how many to take, and which rows to leave out.
 #[derive(Debug, Clone)]
 pub(crate) struct ClaimRequest {
     pub(crate) scope: ClaimScope,
     pub(crate) rows_max: usize,
-    /// Events that were tried since then are left for the next drain.
+    /// The start of the current drain. An event that was attempted after this time is left for the next drain.
     pub(crate) drain_began: Instant,
     pub(crate) excluded: ExcludedRows,
     pub(crate) write_probe: WriteProbe,
 }
 
-/// How a claim makes sure that its events can be marked, before they are sent.
+/// Says whether a claim runs the write probe, which checks that the table accepts confirms before any event is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteProbe {
+    /// The claim runs no probe.
     None,
-    /// See `settle/probe.rs`.
+    /// The claim runs the probe of `settle/probe.rs`. A row whose update times out counts as accepted.
     Probe,
-    /// The same, but a row that takes long counts as refused: the table has refused many confirms already.
+    /// The claim runs the probe, and a row whose update times out counts as rejected. The relay asks for this after the
+    /// table has rejected many confirms.
     Strict,
 }
 
@@ -38,46 +40,50 @@ impl ClaimRequest {
     }
 }
 
-/// Where a claim looks for due events.
+/// The part of the table in which a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClaimScope {
-    /// Along the table in id order.
+    /// The claim goes along the table in id order. A series of such claims is called a walk.
     Walk {
-        /// After this row. `i64::MIN` means from the first row on.
+        /// The claim looks only at ids above this one. `i64::MIN` means that it starts at the first row.
         after: i64,
-        /// Whether this is a walk's first claim, which also looks for keys that are held back.
+        /// True for the first claim of a walk. That claim also asks the server which keys are blocked.
         fresh: bool,
-        /// Keys to leave out.
+        /// The claim leaves out the events that have one of these ordering keys.
         blocked_keys: Vec<String>,
     },
-    /// From the newest end, without these keys.
+    /// The claim takes the newest due events, except those with a key in `blocked_keys`, so that new events overtake a
+    /// backlog.
     Newest { blocked_keys: Vec<String> },
-    /// The next events of these keys.
+    /// The claim takes the next due events of these ordering keys.
     Keys(Vec<String>),
-    /// These events, by their event ids.
+    /// The claim takes the events that have these event ids. Stage 1 uses this scope.
     Events(Vec<String>),
 }
 
 impl ClaimScope {
-    /// The lowest id that a walk looks at.
+    /// Returns the lowest id that a walk looks at, or `None` if the scope is not a walk.
     pub(super) fn first_id(&self) -> Option<i64> {
         let Self::Walk { after, .. } = self else { return None };
         Some(if *after == i64::MIN { *after } else { after.saturating_add(1) })
     }
 }
 
-/// Rows that a claim leaves alone, because the table does not hold their last outcome.
+/// Rows that a claim must not take, because the relay has not yet been able to write their last outcome to the table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ExcludedRows {
+    /// The ids of all excluded rows.
     pub(crate) rows: Vec<i64>,
-    /// The confirmed ones among them. They do not hold their key back.
+    /// The excluded rows whose events the broker has confirmed. These rows do not block later events of their key.
     pub(crate) free: Vec<i64>,
-    /// Those among them that are left alone only while they hold this event, unfinished.
+    /// The event that an excluded row held when it was excluded, by row id. A row listed here stays excluded only while
+    /// it is unfinished and holds that event, because a restore or a failover can give its id to another event.
     pub(crate) identities: HashMap<i64, Identity>,
 }
 
 impl ExcludedRows {
-    /// Drops the rows that are not `unfinished` with the same identity, and returns them.
+    /// Stops excluding the rows that are finished, deleted or hold another event by now, and returns those rows.
+    /// `unfinished` has the current identity of each excluded row that is still unfinished.
     pub(crate) fn drop_stale(&mut self, unfinished: &HashMap<i64, Identity>) -> HashMap<i64, Identity> {
         let mut stale = std::mem::take(&mut self.identities);
         stale.retain(|row, identity| unfinished.get(row) != Some(identity));
@@ -87,53 +93,56 @@ impl ExcludedRows {
     }
 }
 
-/// What a claim took, and what it learned on the way.
+/// The events that a claim took, and the facts that the relay needs to plan its next claims.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Batch {
-    /// In id order.
+    /// The claimed events, in id order.
     pub(crate) events: Vec<Row>,
-    /// See [`ExcludedRows::drop_stale`].
+    /// The rows that no longer need to be excluded, as found by [`ExcludedRows::drop_stale`].
     pub(crate) stale: HashMap<i64, Identity>,
-    /// The events that have a key.
+    /// The claimed events that have an ordering key, grouped by key.
     pub(crate) chains: Vec<Chain>,
-    /// The first row that is locked but may not be sent. Its key cannot go on until this claim ends.
+    /// The first row that the claim has locked but may not send, because an earlier event of its key is not in the
+    /// claim. No other claim can take the row until this claim ends.
     pub(crate) withheld: Option<i64>,
-    /// Keys whose first event is locked elsewhere, not due, or DEAD.
+    /// Keys that cannot be sent now, because their first unfinished event is locked by another claim, not yet due, or
+    /// DEAD.
     pub(crate) blocked_keys: Vec<String>,
-    /// Keys or event ids of the area for which the bounds left no room.
+    /// The requested keys or event ids that did not fit into the claim's limits on rows and bytes. The caller has to
+    /// request them again.
     pub(crate) overflow: Vec<String>,
-    /// Event ids of the area that were not taken, and why.
+    /// The requested event ids that the claim did not take, each with the reason.
     pub(crate) left: Vec<(String, Left)>,
-    /// The last row that was looked at, if a bound stopped the claim before the table's end.
+    /// The id of the last row that the claim looked at, if a limit stopped the claim before the end of the table.
     pub(crate) more_after: Option<i64>,
-    /// How many rows are likely to fit into `batch_bytes` next time.
+    /// An estimate of how many rows the next claim can take within `batch_bytes`.
     pub(crate) rows_fitting: usize,
 }
 
-/// The events of one key that a claim may send, one after the other.
+/// The events of one ordering key that a claim may send. Each is sent after the confirm of the event before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "KeyQueue")]
 pub struct Chain {
-    /// Their ordering key.
+    /// The ordering key that the events share.
     pub key: String,
-    /// Their rows, in id order.
+    /// The row ids of the events, in ascending order.
     pub ids: Vec<i64>,
-    /// Whether the key has further unfinished events.
+    /// True if the key has more unfinished events after the ones in `ids`.
     pub more: bool,
 }
 
-/// Why a claim did not take an event that it was asked for.
+/// The reason why a claim did not take an event that was requested by its event id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "NotClaimedReason")]
 pub enum Left {
-    /// No event has this id.
+    /// No event has the requested event id.
     NotFound,
-    /// It is not to be sent any more: its status.
+    /// The event is finished and will not be sent. The value is its status.
     Finished(String),
-    /// Its `available_at` is to come.
+    /// The event's `available_at` is in the future.
     Later,
-    /// An earlier event of this key is unfinished.
+    /// An earlier event with the same ordering key is unfinished. The value is that key.
     Held(String),
-    /// Another claim has it; its key.
+    /// Another claim has locked the event. The value is the event's ordering key, if it has one.
     Locked(Option<String>),
 }

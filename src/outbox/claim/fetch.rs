@@ -1,4 +1,5 @@
-//! Reads what the SQL part `fetched` selects. `docs/development.md` says how to add a column.
+//! Converts the columns that the SQL part `fetched` selects into a [`Row`]. This file runs no statement.
+//! `docs/development.md` says how to add a column.
 
 use std::fmt::Display;
 use std::time::{Duration, SystemTime};
@@ -16,7 +17,8 @@ columns!(Columns:
     expires_in_ms, over_max_age, failed, fail_count, last_error, payload_length, payload, last_backoff, identity,
 );
 
-/// Reads the rows of one statement that selects `{fetched}`.
+/// Returns a function that reads the result rows of one statement that selects `{fetched}`. It looks up the column
+/// positions only once.
 pub(crate) fn reader() -> impl FnMut(&postgres::Row) -> Queried<Row> {
     let mut columns = None;
     move |row| read(row, columns.get_or_insert_with(|| Columns::of(row)))
@@ -59,17 +61,19 @@ fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
     Ok(Row { event, payload, created_at_us, identity: row.try_get(at.identity)?, unreadable: None })
 }
 
-/// A text that comes as bytes, because the server may have cut it within a character.
+/// Reads a text column that was selected as bytes, and replaces invalid UTF-8. The server may have cut the text in the
+/// middle of a character.
 pub(super) fn lossy(row: &postgres::Row, column: impl RowIndex + Display) -> Queried<Option<String>> {
     Ok(row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 
-/// The bytes of a text, json, jsonb or bytea value: no decoding, no copy through another form.
+/// The bytes of a text, json, jsonb or bytea value as the server sent them. They are copied once and never decoded.
 pub(crate) struct StoredBytes(pub(crate) Vec<u8>);
 
 impl<'a> FromSql<'a> for StoredBytes {
     fn from_sql(kind: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
-        // A jsonb value travels as a version number of one byte and the text (jsonb_send in PostgreSQL's source).
+        // The server sends a jsonb value as a one-byte version number followed by the text (see `jsonb_send` in
+        // PostgreSQL's source).
         let bytes = match (kind, raw) {
             (&Type::JSONB, [1, text @ ..]) => text,
             (&Type::JSONB, _) => return Err("a jsonb value of an unknown version".into()),

@@ -1,4 +1,5 @@
-//! An open claim: its session, whose transaction holds the row locks.
+//! An open claim owns the session whose transaction holds the row locks. This file keeps that transaction alive and
+//! detects its loss. It writes no outcomes.
 
 use std::time::{Duration, Instant};
 
@@ -9,35 +10,42 @@ use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::Pending;
 use crate::outbox::sql::{self, Run, values};
 
-/// Between two signs of life on a claim's session. A lost claim is noticed this soon.
+/// The time between two keep-alive statements on a claim's session. The relay notices a lost claim within about this
+/// time.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long the answer is waited for, before the other claims go on.
+/// How long `keep_alive` waits for the server's answer before it lets the relay go on with its other claims.
 const KEEP_ALIVE_WAIT: Duration = Duration::from_millis(50);
 
-/// From this age on a claim gives way to a migration. It has handed its followers back, and only waits for the broker.
+/// A claim of this age checks whether it blocks a migration, so that the relay can end the claim. By then the claim has
+/// released the events that were waiting for their key, and only waits for the broker's confirms.
 const YIELD_TO_MIGRATION_AFTER: Duration = Duration::from_secs(2);
 
-/// What is known of an open claim.
+/// The state of an open claim's row locks, as far as the relay knows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lease {
+    /// The server has answered recently, so the claim still holds its locks.
     Held,
-    /// The server has not answered yet. The claim may be lost, so none of its events may be sent.
+    /// The server has not answered the last keep-alive in time. The claim may be lost, so none of its events may be
+    /// sent.
     InDoubt,
+    /// The claim holds its locks, but a migration is waiting for it to end.
     BlocksMigration,
 }
 
-/// Events that are this relay's alone while it holds the claim.
+/// An open transaction that has locked a batch of events. No other relay can send these events while the claim exists.
 ///
-/// Settling consumes it. If it is dropped instead, its session closes and the server frees the rows.
+/// Settling consumes the claim. If the claim is dropped instead, its session closes and the server releases the rows.
 #[doc(alias = "OpenClaim")]
 pub struct Claim {
     pub(in crate::outbox) pooled: PooledSession,
-    /// Just after its rows were locked.
+    /// The time just after the rows were locked.
     pub(in crate::outbox) claimed: Instant,
+    /// The id of each claimed row, and the identity of the event in that row.
     pub(in crate::outbox) rows: Vec<(i64, Identity)>,
+    /// The time of the last keep-alive, or of the claim if there has been none.
     touched: Instant,
-    /// The answer to a sign of life, and when it came.
+    /// The keep-alive statement that is running, if any. Its result includes the time at which the server answered.
     touching: Option<Pending<(Lease, Instant)>>,
 }
 
@@ -54,18 +62,19 @@ impl Claim {
         Self { pooled, claimed: now, rows, touched: now, touching: None }
     }
 
-    /// Frees the rows at once, unchanged.
+    /// Rolls the claim back, which releases its rows at once and leaves them unchanged.
     ///
     /// # Errors
-    /// The session is lost: the server frees them by itself.
+    /// Fails if the session is lost. The server then releases the rows by itself.
     pub fn give_back(mut self) -> Result<()> {
         self.execute("giving events back", "rollback")
     }
 
-    /// Keeps the claim alive: speaks to the server if that has heard nothing for `after`.
+    /// Keeps the server from ending the claim as idle. Sends a statement if none has been sent for the duration
+    /// `after`.
     ///
     /// # Errors
-    /// The session is lost, and with it the rows: others may send them from now on.
+    /// Fails if the session is lost. The row locks are then lost too, and other relays may send the events.
     pub fn touch(&mut self, after: Duration) -> Result<()> {
         if self.touched.elapsed() < after {
             return Ok(());
@@ -74,7 +83,8 @@ impl Claim {
         self.execute("keeping a claim alive", "select")
     }
 
-    /// Like [`Claim::touch`], but does not wait for a slow answer.
+    /// Keeps the claim alive as [`Claim::touch`] does, and returns the state of its lease. Returns [`Lease::InDoubt`]
+    /// instead of waiting for a slow answer.
     pub(crate) fn keep_alive(&mut self) -> Result<Lease> {
         let mut until = Instant::now();
         if self.touching.is_none() && until >= self.touched + KEEP_ALIVE_INTERVAL {
@@ -91,7 +101,7 @@ impl Claim {
         let Some((lease, at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
         self.touching = None;
         self.touched = at;
-        // The process may have been frozen since.
+        // An old answer proves nothing, because the process may have been frozen since the answer arrived.
         Ok(if at.elapsed() < KEEP_ALIVE_INTERVAL { lease } else { Lease::InDoubt })
     }
 

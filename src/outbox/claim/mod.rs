@@ -1,4 +1,8 @@
-//! Claim: lock due rows, keep those whose turn it is, and fetch them. The row locks are the lease.
+//! A claim locks due rows in one transaction, keeps the rows that may be sent without breaking the order of their key,
+//! and fetches those rows. The row locks are the lease: no other relay can send the events until the transaction ends.
+//!
+//! This file runs a claim on a pooled session. `steps.rs` has the steps, and `queries.rs` sends them to PostgreSQL. A
+//! claim writes no outcome; `outbox/settle` does that.
 
 mod ahead;
 pub(super) mod batch;
@@ -23,9 +27,11 @@ use queries::PostgresQueries;
 use steps::{Search, take};
 
 impl Outbox {
-    /// Claims due events, in a transaction on a session of their own. Without any events there is no [`Claim`].
+    /// Claims due events in a transaction that has a session to itself. Returns no [`Claim`] if the batch has no
+    /// events.
     ///
-    /// If the process dies before the claim is settled, the server rolls back and the rows are due as before.
+    /// If the process dies before the claim is settled, the server rolls the transaction back, and the rows are due
+    /// again.
     pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim>, Batch)> {
         let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
         let stale = request.excluded.drop_stale(&unfinished);
@@ -63,7 +69,7 @@ impl Outbox {
     }
 }
 
-/// Which events these rows hold now. Rows that are finished or gone are left out.
+/// Returns the identity of the event that each of `rows` holds now. Rows that are finished or deleted are left out.
 fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identity>> {
     if rows.is_empty() {
         return Ok(HashMap::new());

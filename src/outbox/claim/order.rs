@@ -1,7 +1,9 @@
-//! Which of the locked rows may be sent, so that the events of each key leave in id order.
+//! Decides which of a claim's locked rows may be sent, so that the events of each key are published in id order. This
+//! file does no I/O.
 //!
-//! Ours is only the gap-free beginning of a key's unfinished events. A follower whose predecessor is in other hands,
-//! not due, or dead is left alone, although its row was locked: whoever has the predecessor comes first.
+//! A claim may send a key's unfinished events only up to the first one that the claim has not locked. That event may be
+//! locked by another claim, not yet due, or DEAD. The later events of the key have to wait for it, even if their rows
+//! are locked.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,24 +13,24 @@ use super::batch::Chain;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Locked {
     pub(crate) id: i64,
-    /// What it brings into memory.
+    /// The number of bytes that fetching the row brings into memory.
     pub(crate) bytes: i64,
     pub(crate) key: Option<String>,
 }
 
-/// What is ours of the locked rows.
+/// The locked rows that the claim may send, and the keys that it had to hold back.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sendable {
-    /// In id order.
+    /// The ids of all sendable rows, in ascending order.
     pub(crate) ids: Vec<i64>,
     pub(crate) chains: Vec<Chain>,
-    /// Keys whose first event is not ours.
+    /// The keys whose first unfinished event is not among the locked rows. None of their events may be sent.
     pub(crate) blocked_keys: Vec<String>,
-    /// The first locked row that is not ours.
+    /// The first row that is locked but may not be sent.
     pub(crate) withheld: Option<i64>,
 }
 
-/// The keys of locked rows, and how many rows each has; in the order in which they appear.
+/// Returns the distinct keys of `rows` in order of first appearance, and the number of rows that each key has.
 pub(super) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
     let mut counts = HashMap::<&String, i64>::new();
     rows.iter().flat_map(|row| &row.key).for_each(|key| *counts.entry(key).or_default() += 1);
@@ -36,8 +38,10 @@ pub(super) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
     firsts.map(|(key, count)| (key.clone(), count)).unzip()
 }
 
-/// Picks what is ours. `unfinished` are the first unfinished rows of each key, as pairs of the key's place in `keys` and
-/// the row's id, in id order within each key, listed after the locks were taken.
+/// Picks the locked rows that may be sent.
+///
+/// `unfinished` lists the first unfinished rows of each key, as pairs of an index into `keys` and a row id, in id order
+/// within each key. The list must have been read after the locks were taken.
 pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Sendable {
     let locked: HashSet<i64> = rows.iter().filter(|row| row.key.is_some()).map(|row| row.id).collect();
     let mut sendable = Sendable {
@@ -64,7 +68,7 @@ pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(u
         }
     }
     sendable.ids.sort_unstable();
-    // Rows that share an id are ended together.
+    // Rows with a duplicate id are settled together, so the id is listed only once.
     sendable.ids.dedup();
     sendable.withheld = rows.iter().map(|row| row.id).find(|id| sendable.ids.binary_search(id).is_err());
     sendable
@@ -83,7 +87,8 @@ mod tests {
         let rows = [row(1, "a"), row(2, ""), row(3, "a"), row(5, "a"), row(6, "b"), row(7, "c")];
         let (keys, counts) = keys(&rows);
         assert_eq!((keys.join(""), &counts[..]), ("abc".into(), &[3, 1, 1][..]));
-        // Row 4 of a, and the first of b, are not ours. The list of a is one longer than what is locked.
+        // The claim has not locked row 4 of key a, nor row 0 of key b. The server lists one row more for a key than is
+        // locked.
         let unfinished = [(0, 1), (0, 3), (0, 4), (0, 5), (1, 0), (1, 6), (2, 7)];
         let sendable = pick_sendable(&rows, keys, &unfinished);
         assert_eq!(sendable.ids, [1, 2, 3, 7]);

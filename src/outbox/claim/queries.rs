@@ -1,4 +1,5 @@
-//! The statements of a claim on PostgreSQL: their parameters, and how their rows are read. Decides nothing.
+//! Runs the statements of a claim on PostgreSQL: binds their parameters and reads their rows. The decision which
+//! statement comes next belongs to `steps.rs`.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -22,24 +23,29 @@ use super::steps::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
 
 const WHAT: &str = "claiming events";
 
-/// Most due rows that are looked up one by one. More are worth reading the scheduled events between them.
+/// The maximum number of due rows that a claim looks up by id. If more rows are due, it is cheaper to go along the
+/// table and read the scheduled events between them too.
 const DUE_IDS_MAX: i64 = 5000;
 
-/// How long the answer holds that few events are scheduled. Asking would make a small claim a quarter slower.
+/// How long to cache the answer "few events are scheduled". Asking each time would make a small claim a quarter slower.
 const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 
-/// What a transaction learns in the round trip that opens it.
+/// Facts about the table that are read in the same round trip that opens a claim's transaction.
 #[derive(Clone, Copy)]
 pub(in crate::outbox) struct Hints {
+    /// True if some key may be blocked, so that listing the blocked keys is worth a statement.
     may_hold: bool,
+    /// True if so many events are scheduled or backing off that the claim should look up the due rows by their due
+    /// time.
     are_many_scheduled: bool,
 }
 
 impl Hints {
-    /// Opens a claim's transaction. A hint that is not asked for is false.
+    /// Opens a claim's transaction. `held` asks for the hint `may_hold`, and `due` asks for `are_many_scheduled`. A
+    /// hint that is not asked for is false.
     pub(super) fn begin(client: &mut Client, sql: &Statements, held: bool, due: bool) -> Result<Self> {
         let are_many = (due && sql.fit.has_due_indexes).then_some(sql::scheduled::ARE_MANY);
-        // One round trip for all, as none has parameters.
+        // None of these statements has parameters, so they can share one round trip.
         let all = [Some(sql::claim::BEGIN), held.then_some(sql::order::MAY_HOLD), are_many];
         let all = sql.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
         let answers = client.simple_query(&all).map_err(|error| failure(WHAT, &error))?;
@@ -52,23 +58,24 @@ impl Hints {
     }
 }
 
-/// A session's client, with all that a claim's statements need.
+/// Implements [`ClaimQueries`] on the client of one PostgreSQL session, for the duration of one claim.
 pub(super) struct PostgresQueries<'a> {
     client: &'a mut Client,
     statements: &'a Statements,
     config: &'a Settings,
     request: &'a ClaimRequest,
-    /// Set if the transaction is open already.
+    /// The hints of a transaction that `ahead.rs` has already opened for this claim, if there is one.
     pub(super) begun: Option<Hints>,
-    /// Until when it is taken for granted that few events are scheduled.
+    /// Until this time the claim assumes that few events are scheduled, and does not ask the server.
     pub(super) few_scheduled_until: Instant,
-    /// Where a walk finds due rows: from this id on, and only among these if they are known. Asked once for each claim.
+    /// The lowest id that may be due, and the ids of all due rows if they were looked up. Each claim asks for these at
+    /// most once.
     due: Option<(i64, Option<Vec<i64>>)>,
-    /// Rows that were fetched together with their locks.
+    /// The rows that the locking statement has already returned in full, so that `fetch` need not read them again.
     fetched: Vec<Row>,
-    /// The server's own error, if the last query failed.
+    /// The client's original error for the last query that failed. `unreadable.rs` reads the cause from it.
     pub(super) failed: Option<postgres::Error>,
-    /// Whether a fetch was refused, because rows share an id.
+    /// True if `fetch` has failed because several unfinished rows have the same id.
     pub(super) met_duplicate_ids: bool,
 }
 
@@ -183,8 +190,8 @@ impl<'a> PostgresQueries<'a> {
         }
     }
 
-    /// Opens the transaction. Beside many scheduled events, also finds the due rows of a walk. Returns whether the keys
-    /// that are held back have to be listed.
+    /// Opens the transaction. If many events are scheduled, also looks up the due rows for a walk. Returns true if the
+    /// caller should list the blocked keys.
     fn open(&mut self, is_fresh: bool) -> Result<bool> {
         let walk = self
             .request
@@ -206,7 +213,7 @@ impl<'a> PostgresQueries<'a> {
         Ok(hints.may_hold && matches!(self.due, Some((_, None))))
     }
 
-    /// Those of `ids` that several unfinished rows have.
+    /// Returns each of `ids` that belongs to more than one unfinished row.
     pub(super) fn duplicate_ids(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         if !self.statements.fit.loose_ids {
             return Ok(Vec::new());
@@ -214,7 +221,7 @@ impl<'a> PostgresQueries<'a> {
         self.query(sql::claim::DUPLICATE_IDS, values![ids], |row| row.try_get("id"))
     }
 
-    /// Runs `outer` with the parameters of this area. `{lock}` in it stands for the statement that locks its rows.
+    /// Runs the statement `outer`, after replacing `{lock}` in it with the statement that locks the rows of `scope`.
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
@@ -242,7 +249,8 @@ impl<'a> PostgresQueries<'a> {
         self.query(&outer.replace("{lock}", lock), values, read)
     }
 
-    /// Runs a statement. The parameters of its parts come from the configuration.
+    /// Runs a statement and converts each row with `read`. `own` has the statement's own parameters; the parameters of
+    /// the shared SQL parts come from the settings.
     pub(super) fn query<T>(
         &mut self,
         sql: &str,
@@ -251,11 +259,12 @@ impl<'a> PostgresQueries<'a> {
     ) -> Result<Vec<T>> {
         let drain_age = seconds(clock::since(self.request.drain_began));
         let values = own.or(&values![drain_age, min_age = self.min_age()]).or(&claim_values(self.config));
-        // Parsing the rule once more slows a small claim, and few set `max_age`.
+        // Leave the `max_age` condition out unless that setting is used, because parsing the condition again slows a
+        // small claim.
         let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
         let sql = self.statements.with(sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
         let (sql, parameters) = values.bind(&sql);
-        // Row by row, or all payloads would be in memory twice.
+        // Convert the rows as they arrive. Collecting them first would keep every payload in memory twice.
         let rows = self.client.query_typed_raw(&sql, parameters);
         rows.and_then(|rows| rows.map(|row| read(&row)).collect())
             .map_err(|error| failure(WHAT, self.failed.insert(error)))
@@ -267,14 +276,15 @@ impl<'a> PostgresQueries<'a> {
 
     fn min_age(&self) -> f64 {
         match self.request.scope {
-            // Stage 1 also takes an event that its application's clock has dated ahead.
+            // The application's clock may be ahead of the server's, so stage 1 also takes events created up to 60 s in
+            // the future.
             ClaimScope::Events(_) if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }
     }
 }
 
-/// Reads the rows of one statement that locks.
+/// Returns a function that reads the result rows of one locking statement. It looks up the column positions only once.
 pub(super) fn locked_reader() -> impl FnMut(&postgres::Row) -> Queried<Locked> {
     columns!(LockedColumns: id, bytes, key);
     let mut columns = None;

@@ -1,4 +1,7 @@
-//! Finding rows for a claim where the first try does not do: rows over the byte bound, and keys that are held back.
+//! The steps of a claim: lock rows, check the order of their keys, and fetch the sendable rows. The steps are repeated
+//! if the rows exceed `batch_bytes`, or if all of them belong to blocked keys.
+//!
+//! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
 use std::collections::HashSet;
 
@@ -9,44 +12,52 @@ use crate::event::Row;
 use super::batch::{Batch, ClaimRequest, ClaimScope, Left};
 use super::order::{self, Locked, Sendable};
 
-/// Most keys that a walk leaves out. Rows of further keys are locked, found not to be ours, and given back.
+/// The maximum number of blocked keys that a walk leaves out. A claim still locks the rows of further blocked keys,
+/// finds that it may not send them, and releases them.
 pub(crate) const BLOCKED_KEYS_MAX: usize = 5000;
 
-/// Beyond this many rows, a claim aims at a third of `batch_bytes`.
+/// A claim with more than this number of rows aims to use only a third of `batch_bytes`.
 const MANY_ROWS: usize = 256;
 
-/// How often one claim tries again when it has locked only rows of keys that are held back.
+/// The maximum number of tries for a claim that keeps locking only rows of blocked keys.
 const TRIES_MAX: usize = 4;
 
-/// How many rows it scans after that, without locks, for the next one worth a try.
+/// After [`TRIES_MAX`] tries, a claim scans up to this number of rows without locking them, to find the next sendable
+/// event.
 pub(crate) const SPAN_ROWS: i64 = 20_000;
 
-/// The statements of a claim. `queries.rs` sends them to PostgreSQL; the simulation has a model of them.
+/// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
+/// model.
 pub(crate) trait ClaimQueries {
-    /// Opens the transaction.
+    /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
-    /// Opens the transaction, and lists the keys that are held back for a while.
+    /// Opens the transaction for the first claim of a walk, and returns the keys that are known to be blocked.
     fn begin_walk(&mut self) -> Result<Vec<String>>;
     fn rollback(&mut self) -> Result<()>;
-    /// Locks the next due rows of the area.
+    /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>>;
-    /// The first unfinished rows of each key, one more than are locked: the key's place, and the row's id.
+    /// Lists the first unfinished rows of each key, one row more than the key's entry in `locked_counts`. Each result
+    /// is a pair of an index into `keys` and a row id.
     fn list_unfinished(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
-    /// Fetches locked rows. Both lists are in id order.
+    /// Fetches rows that the claim has locked. `ids` must be in ascending order, and the result is in the same order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
-    /// Why these events were not taken.
+    /// Returns for each of `event_ids` the reason why the claim did not take the event.
     fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
-    /// How far a walk may skip ahead from `last`; none at the table's end.
+    /// Returns the id after which a walk should continue, given that it found only rows of blocked keys up to the id
+    /// `last`. Returns `None` if no sendable event follows before the end of the table.
     fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>>;
 }
 
-/// The steps of a claim. The transaction stays open if the batch has events, and is rolled back if not.
+/// Runs the steps of a claim. The transaction stays open if the batch has events, and is rolled back if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
     search.begin(queries)?;
     loop {
-        // `sql::claim::WALK`: for no key update skip locked, within the bounds on rows and bytes.
+        // Lock due rows with `for no key update skip locked`, within the limits on rows and bytes. See
+        // `sql::claim::WALK`.
         let locked = search.lock(queries)?;
-        // `sql::order::UNFINISHED`: of each key, only the events that no other unfinished event comes before.
+        // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement,
+        // whose snapshot shows what other relays committed while the rows were being locked. See
+        // `sql::order::UNFINISHED`.
         let (keys, counts) = order::keys(&locked);
         let unfinished =
             if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
@@ -61,7 +72,7 @@ pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Searc
     }
 }
 
-/// One claim's search for rows.
+/// The state of one claim while it looks for rows: its scope, its limits, and the batch that it has built so far.
 #[derive(Clone)]
 pub(crate) struct Search {
     scope: ClaimScope,
@@ -91,7 +102,7 @@ impl Search {
         Ok(())
     }
 
-    /// Locks as many of the next due rows as fit into the byte bound. Sorted by id.
+    /// Locks as many of the next due rows as fit into `batch_bytes`, and returns them in id order.
     fn lock(&mut self, queries: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
         loop {
             let asked = self.rows_max.min(self.batch.rows_fitting);
@@ -101,28 +112,32 @@ impl Search {
             let mut rows = queries.lock(&self.scope, asked)?;
             rows.sort_by_key(|row| row.id);
             let (fit, bytes) = count_fitting(&rows, self.bytes_max);
-            // One event id may name several rows, and less than one cannot be asked for.
+            // A request for one row is accepted even if its result is too large: one event id may match several rows,
+            // and the request cannot get any smaller.
             if fit == rows.len() || asked <= 1 {
                 rows.truncate(fit);
                 self.batch.rows_fitting = self.rows_fitting(fit, bytes);
                 self.batch.more_after = rows.last().map(|row| row.id).filter(|_| rows.len() >= asked);
                 return Ok(rows);
             }
-            // The rows over the bound are locked too, so other claims would skip them. Give all back, and ask for fewer.
+            // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
+            // lock fewer.
             self.batch.rows_fitting = fit.min(asked - 1);
             queries.rollback()?;
             queries.begin()?;
         }
     }
 
-    /// How many rows of this size to ask for next. Many rows gain nothing by using all of the byte bound, and each session's
-    /// thread keeps the memory of its largest claim.
+    /// Returns how many rows the next claim should ask for, given that `rows` rows took `bytes` bytes.
+    ///
+    /// A claim of many rows aims at a third of the byte limit. Using all of the limit would not be faster, and each
+    /// session's thread keeps the memory of its largest claim.
     fn rows_fitting(&self, rows: usize, bytes: usize) -> usize {
         let Some(fitting) = self.bytes_max.saturating_mul(rows).checked_div(bytes) else { return usize::MAX };
         fitting.min(MANY_ROWS.max(fitting / 3)).max(1)
     }
 
-    /// The batch of these events.
+    /// Completes the batch with the fetched events. Fails if a locked row is missing from `fetched`.
     fn into_batch(
         mut self,
         queries: &mut impl ClaimQueries,
@@ -140,7 +155,9 @@ impl Search {
         Ok(Batch { chains: sendable.chains, withheld: sendable.withheld, ..self.batch })
     }
 
-    /// Gives the locked rows back, since none is ours. Returns whether to try again, without the `blocked_keys` keys.
+    /// Releases the locked rows after none of them turned out to be sendable. Returns true if the claim should try
+    /// again. A new transaction is then open, and the scope leaves out `blocked_keys` or starts after the released
+    /// rows.
     fn should_retry(&mut self, queries: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
         self.batch.blocked_keys.extend(blocked_keys.iter().cloned());
         self.explain_left(queries)?;
@@ -165,7 +182,7 @@ impl Search {
         Ok(true)
     }
 
-    /// Stage 1 tells its callers why their events were not taken.
+    /// Records why requested events were not taken, so that stage 1 can report the reasons to its callers.
     fn explain_left(&mut self, queries: &mut impl ClaimQueries) -> Result<()> {
         let ClaimScope::Events(event_ids) = &self.scope else { return Ok(()) };
         let taken: HashSet<&String> = self.batch.events.iter().map(|event| &event.event_id).collect();
@@ -177,7 +194,8 @@ impl Search {
     }
 }
 
-/// How many rows fit into the byte bound, and their bytes. The first row always fits.
+/// Returns how many of the first `rows` fit into `bytes_max`, and their total size. The first row always counts as
+/// fitting, or an oversized event could never be claimed.
 fn count_fitting(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
     let mut bytes = 0_usize;
     for (place, row) in rows.iter().enumerate() {

@@ -1,6 +1,8 @@
-//! A claim that failed over a value which the server cannot read or send. It is taken again, reading in halves until the
-//! bad rows are found. They are claimed without their values, and end as DEAD. So do unfinished rows that share an
-//! id, because a confirm for one would mark all of them.
+//! Repeats a claim that failed because the server cannot read or send a value in some row.
+//!
+//! The second try bisects the rows until it has found the unreadable ones. Those rows are claimed without their values,
+//! and the relay marks them as DEAD. Unfinished rows with a duplicate id become DEAD in the same way, because a confirm
+//! for one of them would mark them all. An error of the table or the server must never be handled here.
 
 use std::collections::HashMap;
 
@@ -21,10 +23,11 @@ use super::order::Locked;
 use super::queries::{PostgresQueries, locked_reader};
 use super::steps::{ClaimQueries, Search, take};
 
-/// Most rows of such a claim. Each bad row costs a few round trips, and all must fit into the time of one call.
+/// The maximum number of rows in a repeated claim. Each unreadable row costs a few round trips, and all of them must
+/// fit into the time limit of one call on the session.
 const ROWS_MAX: usize = 32;
 
-/// Takes the claim again if `error` is about a value or a shared id. Any other error is returned.
+/// Repeats the claim if it failed because of an unreadable value or a duplicate id. Otherwise returns `error`.
 pub(super) fn retry_claim(
     mut queries: PostgresQueries<'_>,
     mut search: Search,
@@ -38,7 +41,8 @@ pub(super) fn retry_claim(
     take(&mut BisectingQueries { queries, unreadable: HashMap::new(), unstorable: Vec::new() }, search)
 }
 
-/// The reason for `last_error`, if the last query failed over a value.
+/// Returns the text for `last_error` if the last query failed because of a value in a row, and `None` for any other
+/// failure.
 fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
     let failed = queries.failed.take()?;
     let why = match Cause::of(&failed) {
@@ -54,18 +58,20 @@ fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
     ))
 }
 
+/// Runs a claim's statements in savepoints, and bisects their input to find the rows that cannot be read.
 struct BisectingQueries<'a> {
     queries: PostgresQueries<'a>,
-    /// By row, with the reason.
+    /// The reason why each unreadable row cannot be read, by row id.
     unreadable: HashMap<i64, String>,
-    /// Event ids of the area that the database's encoding cannot hold.
+    /// Requested event ids that the database's encoding cannot represent. No row can have such an event id.
     unstorable: Vec<String>,
 }
 
-/// What was read, and the items that failed alone, each with its reason.
+/// The result of bisecting: the rows that were read, and each item that failed on its own, with the reason.
 type Bisected<T, I> = (Vec<T>, Vec<(I, String)>);
 
 impl BisectingQueries<'_> {
+    /// Calls `read` on `items`, and again on both halves of every part that fails because of an unreadable value.
     fn bisect<I: Clone, T>(
         &mut self,
         items: &[I],
@@ -73,7 +79,8 @@ impl BisectingQueries<'_> {
     ) -> Result<Bisected<T, I>> {
         let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), vec![items]);
         while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
-            // One for each part: rolling back to an earlier one would free the rows that were locked since.
+            // Each part gets a savepoint of its own. Rolling back to an earlier savepoint would release the rows locked
+            // since then.
             self.queries.execute("savepoint part")?;
             match read(&mut self.queries, part) {
                 Ok(rows) => good.extend(rows),
@@ -96,7 +103,7 @@ impl ClaimQueries for BisectingQueries<'_> {
         self.queries.begin()
     }
 
-    /// The list of held keys is only a hint, and may be what cannot be read.
+    /// Lists no blocked keys. That list is only an optimisation, and the unreadable value may be one of the keys.
     fn begin_walk(&mut self) -> Result<Vec<String>> {
         self.begin().map(|()| Vec::new())
     }
@@ -128,7 +135,8 @@ impl ClaimQueries for BisectingQueries<'_> {
                 .iter()
                 .map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
         );
-        // Without a key a row is always ours. It leaves a gap in its real key, so its followers wait.
+        // An unreadable row is reported without a key, so the claim always takes it. The row then counts as a gap in
+        // its real key, which makes the later events of that key wait.
         rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
         self.unreadable.extend(bad);
         Ok(rows)
@@ -173,13 +181,16 @@ impl ClaimQueries for BisectingQueries<'_> {
     }
 }
 
-/// The lost text may have told of an earlier copy, so these go as possible duplicates. The part `confirmed` knows the note.
+/// Fetches rows with a note in place of their unreadable `last_error`. The lost text may have recorded an earlier send,
+/// so the note marks the events as possible duplicates. The SQL part `confirmed` matches the end of the note, so change
+/// both together.
 fn without_last_error(queries: &mut PostgresQueries<'_>, ids: &[i64]) -> Result<Vec<Row>> {
     let note = format!("{RESENT}, perhaps: last_error cannot be read");
     queries.query(sql::claim::FETCH_WITHOUT_LAST_ERROR, values![ids, note], fetch::reader())
 }
 
-/// What is needed to end and to name events whose rows cannot be fetched.
+/// Reads just enough of unreadable rows to mark them as DEAD and to name them in the log. `values` says how many of
+/// `event_id`, `event_type` and `last_error` to read, since each of them may be unreadable too.
 fn remains(queries: &mut PostgresQueries<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
     queries.query(sql::claim::REMAINS, values![ids, values], |row| {
         let text = |column| lossy(row, column).map(Option::unwrap_or_default);

@@ -1,5 +1,5 @@
-//! Turns the client's errors into ours: a kind, one line without secrets, and a remedy. The only place that reads the
-//! client's and the server's error texts.
+//! Converts the PostgreSQL client's errors into our errors, which have a kind, one line without secrets, and a remedy.
+//! No other file may search the client's or the server's error texts. `cause.rs` decides whether a row is at fault.
 
 use std::error::Error as _;
 
@@ -12,7 +12,8 @@ use super::words::{is_inside, words};
 use crate::outbox::sql::quoted;
 use crate::shell;
 
-/// The command that completes a table. In a host, the table's name is not known here.
+/// Returns the `init` command to suggest in a remedy. When the library runs inside an application, the table's name is
+/// not known here, so the text mentions `--table`.
 fn init() -> String {
     let unknown = " (with --table, unless it is event_outbox)";
     shell::command("init", None) + shell::INVOCATION.get().map_or(unknown, |_| "")
@@ -25,9 +26,9 @@ pub(super) const SCHEMA_AT_POOLER: &str =
 
 const STANDBY: &str = "the server takes no writes; is it a standby?";
 
-/// Our error for one of the client's. `what` names the operation and its object.
+/// Converts an error of the client into our error. `what` names the operation and its object.
 ///
-/// The server's message is left out where it may quote a payload.
+/// The server's message is replaced if it might quote a payload.
 pub(crate) fn failure(what: &str, error: &postgres::Error) -> Error {
     match error.as_db_error() {
         Some(db) => server_failure(what, db, &words(db)),
@@ -35,7 +36,8 @@ pub(crate) fn failure(what: &str, error: &postgres::Error) -> Error {
     }
 }
 
-/// Like [`failure`], for an operation that needs more privileges than the relay. `remedy` says how to get them.
+/// Works like [`failure`], for an operation that needs more privileges than the relay has. `remedy` says how to get
+/// them.
 pub(crate) fn failure_needing(what: &str, error: &postgres::Error, remedy: &str) -> Error {
     match error.code() {
         Some(&SqlState::INSUFFICIENT_PRIVILEGE) => failure(what, error).with_remedy(remedy),
@@ -43,7 +45,8 @@ pub(crate) fn failure_needing(what: &str, error: &postgres::Error, remedy: &str)
     }
 }
 
-/// Like [`failure`], while connecting. No row has been read yet, so the server's message is safe to show.
+/// Works like [`failure`], for an error while connecting. No row has been read yet, so the server's message is safe to
+/// show.
 pub(super) fn opening_failure(
     what: &str,
     error: &postgres::Error,
@@ -55,7 +58,7 @@ pub(super) fn opening_failure(
         let reason = with_causes(error);
         return match client_failure(what, &reason) {
             ours if !ours.is_transient() => ours,
-            // A server that refuses our certificate may close before its alert arrives.
+            // A server that rejects our client certificate may reset the connection before its TLS alert arrives.
             ours if shows_certificate && reason.contains("reset") => {
                 ours.with_remedy("does the server take the certificate in sslcert?")
             }
@@ -74,7 +77,7 @@ pub(super) fn opening_failure(
     }
 }
 
-/// The error's text, followed by each cause that adds something.
+/// Returns the error's text, followed by the text of each underlying error that is not already part of it.
 fn with_causes(error: &postgres::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string);
     causes.fold(
@@ -83,7 +86,8 @@ fn with_causes(error: &postgres::Error) -> String {
     )
 }
 
-/// An error without a SQLSTATE. The client keeps its kinds private, so its text has to decide.
+/// Converts an error that has no SQLSTATE. The client keeps its error kinds private, so the kind is inferred from the
+/// text.
 fn client_failure(what: &str, reason: &str) -> Error {
     let error = |kind| Error::new(kind, format!("{what} failed: {reason}"));
     let misconfigured = |remedy| error(Kind::Configuration).with_remedy(remedy);
@@ -93,7 +97,7 @@ fn client_failure(what: &str, reason: &str) -> Error {
     } else if reason.contains("server does not support TLS") {
         misconfigured("set ssl = on there, or ask for less with sslmode")
     } else if reason.contains(" alert ") {
-        // With TLS 1.3 the server refuses our certificate after the handshake.
+        // With TLS 1.3 the server rejects a client certificate only after the handshake, by sending an alert.
         misconfigured("the server wants another client certificate: see sslcert and sslkey")
     } else if reason.contains("TLS handshake") && reason.contains("certificate") {
         misconfigured("check the server's certificate, and sslrootcert")
@@ -139,7 +143,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         }
         SqlState::INVALID_CATALOG_NAME => error.with_remedy("check the database's name in DATABASE_URL"),
         SqlState::READ_ONLY_SQL_TRANSACTION => error.with_remedy(STANDBY),
-        // Names of parameters are the same in every language.
+        // Searching the message is safe here, because the server does not translate the names of parameters.
         SqlState::INVALID_PARAMETER_VALUE if db.message().contains("TimeZone") => {
             error.with_remedy("the server does not know the zone: check time_zone")
         }
@@ -147,7 +151,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
             error.with_remedy("check user and password in DATABASE_URL")
         }
-        // PgBouncer's own words, which are not translated.
+        // This message comes from PgBouncer, which does not translate its messages.
         _ if db.message().contains("startup parameter") => {
             error.of_kind(Kind::Configuration).with_remedy(
                 format!("a pooler refuses it: init has to reach the server directly, and for the rest leave it out of the address; {SCHEMA_AT_POOLER}"),
@@ -157,13 +161,14 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     }
 }
 
-/// Whether a statement met a row that another transaction had just moved to another partition. `skip locked` does not skip
-/// such a row, but the next snapshot sees it in its new place.
+/// Returns true if a statement met a row that another transaction had just moved to another partition. `skip locked`
+/// does not skip such a row, but a repeated statement sees the row in its new partition.
 pub(crate) fn met_moved_row(error: &Error) -> bool {
     error.what().ends_with("(SQLSTATE 40001)")
 }
 
-/// How to fix that. The server names the table only in its message.
+/// Returns the remedy for a published table without a usable replica identity. The table's name is taken from the
+/// server's message, because no other field of the error has it.
 fn replica_identity(db: &DbError) -> String {
     let table = db.message().split('"').nth(1).map_or_else(|| "TABLE".into(), quoted);
     if *db.code() == SqlState::INVALID_COLUMN_REFERENCE {
@@ -178,7 +183,8 @@ fn replica_identity(db: &DbError) -> String {
     )
 }
 
-/// A standby refuses READ WRITE with the general code for unsupported features. The routine's name is never translated.
+/// Returns true if a "feature not supported" error is a standby's rejection of READ WRITE. The message may be
+/// translated, so the name of the server's routine is checked too.
 fn is_standby(db: &DbError) -> bool {
     db.message().contains("recovery") || db.routine().is_some_and(|it| it.contains("check_hook"))
 }
@@ -186,11 +192,12 @@ fn is_standby(db: &DbError) -> bool {
 fn kind_of(code: &SqlState) -> Kind {
     match code.code().get(..2).unwrap_or_default() {
         "28" => Kind::Denied(Server::Database),
-        // P0, 38 and 39 come from the application's own triggers and functions.
+        // The classes P0, 38 and 39 come from the application's own triggers and functions.
         "3D" | "3F" | "22" | "23" | "38" | "39" | "P0" => Kind::Configuration,
-        // A transaction's time limit, or a server that has become read-only.
+        // The transaction has reached a time limit, or the server has become read-only.
         "25" if matches!(code.code(), "25P03" | "25P04" | "25006") => UNAVAILABLE,
-        // Connections, resources, operator intervention, system errors, deadlocks and locks: these pass.
+        // These classes are temporary: connection errors, lack of resources, locks, operator intervention, system
+        // errors and deadlocks.
         "08" | "53" | "55" | "57" | "58" | "40" => UNAVAILABLE,
         _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => Kind::Denied(Server::Database),
         "42" => Kind::Configuration,

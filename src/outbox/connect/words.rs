@@ -1,43 +1,45 @@
-//! Keeps payloads out of the server's error messages. Pure.
+//! Keeps payloads out of the error messages that we take from the server. This file does no I/O.
 //!
-//! The server quotes the value that it rejects, and in a trigger that value can be a payload. So we replace its message
-//! for errors about values, and for errors inside a function. Names of tables, columns and constraints are kept. The full
-//! message is in the server's log.
+//! The server quotes a value that it rejects, and in a trigger that value can be a payload. So we replace the server's
+//! message for errors about values, and for errors inside a function. Names of tables, columns and constraints are
+//! kept. The full message is in the server's log.
 
 use std::borrow::Cow;
 
 use postgres::error::DbError;
 
-/// Server routines whose messages never quote a row. Their names, unlike messages, are not translated.
+/// The server's routines whose messages never quote a row. The server translates its messages, but not these names.
 const SAFE_ROUTINES: [&str; 9] = [
-    // A RAISE or an ASSERT: the application's own words, whatever code it gives them.
+    // The message of a RAISE or an ASSERT was written by the application, whichever SQLSTATE it uses.
     "exec_stmt_raise",
     "exec_stmt_assert",
-    // Timeout, cancel, shutdown, deadlock.
+    // These routines report timeouts, cancellations, shutdowns and deadlocks.
     "ProcessInterrupts",
     "DeadLockReport",
-    // A missing privilege.
+    // These routines report a missing privilege.
     "aclcheck_error",
     "aclcheck_error_col",
-    // A standby.
+    // This routine reports a write on a read-only server, such as a standby.
     "PreventCommandIfReadOnly",
     REPLICA_IDENTITY_CHECK,
     PARTITION_ROUTING,
 ];
 
-/// The server's function that finds no partition for a row. The row's key is only in the error's detail.
+/// The server's routine that reports a row without a partition. The row's key appears only in the error's detail, which
+/// we never show.
 pub(super) const PARTITION_ROUTING: &str = "ExecFindPartition";
 
-/// The server's function that refuses to change a published table whose replica identity does not fit.
+/// The server's routine that rejects a change to a published table without a usable replica identity.
 pub(super) const REPLICA_IDENTITY_CHECK: &str = "CheckCmdReplicaIdentity";
 
-/// Syntax errors and unknown names. Without a position in the statement, they come from a value.
+/// The SQLSTATEs of syntax errors and unknown names. If such an error has no position in the statement, it was caused
+/// by a value, and its message may quote that value.
 const SYNTAX_OR_NAME_CODES: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
 
-/// Replaces the message of a function that failed.
+/// The text that replaces the server's message for an error inside a function.
 const FUNCTION: &str = "a function of the table's own failed, and the database's log says why";
 
-/// The parts of an error that matter here.
+/// The fields of a server error that decide whether its message is safe to show.
 #[derive(Debug, Clone, Copy, Default)]
 struct ServerError<'a> {
     code: &'a str,
@@ -46,13 +48,13 @@ struct ServerError<'a> {
     table: Option<&'a str>,
     column: Option<&'a str>,
     constraint: Option<&'a str>,
-    /// Whether it has a context, as errors inside a function do.
+    /// True if the error has a context, as errors inside a function do.
     is_inside: bool,
-    /// Whether it is about a place in a statement.
+    /// True if the error points to a position in a statement.
     has_position: bool,
 }
 
-/// What went wrong, without any value. The server's detail, hint and context are never shown.
+/// Returns a description of the error that quotes no value. The server's detail, hint and context are never included.
 pub(crate) fn words(error: &DbError) -> Cow<'_, str> {
     of(ServerError {
         code: error.code().code(),
@@ -66,7 +68,7 @@ pub(crate) fn words(error: &DbError) -> Cow<'_, str> {
     })
 }
 
-/// Whether an error arose inside a function, and not in a statement of ours.
+/// Returns true if the error arose inside a function, such as a trigger's, and not directly in one of our statements.
 pub(crate) fn is_inside(error: &DbError) -> bool {
     error.where_().is_some()
 }
@@ -78,7 +80,8 @@ fn of(error: ServerError<'_>) -> Cow<'_, str> {
     match error.code.get(..2) {
         Some("22") => format!("{}, and the database's log says which", value(error.code)).into(),
         Some("23") => constraint(error).into(),
-        // These have a context in a parallel worker, too, so no function need be at fault.
+        // These errors also have a context when they come from a parallel worker, so the text does not blame a
+        // function.
         Some("53" | "58") if error.is_inside => {
             "the server ran out of a resource or had a system error, and the database's log says what".into()
         }
@@ -91,7 +94,7 @@ fn of(error: ServerError<'_>) -> Cow<'_, str> {
     }
 }
 
-/// What is wrong with a value, by its SQLSTATE.
+/// Describes what is wrong with a value, using only the error's SQLSTATE.
 pub(crate) fn value(code: &str) -> &'static str {
     match code {
         "22001" => "a value is too long for its type",
@@ -103,7 +106,7 @@ pub(crate) fn value(code: &str) -> &'static str {
     }
 }
 
-/// `a row of table "t" violates the check constraint "c"`
+/// Describes a violated constraint by its names, for example `a row of table "t" violates the check constraint "c"`.
 fn constraint(error: ServerError<'_>) -> String {
     let table = error.table.map(|it| format!(" of table {it:?}")).unwrap_or_default();
     let kind = match error.code {
@@ -160,7 +163,7 @@ mod tests {
             ("42704", "typenameType", "a function of the table's own failed"),
             ("0A000", "timestamptz_trunc", "a function of the table's own failed"),
             ("XX000", "plperl_call", "a function of the table's own failed"),
-            // What another server says, in its words and under its code.
+            // The next four errors pass on the message and the SQLSTATE of another server.
             ("08003", "dblink_conn_not_avail", "a function of the table's own failed"),
             ("55P03", "dblink_res_error", "a function of the table's own failed"),
             ("P0001", "dblink_res_error", "a function of the table's own failed"),
@@ -186,7 +189,8 @@ mod tests {
             has_position,
             ..ServerError::default()
         };
-        // As a CHECK may have it; as a statement of ours might.
+        // A syntax error without a position may come from a value in a CHECK, so its message is hidden. An error with a
+        // position is about our own statement, so its message is shown.
         assert!(!of(error(false)).contains("s3cr3t"));
         assert_eq!(of(error(true)), secret);
     }

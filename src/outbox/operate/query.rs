@@ -1,4 +1,5 @@
-//! Runs an operator's statement in a transaction of its own, and tells a value that cannot be read from other failures.
+//! Runs a statement of an operator's command in a transaction of its own. A failure that is caused by one row is
+//! reported separately from other failures, so that the caller can find that row and go on.
 
 use std::time::Duration;
 
@@ -13,48 +14,49 @@ use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, Run, Values, claim_values};
 
-/// A statement with its own parameters. Those of its parts come from the outbox's configuration.
+/// A statement and its own parameters. The parameters of the shared SQL parts come from the outbox's settings.
 pub(crate) struct Query {
     what: &'static str,
     text: String,
     parameters: Values<'static>,
-    /// Statements that go before it in its transaction.
+    /// The statements that run before `text`, in the same transaction.
     setup: Vec<&'static str>,
 }
 
-/// A row of a result, read by the names of its columns.
+/// One row of a result, whose columns are read by name.
 pub(crate) struct Fields(pub(crate) Row);
 
-/// A statement failed because of a value in some row.
+/// The failure of a statement that was caused by a value in one of its rows.
 pub(crate) struct BadValue {
-    /// In our words: the server's may quote a payload.
+    /// The reason in our own words, because the server's message may quote a payload.
     pub(super) why: &'static str,
     pub(super) error: Error,
 }
 
 impl Query {
-    /// `what` says in an error what was being done.
+    /// Creates a query. `what` names the operation in error messages.
     pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
         Self { what, text: text.into(), parameters, setup: Vec::new() }
     }
 
-    /// Runs this statement first, in the same transaction.
+    /// Makes `setup` run before the query, in the same transaction.
     pub(super) fn after(mut self, setup: &'static str) -> Self {
         self.setup.push(setup);
         self
     }
 
-    /// Makes it follow an index, whatever the statistics say.
+    /// Makes the planner use an index for the query, whatever the table's statistics say.
     pub(crate) fn by_index(self) -> Self {
         self.after(sql::session::BY_INDEX)
     }
 
-    /// Lets it write, whatever the role's default is.
+    /// Lets the query write, even if the role's transactions are read-only by default.
     pub(super) fn writing(self) -> Self {
         self.after(sql::session::READ_WRITE)
     }
 
-    /// Makes a row that a constraint or a trigger protects a [`BadValue`].
+    /// Marks the query as a delete, so that a row which a constraint or a trigger protects is reported as a
+    /// [`BadValue`].
     pub(super) fn deleting(self) -> Self {
         self.after(sql::operate::CHECK_AT_ONCE)
     }
@@ -63,17 +65,18 @@ impl Query {
         self.attempt(outbox)?.map_err(|bad| bad.error)
     }
 
-    /// For a statement that always returns a row.
+    /// Runs a statement that always returns a row, and returns that row.
     pub(crate) fn row(self, outbox: &mut Outbox) -> Result<Fields> {
         let missing = Error::new(Kind::Internal, format!("{} returned no row", self.what));
         self.rows(outbox)?.pop().ok_or(missing)
     }
 
-    /// The inner error leaves the session usable, so the caller can look for the row.
+    /// Runs the query. The inner error means that a row was at fault; the session stays usable, so the caller can look
+    /// for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
         let parameters = self.parameters.or(&claim_values(&outbox.config));
         outbox.with_session(|pooled| {
-            // Only a replay fetches events here, and `max_age` does not apply to it.
+            // Only a replay fetches events through this function, and `max_age` does not apply to a replay.
             let (what, text) = (self.what, pooled.statements.with(&self.text, &[("over_max_age", "false")]));
             let deletes = self.setup.contains(&sql::operate::CHECK_AT_ONCE);
             let (setup, parameters) = (self.setup.clone(), parameters.clone());
@@ -89,7 +92,8 @@ impl Query {
     }
 }
 
-/// Reads these rows in their order. A row with a bad value stops no other: `instead` says what stands for it.
+/// Reads `rows` in the given order. A row with an unreadable value is found by bisecting and does not stop the others;
+/// `instead` returns the result to use for that row, if any.
 pub(crate) fn read_rows<T>(
     outbox: &mut Outbox,
     rows: &[i64],
@@ -107,7 +111,8 @@ pub(crate) fn read_rows<T>(
     Ok(all)
 }
 
-/// Gives a missing privilege this remedy, in place of the one for a relay.
+/// Replaces the remedy of a "permission denied" error with `remedy`, because the default remedy is written for a
+/// relay's role.
 pub(super) fn if_denied(error: Error, remedy: Option<&str>) -> Error {
     match (error.kind(), remedy) {
         (Kind::Denied(_), Some(remedy)) => error.with_remedy(remedy),
@@ -139,7 +144,7 @@ impl Fields {
         Ok(u64::try_from(self.get::<i64>(name)?).unwrap_or(0))
     }
 
-    /// Reads seconds. None if they are null or negative.
+    /// Reads a column of seconds as a duration. Returns `None` if the value is null or negative.
     pub(crate) fn duration(&self, name: &str) -> Result<Option<Duration>> {
         Ok(self.get::<Option<f64>>(name)?.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
     }

@@ -1,4 +1,6 @@
-//! Settling a claim when the table refuses some of its rows, by an error or silently.
+//! The per-row fallback settles a claim when the table rejects some of its rows, with an error or silently. It bisects
+//! the rows until it has found the rejected ones, and writes all others. A failure of the whole table or of the server
+//! must be returned as an error, and never be blamed on a row.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -13,32 +15,37 @@ use crate::policy::{self, Settlement};
 
 use super::{OutcomeArrays, Settle, Settled, Unsettled, WHAT, confirms, settle_error};
 
-/// After this time a settle stops halving, so that it can still commit within the default `grace` of 10 s.
+/// A settle stops bisecting after this time, so that it can still commit within the default `grace` of 10 s.
 const SETTLE_MAX: Duration = Duration::from_secs(8);
 
-/// How long each statement of a part may take.
+/// The statement timeout for writing one part of the rows while bisecting.
 const PART_MAX: Duration = Duration::from_secs(2);
 
-/// The limit for a single row, once a part has timed out.
+/// The statement timeout for writing a single row, once an earlier write has timed out.
 const AFTER_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
-/// The limit for several rows then: a base, plus some time for each row, up to [`AFTER_TIMEOUT_MAX`].
+/// Once a write has timed out, the timeout for several rows is this base plus [`AFTER_TIMEOUT_PER_ROW`] for each row,
+/// but at most [`AFTER_TIMEOUT_MAX`].
 const AFTER_TIMEOUT_BASE: Duration = Duration::from_millis(250);
 const AFTER_TIMEOUT_PER_ROW: Duration = Duration::from_millis(5);
 
-/// How long an update of no row may take.
+/// The statement timeout for an update that matches no row, which tests the table itself.
 const EMPTY_UPDATE_MAX: Duration = Duration::from_secs(5);
 
-/// How writing the rows together went.
+/// Says how the attempt to write all rows at once went, which decides how bisecting starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BulkWrite {
+    /// No bulk write was attempted, so bisecting starts with all rows in one part.
     Untried,
+    /// The bulk write failed quickly, so bisecting starts with the two halves.
     Rejected,
+    /// The bulk write may have hung on a row, so bisecting starts with the two halves and uses short timeouts.
     TimedOut,
 }
 
 impl Settle<'_> {
-    /// The bulk update failed with `why`, and took the locks with it. Locks the rows again, and writes them in halves.
+    /// Settles a claim after its bulk write failed with `why`. That failure aborted the transaction and released the
+    /// row locks, so this function locks the rows again in a new transaction, bisects them, and commits.
     pub(super) fn write_per_row(
         &mut self,
         settlements: Vec<(i64, Settlement)>,
@@ -49,7 +56,8 @@ impl Settle<'_> {
         let bulk =
             if self.began.elapsed() > SETTLE_MAX / 2 { BulkWrite::TimedOut } else { BulkWrite::Rejected };
         if let Err(lost) = self.execute("rollback") {
-            // What the server said as it ended the session tells more.
+            // The session is lost. If the server ended it during the bulk write, `why` has the server's reason and is
+            // more useful.
             return Err(if why.is_transient() { why } else { lost });
         }
         self.execute(sql::claim::BEGIN)?;
@@ -66,8 +74,11 @@ impl Settle<'_> {
         self.commit().map(|()| settled)
     }
 
-    /// Counts the rows that were not written. Where the table takes it, a confirmed one gets the reason in `last_error`:
-    /// an operator sees it, and its next message says that it may be a duplicate. Costs nothing if all were written.
+    /// Builds the result of the settle, including the rows that were not written. Runs no statement if all rows were
+    /// written.
+    ///
+    /// If a confirm was rejected, tries to store the reason in the row's `last_error`. An operator can see the reason
+    /// there, and the event's next message is marked as a possible duplicate.
     pub(super) fn account_for_unwritten(
         &mut self,
         settlements: &[(i64, Settlement)],
@@ -85,9 +96,11 @@ impl Settle<'_> {
         Ok(Settled { tally, refused, confirmed: Vec::new() })
     }
 
-    /// All rows that stay unwritten: those `refused` with an error, and those refused silently.
+    /// Returns all rows that remain unwritten: the rows in `refused`, which failed with an error, and the silently
+    /// rejected rows.
     ///
-    /// A confirmed event that cannot be deleted is marked instead, so that it is not sent again. The purge deletes it later.
+    /// A confirmed event that cannot be deleted is marked as PUBLISHED instead, so that it is not sent again. The purge
+    /// deletes it later.
     pub(super) fn unwritten(
         &mut self,
         settlements: &[(i64, Settlement)],
@@ -112,7 +125,7 @@ impl Settle<'_> {
         Ok(refused)
     }
 
-    /// The rows that are not as they were written, although there was no error.
+    /// Returns the rows whose update raised no error but had no effect, for example because a trigger undid it.
     fn silently_rejected(
         &mut self,
         settlements: &[(i64, Settlement)],
@@ -139,7 +152,7 @@ impl Settle<'_> {
         ))
     }
 
-    /// The error for a row that is refused silently.
+    /// Returns the error to report for a row whose update was silently undone.
     pub(super) fn silent_rejection(&self) -> Error {
         let duplicate = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
         let remedy =
@@ -148,10 +161,12 @@ impl Settle<'_> {
             .with_remedy(remedy)
     }
 
-    /// Writes every row that the table takes. Returns what was written, and what was refused.
+    /// Writes every row that the table accepts, and bisects each part that fails. Returns the counts of the written
+    /// rows, and the rejected rows.
     ///
     /// # Errors
-    /// What is no row's fault: the server is gone, its disk is full, or the table takes no update at all.
+    /// Fails if no row is to blame: the session is lost, the server's disk is full, or the table accepts no update at
+    /// all.
     pub(super) fn write_bisecting(
         &mut self,
         settlements: &[(i64, Settlement)],
@@ -170,7 +185,8 @@ impl Settle<'_> {
         let mut parts = if bulk == BulkWrite::Untried { [rows.as_slice(), &[]] } else { halves(&rows) };
         let (mut suspects, mut last_error) = (Vec::new(), None);
         loop {
-            // Both halves are tried before either is halved again, so that a slow refusal delays only its own half.
+            // Try both halves before splitting either again, so that a row that is slow to fail delays only its own
+            // half.
             for part in std::mem::take(&mut parts).into_iter().filter(|part| !part.is_empty()) {
                 if let Some(error) = last_error.as_ref().filter(|_| !self.has_time()) {
                     refused.extend(unsettled(part, error, false));
@@ -198,9 +214,11 @@ impl Settle<'_> {
         self.began.elapsed() < SETTLE_MAX
     }
 
-    /// What fails here is no row's fault. It also locks the table, so no wait for that lock is blamed on a row later.
+    /// Runs the settle's statements on no rows, to detect a failure of the whole table. The statements also take the
+    /// table lock, so that a wait for that lock is not blamed on a row later.
     pub(super) fn update_no_row(&mut self) -> Result<()> {
-        // Together these two write every column that any settle writes.
+        // These two statements together write every column that any settle writes, so they need all of the settle's
+        // privileges.
         for sql in [self.confirming(), sql::settle::FAILED] {
             let updated =
                 self.attempt(EMPTY_UPDATE_MAX, |it| it.update(sql, OutcomeArrays::default().parameters()))?;
@@ -209,7 +227,8 @@ impl Settle<'_> {
         Ok(())
     }
 
-    /// Does `write` within a savepoint, each statement within `limit`. The outer error is a lost session.
+    /// Calls `write` inside a savepoint, with `limit` as the statement timeout. The inner error means that the write
+    /// failed and was rolled back. The outer error means that the session is lost.
     fn attempt<T>(
         &mut self,
         limit: Duration,
@@ -222,24 +241,27 @@ impl Settle<'_> {
         }
     }
 
-    /// Rolls back the part that failed with `error`, and hands that back. Fails if the session is lost.
+    /// Rolls back to the savepoint of the part that failed with `error`, and returns that error. Fails if the session
+    /// is lost.
     pub(super) fn undo_part(&mut self, error: postgres::Error) -> Result<postgres::Error> {
         match self.execute("rollback to savepoint part; release savepoint part") {
             Ok(()) => Ok(error),
-            // What the server said as it ended the session tells more.
+            // The session is lost. If the server ended it during the write, `error` has the server's reason and is more
+            // useful.
             Err(lost) => Err(Some(settle_error(error)).filter(Error::is_transient).unwrap_or(lost)),
         }
     }
 }
 
-/// Judges the error of an update of no row. What a statement trigger raises passes here, and is reported for the rows.
+/// Fails if `error`, which came from an update of no rows, shows that the table or the server is unusable. An exception
+/// from a statement-level trigger is let through here, and is reported later for the rows.
 fn fail_if_table_wide(error: &postgres::Error) -> Result<()> {
     let ours = if Cause::of(error) == Cause::Unsupported { rejection(error) } else { failure(WHAT, error) };
     let is_own = error.as_db_error().is_some_and(|it| !is_inside(it));
     if is_own || ours.is_transient() || matches!(ours.kind(), Kind::Denied(_)) { Err(ours) } else { Ok(()) }
 }
 
-/// The error for a row whose update failed so, with what to do.
+/// Converts the server's error for a row's update into our error, with a remedy that fits the cause.
 pub(super) fn rejection(error: &postgres::Error) -> Error {
     let ours = failure(WHAT, error);
     match Cause::of(error) {
@@ -254,7 +276,7 @@ pub(super) fn rejection(error: &postgres::Error) -> Error {
     }
 }
 
-/// A full disk or memory hits whichever row comes next. Too many connections can only be a trigger's, to another server.
+/// Returns true if the error would hit any row, as a full disk does, so that bisecting would blame an innocent row.
 pub(super) fn affects_every_row(error: &postgres::Error) -> bool {
     matches!(Cause::of(error), Cause::Resources | Cause::ReplicaIdentity)
 }
@@ -263,7 +285,7 @@ fn halves(part: &[(i64, Settlement)]) -> [&[(i64, Settlement)]; 2] {
     part.split_at(part.len() / 2).into()
 }
 
-/// How long each statement of a part of so many rows may take.
+/// Returns the statement timeout for writing a part that has `rows` rows.
 fn limit(rows: usize, has_timed_out: bool) -> Duration {
     match u32::try_from(rows) {
         _ if !has_timed_out => PART_MAX,

@@ -1,4 +1,6 @@
-//! Writing confirms without a claim: those that outlived their claim, and those that the table refused before.
+//! Writes pending confirms, in a transaction that belongs to no claim. A confirm is pending if its claim ended before
+//! the confirm was written, or if the table rejected it earlier. No other outcome may be written this way, because a
+//! failure could be counted twice without the claim's lock.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,30 +16,32 @@ use crate::policy::Settlement;
 use super::fallback::BulkWrite;
 use super::{Settle, Unsettled};
 
-/// A confirm that is not in the table yet.
+/// A confirm from the broker that has not been written to the table yet.
 #[derive(Debug, Clone)]
 pub(crate) struct LateConfirm {
     pub(crate) row: i64,
     pub(crate) receipt: Receipt,
     pub(crate) version: Version,
-    /// When the event was last known to be ours. A FAILED row with a later attempt may have been retried since, so the
-    /// confirm is not good for it.
+    /// The last time at which this relay is known to have held the row's lock. The confirm is not applied to a FAILED
+    /// row with a later attempt, because an operator may have retried that event in the meantime.
     pub(crate) since: Instant,
 }
 
-/// What became of such confirms.
+/// The result of writing pending confirms.
 #[derive(Debug, Default)]
 #[doc(alias = "PendingConfirmsResult")]
 pub struct Late {
-    /// The rows that are PUBLISHED now, or deleted by a `retention` of zero.
+    /// The rows that are PUBLISHED now, or that were deleted because `retention` is zero.
     pub written: Vec<i64>,
-    /// The rows that the table refused.
+    /// The rows whose confirm the table rejected.
     pub refused: Vec<Unsettled>,
-    /// The rows that still have to be written: refused, or locked by others.
+    /// The rows whose confirm is still pending, because the table rejected it or another transaction has locked the
+    /// row.
     pub open: Vec<i64>,
 }
 
-/// Marks the rows as PUBLISHED that these confirms are still good for. Does not wait for rows that others have locked.
+/// Marks the rows of `confirms` as PUBLISHED, unless a row was finished, retried or replaced in the meantime. Skips
+/// rows that other transactions have locked.
 pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<Late> {
     outbox.with_session(|pooled| {
         let (confirms, statements) = (confirms.to_vec(), Arc::clone(&pooled.statements));

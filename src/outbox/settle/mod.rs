@@ -1,4 +1,6 @@
-//! Settle: write what became of a claim's events in bulk, and commit. The commit ends the claim.
+//! A settle writes the outcomes of a claim's events in bulk and commits, which ends the claim. This file has the
+//! ordinary path, and `fallback.rs` takes over if the table rejects a row. The outcomes are decided in `policy`, never
+//! here.
 
 mod fallback;
 pub(super) mod late;
@@ -22,33 +24,35 @@ use super::{Claim, PooledSession};
 
 const WHAT: &str = "settling events";
 
-/// What a settle has written, and what not.
+/// The result of a settle: how many outcomes it wrote, and which rows it could not write.
 #[derive(Debug, Default)]
 #[doc(alias = "SettleResult")]
 pub struct Settled {
-    /// How many events became what.
+    /// The number of events for each kind of outcome.
     pub tally: Tally,
-    /// The rows that the table refused. They are unchanged.
+    /// The rows whose outcome the table rejected. Their status is unchanged.
     pub refused: Vec<Unsettled>,
-    /// The confirms of rows that others have locked meanwhile. They are for `settle_late`.
+    /// Confirms that were not written because the settle lost the lock on their rows and could not take it again. Pass
+    /// them to `settle_late`.
     pub confirmed: Vec<(i64, Receipt)>,
 }
 
-/// A row whose settlement the table refused.
+/// A row whose outcome the table rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "RejectedRow")]
 pub struct Unsettled {
-    /// Its id.
+    /// The row's id.
     pub row: i64,
-    /// What it should have become.
+    /// The outcome that the settle tried to write.
     pub settlement: Settlement,
-    /// Why it did not.
+    /// The reason why the write failed.
     pub error: Error,
-    /// Whether it was refused alone. If not, there was no time to find the bad row among several.
+    /// True if the table rejected this row on its own. False if the row was in a rejected group, and the settle ran out
+    /// of time before it found the row at fault.
     pub alone: bool,
 }
 
-/// The confirms among settlements.
+/// Returns the row id and the receipt of each settlement that the broker has confirmed.
 pub(crate) fn confirms(settlements: &[(i64, Settlement)]) -> Vec<(i64, Receipt)> {
     settlements.iter().filter_map(|(id, it)| Some((*id, it.receipt()?.clone()))).collect()
 }
@@ -57,30 +61,33 @@ fn settle_error(error: postgres::Error) -> Error {
     failure(WHAT, &error)
 }
 
-/// A settle that runs on its session's own thread. Its result comes with the time that it took.
+/// A settle that is running on its session's thread. Its result includes how long the settle took.
 pub(crate) struct Settling {
     pub(super) pooled: Option<PooledSession>,
     pub(super) result: Pending<(Settled, Duration)>,
 }
 
-/// Begins to write the settlements and to commit. If the process dies meanwhile, the server commits all or nothing.
+/// Starts writing the settlements and committing, and returns without waiting. If the process dies meanwhile, the
+/// server commits either all of the outcomes or none.
 pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settling {
     let Claim { mut pooled, claimed, rows, .. } = claim;
     let statements = Arc::clone(&pooled.statements);
     let result = pooled.session.start(WHAT, move |client| {
         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
-        // A trigger or a constraint may refuse one row. The others are then written without it.
+        // A trigger or a constraint may reject one row, which fails the bulk write. The fallback then writes the other
+        // rows.
         let settled = settle
             .write_in_bulk(&settlements)
             .or_else(|why| settle.write_per_row(settlements, claimed, rows, why))
-            // The result may not be looked at for a while, and the locks must not stay until then.
+            // Roll back at once. The relay may not read the result for a while, and the rows must not stay locked until
+            // then.
             .inspect_err(|_| drop(settle.execute("rollback")))?;
         Ok((settled, settle.began.elapsed()))
     });
     Settling { pooled: Some(pooled), result }
 }
 
-/// A transaction that holds the locks of the rows that it is to write.
+/// Writes outcomes in a transaction that holds the locks on their rows.
 struct Settle<'a> {
     client: &'a mut Client,
     statements: &'a Statements,
@@ -88,13 +95,15 @@ struct Settle<'a> {
 }
 
 impl Settle<'_> {
+    /// Writes all settlements and commits. Fails as a whole if the table rejects one row with an error.
     fn write_in_bulk(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
         let tally = self.write(settlements).map_err(settle_error)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)
     }
 
-    /// One statement for each kind of settlement. Rows that did not become what they should count as gone.
+    /// Writes the settlements with one statement for each kind of outcome. A row that did not end up as intended counts
+    /// as `gone`.
     fn write(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
         // Only a receipt makes a row PUBLISHED or deletes it, and only the broker's ack makes a receipt.
@@ -108,6 +117,7 @@ impl Settle<'_> {
         Ok(tally)
     }
 
+    /// Writes the outcomes other than confirms: FAILED, DEAD, EXPIRED and unconfirmed.
     fn write_others(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
         let [mut failed, mut dead, mut expired, mut unconfirmed] = <[OutcomeArrays; 4]>::default();
@@ -142,7 +152,8 @@ impl Settle<'_> {
         Ok(tally)
     }
 
-    /// A reason may quote a routing key with letters that the database's encoding lacks.
+    /// Escapes the non-ASCII characters in `reasons` unless the database can store every character. A reason may quote
+    /// a routing key with characters that the database's encoding lacks.
     fn escape_if_needed(&mut self, reasons: &mut [String]) -> Result<(), postgres::Error> {
         if reasons.iter().all(|it| it.is_ascii()) || self.client.value(sql::settle::ENCODING, values![])? {
             return Ok(());
@@ -154,17 +165,19 @@ impl Settle<'_> {
         Ok(())
     }
 
-    /// A reason as `last_error` takes it.
+    /// Returns `reason` in a form that fits into the column `last_error`.
     fn storable(&self, reason: &str) -> String {
         last_error::fitted(reason, self.statements.fit.last_error_max)
     }
 
-    /// The statement that finishes confirmed events.
+    /// Returns the statement for confirmed events, which deletes them if `retention` is zero and otherwise marks them
+    /// as PUBLISHED.
     fn confirming(&self) -> &'static str {
         if self.statements.deletes { sql::settle::DELETED } else { sql::settle::PUBLISHED }
     }
 
-    /// Counts the rows that are as the statement wanted them.
+    /// Runs a settle statement, and returns how many rows ended up as the statement intended. A trigger may change the
+    /// others.
     fn update(&mut self, sql: &str, parameters: Values<'_>) -> Result<u64, postgres::Error> {
         let rows = self.client.rows(&self.statements.of(sql), parameters)?;
         rows.iter().map(|row| row.try_get::<_, bool>(0).map(u64::from)).sum()
@@ -184,7 +197,8 @@ impl Settle<'_> {
     }
 }
 
-/// The rows of one kind. Each statement takes all four arrays, and uses those that it needs.
+/// The parameters for writing one kind of outcome, with one array element for each row. Each statement uses the arrays
+/// it needs.
 #[derive(Default)]
 struct OutcomeArrays {
     ids: Vec<i64>,

@@ -1,5 +1,6 @@
-//! Makes sure that the table takes a confirm, before events are sent: otherwise each new process would send them again.
-//! It runs the settle's own statement on real rows, and rolls back.
+//! The write probe checks that the table accepts confirms before any event is sent. Without it, each new process would
+//! send the same events again to find that it cannot mark them. The probe runs the settle's own statement on real rows,
+//! and must always roll that statement back.
 
 use std::time::Instant;
 
@@ -17,7 +18,8 @@ use super::{Settle, settle_error};
 
 pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
 
-/// Fewer refused rows say nothing about the table. They are sent, as they would be among rows that it takes.
+/// The probe blames the table only after at least this number of rows were rejected. Fewer rejections may be the fault
+/// of the rows, so their events are sent as usual.
 const REJECTED_MIN: usize = 3;
 
 impl Claim {
@@ -28,7 +30,8 @@ impl Claim {
     }
 }
 
-/// Fails if the table refuses every row of a sample. Runs in a claim's transaction, which holds the rows `ids`.
+/// Runs the write probe, and fails if the table rejects every row of a sample. The caller must have opened a claim's
+/// transaction, and `ids` are the rows that this transaction has locked.
 pub(in crate::outbox) fn probe(
     client: &mut Client,
     sql: &Statements,
@@ -70,9 +73,10 @@ impl Settle<'_> {
             .map_or(Ok(()), |it| Err(it.0))
     }
 
-    /// Why the table refuses this row, if it does, and whether that reason is enough to blame the table.
+    /// Tries to write a confirm to one row, and rolls back. Returns `None` if the table accepts the write. Otherwise
+    /// returns the error, and whether that one error is enough to blame the whole table.
     fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
-        // Statements that share a round trip cannot have parameters.
+        // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
         let statement = numbered(self.confirming()).0.replace("$1", &ids);
         let probe = filled(sql::settle::PROBE, &[("statement", &statement), ("ids", &ids)]);
@@ -82,7 +86,7 @@ impl Settle<'_> {
             Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
             Err(error) => self.undo_part(error)?,
         };
-        // A settle has more time than the probe, so a slow row may still be taken.
+        // A settle has a longer timeout than the probe, so a row that times out here may still be written later.
         let is_rejected = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
         let blames_table = lacks_partition(&error) || Cause::of(&error) == Cause::Unsupported;
         Ok(is_rejected.then(|| (rejection(&error), blames_table)))

@@ -1,4 +1,5 @@
-//! Asks the server whether the table takes what the relay, the operator's commands and the append function will write.
+//! The schema check asks the server whether the table accepts the values that the relay, the operator's commands and
+//! the append function will write.
 //!
 //! The server evaluates types and constraints on made-up values. Nothing is written, and no trigger runs.
 
@@ -22,18 +23,20 @@ const LAST_ERROR_MIN: usize = 64;
 
 const APPEND_FAILS: &str = "the append function and outboxd enqueue fail";
 
-/// Columns that may hold anything when the relay gets to a row.
+/// The columns whose values are unknown in advance, because the application or earlier attempts have set them.
 const VARYING: &str = "id event_id event_type payload created_at expired_at fail_count ordering_key headers \
     exchange routing_key";
 
-/// Reads a table that a relay can work on.
+/// Reads the table's definition, and checks that a relay can work with the table.
 ///
 /// # Errors
-/// [`Kind::Configuration`], with what the table lacks and what to do.
+/// Fails with [`Kind::Configuration`] if the table is unusable. The error says what the table lacks and how to fix
+/// that.
 pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<Shape> {
     let shape =
         Some(Shape::read(client, begin, table)?).filter(Shape::exists).ok_or_else(|| missing(table))?;
-    // The schema check takes many round trips, so a session runs it only on suspicion.
+    // The schema check takes many round trips, so a new session runs it only if the table's definition looks
+    // incomplete.
     if !shape.is_complete() || shape.unlisted().iter().any(|it| it != "SKIPPED") {
         try_writes(client, begin, &shape)?;
     }
@@ -44,13 +47,13 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
         .with_remedy(format!("add what is missing with: {}", init_command(table))))
 }
 
-/// Refuses a table that does not take the relay's ordinary writes, whatever `max_failures` is.
+/// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
 pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Result<()> {
     let found = within_limits(client, begin, "asking what the table takes", |it| flaws(it, shape, 1))?;
     refuse(&shape.table, found)
 }
 
-/// One error for all findings that are errors, if there are any.
+/// Fails with one combined error if any of `findings` is an error.
 pub(super) fn refuse(table: &TableName, findings: impl IntoIterator<Item = Finding>) -> Result<()> {
     let errors = findings.into_iter().filter(Finding::is_error);
     let (texts, remedies): (Vec<_>, Vec<_>) =
@@ -58,25 +61,26 @@ pub(super) fn refuse(table: &TableName, findings: impl IntoIterator<Item = Findi
     if texts.is_empty() { Ok(()) } else { Err(no_outbox(table, &texts.join("; "), &remedies.join("; "))) }
 }
 
-/// Who needs a write. The most important comes first.
+/// The part of the product that needs a write. The variants are ordered from most to least important.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Relay,
-    /// The relay, in rare cases: a lost confirm, a nack, a long reason, an unsendable event.
+    /// The relay needs the write only in rare cases: a lost confirm, a nack, a long reason, or an unsendable event.
     Rare,
     Append,
     Retry,
     Skip,
 }
 
-/// The values that one statement writes; `None` is null.
+/// The column values that one statement writes. A value of `None` stands for null.
 struct Write {
     need: Need,
     status: &'static str,
     values: Vec<(&'static str, Option<String>)>,
 }
 
-/// Mirrors the settle statements, `sql::operate::RETRY`, `sql::operate::SKIP` and the append function.
+/// Lists the writes to check. Keep the list in line with the settle statements, `sql::operate::RETRY`,
+/// `sql::operate::SKIP` and the append function.
 fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
     let reason = |length: usize| "x".repeat(length.min(shape.last_error_max()));
     let (short, long, limit) = (reason(16), reason(1000), max_failures.to_string());
@@ -105,12 +109,13 @@ fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
 }
 
 impl Write {
-    /// `None` if it leaves the column alone.
+    /// Returns the value that this write gives to `column`, or `None` if the write leaves the column unchanged.
     fn value(&self, column: &Column) -> Option<Option<&str>> {
         self.values.iter().find(|(name, _)| *name == column.name).map(|(_, value)| value.as_deref())
     }
 
-    /// The columns after this write, as a select list. `unknown` supplies those that could hold anything.
+    /// Returns a select list with the values of `columns` after this write. `unknown` supplies the values that are not
+    /// known in advance.
     fn row(&self, columns: &[&Column], unknown: fn(&Column) -> &'static str) -> String {
         let field = |column: &&Column| {
             let varies = column.is_generated || VARYING.split(' ').any(|it| it == column.name);
@@ -126,12 +131,12 @@ impl Write {
     }
 }
 
-/// Only for our own values, which need no escapes.
+/// Returns `value` as an SQL literal. Nothing is escaped, so pass only values that this file has made up.
 fn literal(value: Option<&str>) -> String {
     value.map_or("null".into(), |it| format!("'{it}'"))
 }
 
-/// Why a column refuses a write.
+/// The reason why a column rejects a write.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
     Generated,
@@ -142,8 +147,8 @@ enum Obstacle {
     Domain,
 }
 
-/// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is about the statement;
-/// the outer one is trouble with the server or the session.
+/// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is the server's answer
+/// to the statement. The outer error means that the server or the session failed, which says nothing about the table.
 pub(crate) fn attempt(
     client: &mut Client,
     statement: &str,
@@ -160,7 +165,7 @@ pub(crate) fn attempt(
     }
 }
 
-/// Everything that the table would refuse. Runs in the caller's transaction.
+/// Returns a finding for each write that the table would reject. Runs in the caller's transaction.
 pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Queried<Vec<Finding>> {
     let home = Home::read(client, &shape.table)?;
     let table = quoted_table(&home.table);
@@ -188,7 +193,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     Ok(flaws)
 }
 
-/// A default that the relay never picks up.
+/// Returns a warning if the default of the column `status` is a status that the relay never claims.
 pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
     let question = filled(sql::check::STATUS, &[("default", default), ("type", base)]);
@@ -227,7 +232,7 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
                     statuses(&writes, String::from).join(&format!("'; alter type {declared} add value '"))
                 ),
             ),
-            // Other columns may rely on the domain, so it stays as it is.
+            // Other columns may use the same domain, so the remedy changes the column's type and not the domain.
             Obstacle::Domain => {
                 (format!("domain {declared} forbids the value"), alter(&format!("type {base}")))
             }
@@ -253,7 +258,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
         None => None,
         Some(_) if column.is_generated => return Ok(Some(Obstacle::Generated)),
         Some(None) if column.is_not_null => return Ok(Some(Obstacle::NotNull)),
-        // A cast would cut it without an error.
+        // Compare the length here, because a cast would truncate the text without an error.
         Some(Some(text)) if column.length.is_some_and(|it| it < text.len()) => {
             return Ok(Some(Obstacle::Length));
         }
@@ -271,7 +276,8 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
     }))
 }
 
-/// A constraint objects if it fails both with nulls and with samples in the columns that could hold anything.
+/// Returns a finding for each constraint that rejects a write. Columns with unknown values are tried once with nulls
+/// and once with sample values, and a write counts as rejected only if both tries fail.
 fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]) -> Queried<Vec<Finding>> {
     let mut flaws = Vec::new();
     let table = quoted_table(&home.table);
@@ -285,7 +291,8 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
             let nulls = write.row(&columns, |_| "null");
             let samples = write.row(&columns, |it| if it.is_time() { "'now'" } else { "'1'" });
             let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
-            // An error proves nothing: the sample may not fit, or the role may lack a right.
+            // An error proves nothing about the constraint: the sample may not fit the column's type, or the role may
+            // lack a privilege.
             let answer = attempt(client, &filled(sql::check::ROW, &values), values![])?.unwrap_or_default();
             if answer.first().map_or(Ok(false), |it| it.try_get("refuses"))? {
                 refused.push(write);
@@ -294,7 +301,7 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
         let (name, child): (&str, Option<&str>) = (row.try_get("name")?, row.try_get("child")?);
         let drop = format!("fix it with: alter table {} drop constraint {name}", child.unwrap_or(&table));
         let more = |between| statuses(&refused, |it| format!("'{it}'")).join(between);
-        // A constraint on the status alone can be made to take more statuses.
+        // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
         let fix = match row.try_get::<_, Option<&str>>("referenced")? {
             _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => drop,
             Some(referenced) => format!("fix it with: insert into {referenced} values ({})", more("), (")),
@@ -307,7 +314,7 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
         let cause = format!("constraint {name} forbids the row{place}");
         let may_pass = home.rewrites_updates || names.iter().any(|it| !column_names().contains(it));
         let flaw = refusal(&names.join(", "), &refused, &cause, &fix, may_pass).filter(|_| !names.is_empty());
-        // A child table may be an archive, whose rows the relay never writes.
+        // A child table may be an archive whose rows the relay never writes, so its constraints cause only a warning.
         flaws.extend(flaw.map(|it| Finding { state: child.map_or(it.state, |_| State::Warning), ..it }));
     }
     Ok(flaws)
@@ -317,7 +324,8 @@ fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<
     writes.chunk_by(|a, b| a.status == b.status).filter_map(|it| Some(written(it.first()?.status))).collect()
 }
 
-/// `None` if no write is refused. One `may_pass` if a trigger, or the application in its own columns, can make the row fit.
+/// Builds the finding for the rejected `writes`, or returns `None` if there are none. `may_pass` is true if a trigger,
+/// or the application through its own columns, could still make the row valid.
 fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass: bool) -> Option<Finding> {
     let need = writes.iter().map(|it| it.need).min()?;
     let list = statuses(writes, String::from).join(", ");

@@ -1,4 +1,5 @@
-//! Rows in memory, as all sessions see them: what is committed, and who has it locked.
+//! The simulated database: the committed rows that all sessions see, and the session that has locked each row. Delays
+//! and lost sessions are modelled in `sessions.rs`.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ pub(crate) enum ModelStatus {
     Skipped,
 }
 
-/// A committed row. Times are the database's own, in microseconds.
+/// A committed row of the outbox table. Its times are in microseconds on the simulated database's clock.
 #[derive(Debug, Clone)]
 pub(crate) struct ModelRow {
     pub(crate) id: i64,
@@ -37,11 +38,12 @@ pub(crate) struct ModelRow {
     pub(crate) last_retried_at: Option<u64>,
     pub(crate) fail_count: u32,
     pub(crate) last_error: Option<String>,
-    /// The session that has it locked.
+    /// The number of the session that has locked the row, if any.
     pub(crate) lock: Option<u64>,
-    /// A trigger of the application's own keeps it as it is.
+    /// True if a simulated trigger of the application rejects every change to the row.
     pub(crate) is_kept: bool,
-    /// It did not end by a confirm, or an operator has changed it: its place in the order is not promised.
+    /// True if the row ended without a confirm, or an operator changed it. The order guarantee does not cover such a
+    /// row.
     pub(crate) outside: bool,
 }
 
@@ -54,12 +56,13 @@ impl ModelRow {
         matches!(self.status, ModelStatus::Waiting | ModelStatus::Failed)
     }
 
-    /// Whether it holds back what follows it.
+    /// Returns true if the row blocks the later events of its key.
     pub(crate) fn holds(&self, on_dead: OnDead) -> bool {
         self.is_unfinished() || (self.status == ModelStatus::Dead && on_dead == OnDead::Block)
     }
 
-    /// The state `over_max_age`. The age of a scheduled event counts from its due time, until a back-off replaces that.
+    /// Models the SQL state `over_max_age`. The age of a scheduled event counts from its due time, until a back-off
+    /// overwrites that time.
     fn is_over_max_age(&self, config: &Settings, now: u64) -> bool {
         let is_schedule =
             |at: &u64| self.fail_count == 0 && self.last_retried_at.is_none_or(|tried| *at < tried);
@@ -68,14 +71,14 @@ impl ModelRow {
             && config.max_age.is_some_and(|max_age| since + micros(max_age) < now)
     }
 
-    /// Whether it is over `max_age` or past its time.
+    /// Returns true if the event has expired, is older than `max_age`, or has used up `max_failures`.
     fn is_over(&self, config: &Settings, now: u64) -> bool {
         self.expired_at.is_some_and(|at| at <= now)
             || self.is_over_max_age(config, now)
             || (self.status == ModelStatus::Failed && self.fail_count >= config.max_failures)
     }
 
-    /// The condition of `{due}`.
+    /// Models the SQL part `due`: returns true if a claim may take the row.
     pub(super) fn is_due(&self, config: &Settings, now: u64, drain_age: u64) -> bool {
         let is_old = self.status == ModelStatus::Failed || self.created_at + micros(config.min_age) <= now;
         let is_tried = self.last_retried_at.is_some_and(|at| at + drain_age >= now);
@@ -84,7 +87,8 @@ impl ModelRow {
                 || (self.available_at.is_none_or(|at| at <= now) && is_old && !is_tried))
     }
 
-    /// The last condition of `{held}`: a head that is not to be had for a while.
+    /// Models the last condition of the SQL part `held`. Returns true if the row is DEAD or not yet due, so that it
+    /// blocks its key for a while if it is the key's first event.
     pub(super) fn is_held(&self, config: &Settings, now: u64) -> bool {
         let waits = self.available_at.is_some_and(|at| at > now) && !self.is_over(config, now);
         self.status == ModelStatus::Dead || waits
@@ -118,7 +122,7 @@ pub(crate) fn event_id(id: i64) -> String {
     format!("{id:026}")
 }
 
-/// That a row is kept as it is.
+/// Returns the rejection that a settle reports for a row that the simulated trigger keeps unchanged.
 pub(super) fn kept(row: i64, settlement: Settlement) -> Unsettled {
     let error = Error::new(Kind::Configuration, "the modelled table keeps the row as it is");
     Unsettled { row, settlement, error, alone: true }
@@ -128,33 +132,33 @@ pub(super) fn micros(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap()
 }
 
-/// What the server knows of a session.
+/// The server's side of a session.
 #[derive(Debug)]
 pub(crate) struct Backend {
     pub(crate) relay: usize,
-    /// Since when it has been waiting for its client, in a transaction.
+    /// The time since which the session has been idle in a transaction, or `None` if it is not idle in one.
     pub(crate) idle_since: Option<u64>,
 }
 
-/// The database.
+/// The state of the simulated PostgreSQL server: its clock, its rows and its sessions.
 #[derive(Debug)]
 pub(crate) struct ModelDatabase {
     pub(crate) chance: Chance,
     pub(crate) now: u64,
-    /// In the order of their ids.
+    /// The committed rows, in id order.
     pub(crate) rows: Vec<ModelRow>,
     pub(crate) backends: BTreeMap<u64, Backend>,
     pub(crate) is_up: bool,
-    /// One statement in so many loses its session, before it or after it.
+    /// A session is lost with a chance of one in this number, both before and after each statement. Zero means never.
     pub(crate) loses_one_in: u64,
-    /// The longest that a claim may wait for its client.
+    /// The server ends a session that is idle in a transaction for longer than this number of microseconds.
     pub(crate) claim_max_idle: u64,
     pub(crate) last_session: u64,
-    /// Rows that became PUBLISHED and were not looked at since.
+    /// The rows that have become PUBLISHED since the simulation's checks last emptied this list.
     pub(crate) published: Vec<i64>,
-    /// How many rows lost claims have freed.
+    /// The number of rows that were released because their claim's session ended.
     pub(crate) lost_rows: u64,
-    /// When a relay lost its claim on a row that it had not settled.
+    /// The time at which a relay lost its lock on a row that it had not settled, by relay and row id.
     pub(crate) lost_at: BTreeMap<(usize, i64), u64>,
 }
 
@@ -183,13 +187,13 @@ impl ModelDatabase {
         self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|place| &mut self.rows[place])
     }
 
-    /// A row that is committed now.
+    /// Adds a row as if its transaction had just committed.
     pub(crate) fn insert(&mut self, row: ModelRow) {
         let place = self.rows.partition_point(|it| it.id < row.id);
         self.rows.insert(place, row);
     }
 
-    /// Ends a session on the server's side, and frees its rows.
+    /// Ends a session on the server's side, and releases the rows that it has locked.
     pub(crate) fn end(&mut self, session: u64) {
         let Some(backend) = self.backends.remove(&session) else { return };
         for row in self.rows.iter_mut().filter(|it| it.lock == Some(session)) {
@@ -204,7 +208,7 @@ impl ModelDatabase {
         sessions.into_iter().for_each(|it| self.end(it));
     }
 
-    /// Ends the claims whose clients have been silent for too long.
+    /// Ends the sessions that have been idle in a transaction for longer than `claim_max_idle`.
     pub(crate) fn enforce_limits(&mut self) {
         let (now, limit) = (self.now, self.claim_max_idle);
         let over = |it: &Backend| it.idle_since.is_some_and(|since| since + limit < now);
@@ -212,12 +216,14 @@ impl ModelDatabase {
         late.into_iter().for_each(|it| self.end(it));
     }
 
-    /// The unfinished rows of a key, and its dead ones if these hold it back, in their order.
+    /// Returns the rows that block later events of `key`, in id order: its unfinished rows, and its DEAD rows if
+    /// `on_dead` blocks.
     pub(super) fn holding(&self, key: &str, on_dead: OnDead) -> impl Iterator<Item = &ModelRow> {
         self.rows.iter().filter(move |it| it.key == Some(key) && it.holds(on_dead))
     }
 
-    /// What the settle statements make of a row, for a session that must have it locked.
+    /// Applies one outcome to a row as the settle statements do, and returns true if the row changed. Panics unless
+    /// `session` has locked the row.
     pub(super) fn settle(&mut self, session: u64, id: i64, settlement: &Settlement) -> bool {
         let now = self.now;
         let share = self.chance.between(50, 100);
@@ -259,7 +265,8 @@ impl ModelDatabase {
         true
     }
 
-    /// `sql::settle::LATE_LOCK`, what follows it, and `sql::settle::LATE_OPEN`.
+    /// Writes pending confirms as `settle/late.rs` does, with the conditions of `sql::settle::LATE_LOCK` and
+    /// `sql::settle::LATE_OPEN`.
     pub(super) fn settle_late(&mut self, confirmed: &[LateConfirm]) -> Late {
         let (mut late, now) = (Late::default(), self.now);
         for confirm in confirmed {
@@ -294,7 +301,7 @@ impl ModelDatabase {
         self.published.push(id);
     }
 
-    /// What `retry` does by hand; whether it did.
+    /// Models an operator's `outboxd retry` of one row. Returns true if the row changed.
     pub(crate) fn retry(&mut self, id: i64) -> bool {
         let now = self.now;
         let Some(row) = self.get_mut(id).filter(|it| it.lock.is_none() && !it.is_kept) else { return false };
@@ -312,7 +319,7 @@ impl ModelDatabase {
         true
     }
 
-    /// What `skip` does by hand; whether it did.
+    /// Models an operator's `outboxd skip` of one row. Returns true if the row changed.
     pub(crate) fn skip(&mut self, id: i64) -> bool {
         let Some(row) = self.get_mut(id).filter(|it| it.lock.is_none() && !it.is_kept) else { return false };
         if !row.is_unfinished() && row.status != ModelStatus::Dead {

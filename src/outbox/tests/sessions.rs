@@ -1,4 +1,5 @@
-//! A relay's sessions on the modelled rows: claims, and how a statement may fail before it, or after it with nobody told.
+//! Models one relay's sessions, claims and settles on the simulated database. A session can be lost before a statement
+//! runs, or after the statement has taken effect but before the relay gets the answer.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use super::statements::ModelQueries;
 use crate::outbox::claim::steps::{Search, take};
 use crate::outbox::{Batch, ClaimRequest, Late, LateConfirm, Settled};
 
-/// The way to the database.
+/// The simulated network path from one relay to the database. It delays statements and loses sessions at random.
 #[derive(Clone)]
 pub(crate) struct Wire<'y> {
     pub(crate) rows: Rc<RefCell<ModelDatabase>>,
@@ -25,7 +26,7 @@ pub(crate) struct Wire<'y> {
     pub(crate) relay: usize,
 }
 
-/// The outbox with its sessions at rest.
+/// The model of `Outbox`: one relay's pool of idle sessions.
 pub(crate) struct ModelOutbox<'y> {
     wire: Wire<'y>,
     idle: Vec<ModelSession<'y>>,
@@ -37,7 +38,7 @@ struct ModelSession<'y> {
     number: u64,
 }
 
-/// A claim. Dropped, its session closes; the server may take its time to notice.
+/// The model of an open claim. Dropping the claim closes its session, but the server may notice that only later.
 pub(crate) struct ModelClaim<'y> {
     session: ModelSession<'y>,
     touched: Instant,
@@ -61,7 +62,8 @@ impl Wire<'_> {
         }
     }
 
-    /// A statement up to the moment at which it is done on the server.
+    /// Sends a statement and runs `what` on the server, without the delay of the answer. Fails if the session is lost
+    /// before that.
     pub(super) fn execute<T>(&self, session: u64, what: impl FnOnce(&mut ModelDatabase) -> T) -> Result<T> {
         self.lose_by_chance(session);
         if let Some(it) = self.rows.borrow_mut().backends.get_mut(&session) {
@@ -75,7 +77,8 @@ impl Wire<'_> {
         Ok(what(&mut rows))
     }
 
-    /// A statement, and the way back of its answer.
+    /// Runs a statement and waits for its answer. The session may be lost after `what` has taken effect, and the call
+    /// then fails.
     pub(super) fn round_trip<T>(
         &self,
         session: u64,
@@ -111,7 +114,8 @@ impl<'y> ModelOutbox<'y> {
         Ok(ModelSession { wire: self.wire.clone(), number })
     }
 
-    /// On a session at rest, which may be gone; then on a new one. As `Outbox` does it.
+    /// Runs `work` on an idle session, and again on a new session if the idle one is lost, as `Outbox::take_session`
+    /// does.
     fn with_session<T>(
         &mut self,
         work: impl Fn(&ModelSession<'y>) -> Result<T>,
@@ -134,7 +138,8 @@ impl<'y> ModelOutbox<'y> {
         self.idle.push(session);
     }
 
-    /// A claim may take its time both to happen and to be known.
+    /// Polls a claim that is being taken. Chance decides at which poll the claim runs, and at which poll its result is
+    /// returned.
     pub(crate) fn claimed(
         &mut self,
         task: &mut ModelClaiming<'y>,
@@ -166,7 +171,8 @@ impl<'y> ModelOutbox<'y> {
         Ok((Some(ModelClaim { session, touched: clock::now(), rows }), batch))
     }
 
-    /// Unless it is waited for, a settle may take its time both to happen and to be known.
+    /// Polls a settle. If the caller does not wait, chance decides at which poll the settle runs, and at which poll its
+    /// result is returned.
     pub(crate) fn settled(
         &mut self,
         settling: &mut ModelSettling<'y>,
@@ -187,7 +193,8 @@ impl<'y> ModelOutbox<'y> {
         assert_eq!(ids.len(), settlements.len(), "an event has two outcomes in one claim");
         assert!(ids.iter().all(|id| claim.rows.contains(id)), "an event is settled that is not the claim's");
         let session = claim.session.number;
-        // The updates are nobody's business before the commit, and the commit is all of them or nothing.
+        // Other sessions cannot see the updates before the commit, and the commit is atomic. So the first round trip
+        // changes nothing, and the second applies all outcomes.
         let written = self.wire.round_trip(session, |_| ()).and_then(|()| {
             self.wire.round_trip(session, |rows| {
                 let (mut tally, mut refused) = (Tally::default(), Vec::new());
@@ -268,7 +275,8 @@ impl<'y> ModelClaim<'y> {
 impl Drop for ModelSession<'_> {
     fn drop(&mut self) {
         let mut rows = self.wire.rows.borrow_mut();
-        // A host that vanishes closes nothing: its claims live until the server's limit ends them.
+        // A host that vanishes does not close its sessions. So one dropped claim in four keeps its locks until
+        // `claim_max_idle`.
         let is_claim = rows.backends.get(&self.number).is_some_and(|it| it.idle_since.is_some());
         if !(is_claim && rows.chance.one_in(4)) {
             rows.end(self.number);

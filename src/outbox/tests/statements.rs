@@ -1,5 +1,6 @@
-//! What a claim asks, answered by the modelled rows as READ COMMITTED does it: each statement sees what was committed
-//! when it began, and a row that it locks as it is by then.
+//! Answers the statements of a claim from the simulated database, with the visibility rules of READ COMMITTED. Each
+//! statement sees the rows that were committed when it began, but checks a row again in its latest version when it
+//! locks the row.
 
 use crate::clock;
 use crate::error::Result;
@@ -55,7 +56,8 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         let (config, session, drain_age) =
             (&self.wire.config, self.session, micros(clock::since(self.request.drain_began)));
         let (relay, excluded) = (self.wire.relay, &self.request.excluded.rows);
-        // The statement's own time is the snapshot's, whatever happens while it runs.
+        // The statement judges which rows are due by the time of its snapshot, even if the clock advances while it
+        // runs.
         let seen = |rows: &mut ModelDatabase| {
             let is_due = |row: &&ModelRow| row.is_due(config, rows.now, drain_age);
             let due = rows.rows.iter().filter(is_due);
