@@ -10,7 +10,10 @@ use corosensei::{Coroutine, Yielder};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::tests::rows::ModelDatabase as Rows;
-use crate::outbox::tests::sessions::{ModelClaim as Claim, ModelClaiming as Claiming, ModelSettling as Settling, ModelOutbox as ModelledTable, Wire};
+use crate::outbox::tests::sessions::{
+    ModelClaim as Claim, ModelClaiming as Claiming, ModelOutbox as ModelledTable, ModelSettling as Settling,
+    Wire,
+};
 use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Settled, Store};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};

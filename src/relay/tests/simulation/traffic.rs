@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::outbox::tests::rows::{ModelRow as Row, ModelDatabase as Rows, ModelStatus as Status};
+use crate::outbox::tests::rows::{ModelDatabase as Rows, ModelRow as Row, ModelStatus as Status};
 use crate::publisher::tests::broker;
 use crate::testing::simulated::Chance;
 
