@@ -28,9 +28,11 @@ pub(crate) use secret::Login;
 pub use secret::Secret;
 #[doc(hidden)]
 pub use secret::file::read_text;
-pub use settings::{Given, GivenRoute, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source};
+pub use settings::{
+    Given, GivenRoute, Group, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source,
+};
 #[doc(hidden)]
-pub use settings::{Group, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
+pub use settings::{ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use table_name::TableName;
 
 /// The whole configuration. The constructors check it. A field that you set yourself is not checked: keep it within the

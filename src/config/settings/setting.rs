@@ -123,8 +123,12 @@ impl Lookup for Defaults {
 macro_rules! settings {
     (@default) => { None };
     (@default $default:literal) => { Some($default) };
+    (@limits (none or $min:literal to $max:literal, like $like:literal)) => { concat!("none, or ", $min, " to ", $max) };
+    (@limits ($min:literal to $max:literal, like $like:literal)) => { concat!($min, " to ", $max) };
+    (@limits ($type:ty, $min:literal to $max:literal)) => { concat!($min, " to ", $max) };
     ([$($other:ident: $other_type:ty = $blank:expr,)*] $($group:ident {
-        $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal, $form:expr $(=> $($place:ident).+)?;)+
+        $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal,
+            $form:ident $(! $limits:tt)? $(=> $($place:ident).+)?;)+
     })+) => {
         /// Everything that a relay is configured with. It has no public fields, so it can grow. A host makes it with
         /// [`Config::builder`](crate::config::Config::builder).
@@ -134,21 +138,25 @@ macro_rules! settings {
             $($($(pub(crate) $name: $type,)?)+)+
         }
 
-        /// Every setting, in the order of `--help` and the manual.
+        /// Describes every setting of outboxd, in the order of `outboxd run --help`.
         ///
-        /// | name | default | meaning | form |
+        /// A setting's name is its key in the configuration file, and the name that
+        /// [`Builder::set`](crate::config::Builder::set) takes. The table gives the limits of durations, sizes and counts;
+        /// [`Setting::form`] describes the accepted values of every setting. `docs/configuration.md` explains the settings.
+        ///
+        /// | name | default | limits | meaning |
         /// |---|---|---|---|
         $($(#[doc = concat!(
             " | `", stringify!($name), "` | ", $("`", stringify!($default), "`",)?
-            " | `", $meaning, "` | `", stringify!($form), "` |",
+            " | ", $(settings!(@limits $limits),)? " | ", $meaning, " |",
         )])+)+
         pub const SETTINGS: &[Setting] = &[$($(Setting {
             name: stringify!($name),
             default: settings!(@default $($default)?),
-            form: $form.expected,
+            form: $form $(! $limits)?.expected,
             meaning: $meaning,
-            placeholder: $form.placeholder,
-            secret: $form.secret,
+            placeholder: $form $(! $limits)?.placeholder,
+            secret: $form $(! $limits)?.secret,
             group: Group::$group,
         },)+)+];
 
@@ -163,7 +171,7 @@ macro_rules! settings {
 
         /// Puts each value that the reader has into its places.
         pub(crate) fn read_rows(reader: &mut impl Lookup, settings: &mut Settings) {
-            $($(if let Some(value) = reader.setting(stringify!($name), $form.parse) {
+            $($(if let Some(value) = reader.setting(stringify!($name), $form $(! $limits)?.parse) {
                 $(settings.$name = <$type>::clone(&value);)?
                 $(settings.$($place).+ = value;)?
             })+)+

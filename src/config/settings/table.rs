@@ -149,7 +149,9 @@ pub(crate) mod part {
     pub(crate) const LISTEN: &[&str] = &["listen_url", "listen_password_command"];
 }
 
-/// Every key of a `[[route]]`, in the order of the manual.
+/// Describes every key of a `[[route]]` in the configuration file, with its default and its accepted values.
+///
+/// `docs/configuration.md` explains the keys.
 pub const ROUTE_KEYS: &[RouteKey] = &[
     RouteKey { name: "event_type", default: None, form: PATTERN.expected },
     RouteKey { name: "exchange", default: None, form: EXCHANGE.expected },
