@@ -8,7 +8,7 @@ use super::file;
 use super::logins;
 use crate::config::Source;
 use crate::config::settings::form::{
-    BODY, EXCHANGE, HEADERS, MEDIA_TYPE, NO_URL, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
+    BODY, EXCHANGE, HEADERS, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
 };
 use crate::config::settings::given::{
     Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
@@ -17,11 +17,9 @@ use crate::config::settings::given::{
 use crate::config::settings::pasted::lookalike;
 use crate::config::settings::{Lookup, RouteKey, Setting};
 use crate::config::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
-use crate::config::url::broker::BrokerAddress;
 use crate::config::url::database::DatabaseAddress;
 use crate::config::url::may_be_secret;
 use crate::config::{Fallback, Secret};
-use crate::error::Server;
 use crate::route::RouteEntry;
 use crate::text::cut;
 
@@ -127,11 +125,7 @@ impl Lookup for Reader<'_> {
     /// Parses the value that wins. None if there is none, or it is invalid.
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
         let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
-        let check = |server, url: &str| match server {
-            Server::Database => DatabaseAddress::parse(url, &self.fallbacks).map(drop),
-            Server::Broker => BrokerAddress::parse(url).map(drop),
-        };
-        parse(text, &check)
+        parse(text, &self.fallbacks)
             .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
             .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
             .ok()
@@ -250,7 +244,7 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
     // In JSON, a URL ends with its string.
     let mut strings = text.split(|c| c == '"' && key.is_json());
     let parsed =
-        parse(text, NO_URL).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
+        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
     parsed.map_err(|why| problems.push(malformed(format!("{place} {}", shown(text)), why, key.form))).ok()
 }
 

@@ -8,21 +8,17 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use super::pasted::{around, bare, lookalike};
-use crate::config::{LogFormat, OnDead, Secret, TableName};
-use crate::error::Server;
+use crate::config::url::broker::BrokerAddress;
+use crate::config::url::database::DatabaseAddress;
+use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
 use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX, envelope};
 use crate::route::{Pattern, Template, Unroutable};
 
 /// A value, or why the text is none. `Err(None)` only says that it does not have the form.
 pub(crate) type Parsed<T> = Result<T, Option<String>>;
 
-pub(crate) type Parse<T> = fn(&str, CheckUrl<'_>) -> Parsed<T>;
-
-/// Asks the code that connects to a server what is wrong with its URL.
-pub(crate) type CheckUrl<'a> = &'a dyn Fn(Server, &str) -> Result<(), String>;
-
-/// For values that are no URLs.
-pub(crate) const NO_URL: CheckUrl<'_> = &|_, _| Ok(());
+/// A parser for one kind of value. Only the database's URLs use the second argument, the `PG*` variables.
+pub(crate) type Parse<T> = fn(&str, &[Fallback]) -> Parsed<T>;
 
 /// A kind of value.
 pub(crate) struct Form<T> {
@@ -83,13 +79,13 @@ pub(crate) const DATABASE_URL: Form<Secret> =
     Form::url("a PostgreSQL URL or key=value text, such as postgres://user@host:5432/database", database_url);
 
 pub(crate) const LISTEN_URL: Form<Option<Secret>> =
-    Form::url("none, or a URL as for database_url", |text, check| {
-        or_none(text, |it| database_url(it, check))
+    Form::url("none, or a URL as for database_url", |text, fallbacks| {
+        or_none(text, |text| database_url(text, fallbacks))
     });
 
 pub(crate) const AMQP_URL: Form<Secret> =
-    Form::url("an AMQP URL, such as amqp://user@host:5672/vhost, or amqps:// for TLS", |text, check| {
-        url(text.trim_matches(' '), |text| check(Server::Broker, text))
+    Form::url("an AMQP URL, such as amqp://user@host:5672/vhost, or amqps:// for TLS", |text, _| {
+        url(text.trim_matches(' '), |text| BrokerAddress::parse(text).map(drop))
     });
 
 /// Secret, because a command may hold a key. An empty one is none: unit files unset variables that way.
@@ -256,8 +252,8 @@ pub(crate) fn parse_size(text: &str) -> Option<usize> {
     number.parse::<usize>().ok()?.checked_mul(unit)
 }
 
-fn database_url(text: &str, check: CheckUrl<'_>) -> Parsed<Secret> {
-    url(text.trim(), |text| check(Server::Database, text))
+fn database_url(text: &str, fallbacks: &[Fallback]) -> Parsed<Secret> {
+    url(text.trim(), |text| DatabaseAddress::parse(text, fallbacks).map(drop))
 }
 
 fn url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<Secret> {
@@ -422,11 +418,11 @@ mod tests {
     fn names_fit_into_amqps_short_strings() {
         let (e200, e201) = ("é".repeat(100), "é".repeat(100) + "x");
         for (text, fits) in [("", true), ("events", true), (&e200, true), (&e201, false)] {
-            assert_eq!((EXCHANGE.parse)(text, NO_URL).is_ok(), fits, "{text}");
+            assert_eq!((EXCHANGE.parse)(text, &[]).is_ok(), fits, "{text}");
         }
         let (c255, c256) = ("x".repeat(255), "x".repeat(256));
         for (text, fits) in [("", false), ("text/plain", true), (&c255, true), (&c256, false)] {
-            assert_eq!((MEDIA_TYPE.parse)(text, NO_URL).is_ok(), fits, "{text}");
+            assert_eq!((MEDIA_TYPE.parse)(text, &[]).is_ok(), fits, "{text}");
         }
         let (k255, k256) = (c255.clone() + "{event_type}", c256.clone() + "{ordering_key}");
         for (text, fits) in

@@ -1,6 +1,6 @@
 //! What a row of the table says about its setting, and the names that follow from it.
 
-use super::form::{DATABASE_URL, NO_URL, Parse, SWITCH};
+use super::form::{DATABASE_URL, Parse, SWITCH};
 
 /// One setting, as its user knows it.
 #[derive(Debug, Clone, Copy)]
@@ -115,7 +115,7 @@ pub(super) struct Defaults;
 
 impl Lookup for Defaults {
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
-        parse(Setting::named(name)?.default?, NO_URL).ok()
+        parse(Setting::named(name)?.default?, &[]).ok()
     }
 }
 
