@@ -34,9 +34,10 @@ pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>
     Ok((given, routes))
 }
 
-type Parsed = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
+/// The top-level settings, the routes and the sources of one configuration file.
+type FileEntries = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
 
-pub(super) fn parse(text: &str, path: &str) -> Result<Parsed, Problems> {
+pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
     let document = DeTable::parse(text).map_err(|error| Problems(vec![syntax(text, path, &error)]))?;
     if document.get_ref().len() > KEYS_MAX {
         let why = format!("has more than {KEYS_MAX} top-level keys; is it outboxd's configuration?");
@@ -44,7 +45,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<Parsed, Problems> {
     }
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut file = File { line_ends, path, problems: Vec::new() };
-    let (mut given, mut routes, mut sources) = Parsed::default();
+    let (mut given, mut routes, mut sources) = FileEntries::default();
     for (key, value) in file.in_order(document.get_ref()) {
         if key.get_ref() == "route" {
             routes = file.routes(value);

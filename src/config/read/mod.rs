@@ -1,17 +1,336 @@
-//! From flags, environment, file or code to checked settings.
+//! Turns the texts given by flags, environment, file or code into checked [`Settings`], or into a list of problems.
 //!
-//! Pure. The binary collects the texts (`cli/settings.rs`) and passes them in as an [`Input`].
+//! This module does no I/O: the binary collects the texts (`cli/settings.rs`) and passes them in as an [`Input`].
+//! A problem shows the invalid value, unless the value may hold a password.
 
 mod builder;
 mod file;
 mod listing;
 mod logins;
-mod reader;
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::config::Source;
+use crate::config::settings::form::{
+    BODY, EXCHANGE, HEADERS, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
+};
+use crate::config::settings::given::{
+    Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
+    is_service_link, setting_of,
+};
+use crate::config::settings::pasted::lookalike;
+use crate::config::settings::{Lookup, RouteKey, Setting};
+use crate::config::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
+use crate::config::url::database::DatabaseAddress;
+use crate::config::url::may_be_secret;
+use crate::config::{Fallback, Secret};
+use crate::route::RouteEntry;
+use crate::text::cut;
 
 pub use builder::Builder;
 pub use file::parse_toml;
 pub use listing::InEffect;
-pub(crate) use reader::{Input, Reading};
+
+/// What was given by flags, environment, file or code, as text.
+#[derive(Default)]
+pub(crate) struct Input {
+    pub(crate) given: Vec<Given>,
+    pub(crate) routes: Vec<GivenRoute>,
+    pub(crate) sources: Vec<Source>,
+}
+
+/// The settings, and what is wrong with them. An invalid one has its default.
+pub(crate) struct Reading {
+    pub(crate) settings: Settings,
+    /// Each with the name of its setting.
+    problems: Vec<(&'static str, Problem)>,
+}
+
+/// Stands for the name of a setting that does not exist.
+const UNKNOWN: &str = "";
+
+impl Input {
+    pub(crate) fn new(given: &[Given], routes: &[GivenRoute]) -> Self {
+        Self { given: given.into(), routes: routes.into(), sources: Vec::new() }
+    }
+
+    /// `path` is only what problems call the text.
+    pub(crate) fn add_toml(&mut self, text: &str, path: &str) -> Result<(), Problems> {
+        let (given, routes, sources) = file::parse(text, path)?;
+        self.sources.extend(sources);
+        self.given.extend(given);
+        self.routes.extend(routes);
+        Ok(())
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        effective(&self.given, name).is_some()
+    }
+
+    pub(crate) fn for_relay(&self) -> Result<Settings, Problems> {
+        self.read().all()
+    }
+
+    /// For the commands that need no broker. `min_age` depends on `listen`.
+    pub(crate) fn for_operator(&self) -> Result<Settings, Problems> {
+        self.read().only(&[part::DATABASE, part::CLAIM, part::ROUTING, &["listen", "retention"]].concat())
+    }
+
+    pub(crate) fn read(&self) -> Reading {
+        self.read_over(Settings::defaults())
+    }
+
+    /// What is not given stays as it is in `settings`.
+    fn read_over(&self, mut settings: Settings) -> Reading {
+        let (mut reader, mut of_routes) = (Reader::new(&self.given), Vec::new());
+        reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (UNKNOWN, it)));
+        settings.database.fallbacks.extend_from_slice(&reader.fallbacks);
+        reader.require_urls(&mut settings);
+        read_rows(&mut reader, &mut settings);
+        for (source, number) in self.sources.iter().zip(1..) {
+            let problems = source_problems(source, number);
+            settings.sources.extend(problems.is_empty().then(|| source.clone()));
+            reader.problems.extend(problems.into_iter().map(|it| (UNKNOWN, it)));
+        }
+        reader.relate(&mut settings);
+        logins::attach(&mut settings, &self.given);
+        settings.routing.routes.extend(self.routes.iter().filter_map(|it| read_route(it, &mut of_routes)));
+        reader.problems.extend(of_routes.into_iter().map(|it| ("route", it)));
+        Reading { settings, problems: reader.problems }
+    }
+}
+
+impl Reading {
+    pub(crate) fn of(settings: Settings) -> Self {
+        Self { settings, problems: Vec::new() }
+    }
+
+    pub(crate) fn is_valid(&self, names: &[&str]) -> bool {
+        !self.problems.iter().any(|(name, _)| names.contains(name))
+    }
+
+    /// Fails over any problem.
+    pub(crate) fn all(self) -> Result<Settings, Problems> {
+        let problems = Vec::from_iter(self.problems.into_iter().map(|(_, it)| it));
+        if problems.is_empty() { Ok(self.settings) } else { Err(Problems::first_of(problems)) }
+    }
+
+    /// Fails over these settings, the log's, and unknown names.
+    pub(crate) fn only(mut self, names: &[&str]) -> Result<Settings, Problems> {
+        self.problems.retain(|(name, _)| names.contains(name) || [UNKNOWN, "log_format"].contains(name));
+        self.all()
+    }
+}
+
+/// Reads single settings from the given values, and keeps their problems.
+struct Reader<'a> {
+    given: &'a [Given],
+    fallbacks: Vec<Fallback>,
+    problems: Vec<(&'static str, Problem)>,
+}
+
+impl Lookup for Reader<'_> {
+    /// Parses the value that wins. None if there is none, or it is invalid.
+    fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
+        let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
+        parse(text, &self.fallbacks)
+            .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
+            .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
+            .ok()
+    }
+}
+
+impl<'a> Reader<'a> {
+    fn new(given: &'a [Given]) -> Self {
+        // An empty variable counts as unset: unit files unset them that way.
+        let variables = given.iter().filter(|it| is_fallback(it) && !it.value.is_empty());
+        let fallbacks = variables.filter_map(|it| Fallback::new(&it.name, Secret::new(&it.value))).collect();
+        Self { given, fallbacks, problems: Vec::new() }
+    }
+
+    fn is_given(&self, name: &str) -> bool {
+        effective(self.given, name).is_some()
+    }
+
+    fn require_urls(&mut self, settings: &mut Settings) {
+        let Settings { database, amqp_url, .. } = settings;
+        if !self.is_given("database_url") && database.url.expose().is_empty() {
+            database.url = database.url.clone().named("the PG* variables");
+            // As with psql, PGHOST makes the URL optional.
+            if !database.fallbacks.iter().any(|it| it.keyword() == "host") {
+                self.missing("database_url", ", or name the server with PGHOST");
+            } else if let Err(why) = DatabaseAddress::parse("", &database.fallbacks) {
+                self.problems.push(("database_url", Problem::new("PGHOST, in place of database_url", why)));
+            }
+        }
+        if !self.is_given("amqp_url") && amqp_url.expose().is_empty() {
+            self.missing("amqp_url", "");
+        }
+    }
+
+    fn missing(&mut self, name: &'static str, also: &str) {
+        let Some((flag, variable)) = Setting::named(name).map(|it| (it.flag(), it.variable())) else {
+            return;
+        };
+        let why = format!("missing; give it as {flag} or {variable}, or in the configuration file{also}");
+        self.problems.push((name, Problem::missing(name, why)));
+    }
+
+    /// Applies the rules that involve more than one setting.
+    fn relate(&mut self, settings: &mut Settings) {
+        // A relay that listens has no stage 1 to wait for.
+        if settings.listen && self.is_given("listen") && !self.is_given("min_age") {
+            settings.min_age = Duration::ZERO;
+        }
+        // Nor have the events of a source.
+        if !settings.sources.is_empty()
+            && !self.is_given("min_age")
+            && settings.min_age == Settings::defaults().min_age
+        {
+            settings.min_age = Duration::ZERO;
+        }
+        settings.is_window_given |= self.is_given("window");
+        if settings.max_age.is_some_and(|max_age| max_age <= settings.min_age) {
+            self.problems.extend(self.conflict("max_age", "must be more than", "min_age"));
+        }
+        if settings.backoff_base > settings.backoff_max {
+            self.problems.extend(self.conflict("backoff_base", "must be at most", "backoff_max"));
+        }
+    }
+
+    /// None if one of the two is invalid by itself.
+    fn conflict(&self, name: &'static str, rule: &str, other: &str) -> Option<(&'static str, Problem)> {
+        let valid = |name| Setting::named(name).filter(|_| self.problems.iter().all(|it| it.0 != name));
+        Some((
+            name,
+            Problem::new(self.describe(valid(name)?), format!("{rule} {}", self.describe(valid(other)?))),
+        ))
+    }
+
+    /// The setting's value and where it comes from.
+    fn describe(&self, setting: &Setting) -> String {
+        match effective(self.given, setting.name) {
+            Some(given) if setting.secret => given.origin.place(&given.name),
+            Some(given) => format!("{} {}", given.origin.place(&given.name), shown(&given.value)),
+            None => format!("{} {:?} (the default)", setting.name, setting.default.unwrap_or_default()),
+        }
+    }
+}
+
+/// Reads every key before it gives up, so that all problems are reported.
+fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<RouteEntry> {
+    for entry in route.entries.iter().filter(|entry| RouteKey::named(&entry.name).is_none()) {
+        let near = nearest(&entry.name, ROUTE_KEYS.iter().map(|key| key.name));
+        problems.push(unknown(route.place(&entry.name, &entry.origin), near));
+    }
+    let event_type = read_key(route, "event_type", PATTERN.parse, problems);
+    let exchange = read_key(route, "exchange", EXCHANGE.parse, problems);
+    let routing_key = read_key(route, "routing_key", ROUTING_KEY.parse, problems);
+    let content_type = read_key(route, "content_type", MEDIA_TYPE.parse, problems);
+    let unroutable = read_key(route, "unroutable", UNROUTABLE.parse, problems);
+    let headers = read_key(route, "headers", HEADERS.parse, problems);
+    let body = read_key(route, "body", BODY.parse, problems);
+    Some(RouteEntry {
+        event_type: event_type?,
+        exchange: exchange?,
+        routing_key: routing_key?,
+        content_type: content_type?,
+        unroutable: unroutable?,
+        headers: headers?,
+        body: body?,
+    })
+}
+
+fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut Vec<Problem>) -> Option<T> {
+    let key = RouteKey::named(name)?;
+    let entry = route.entries.iter().rfind(|entry| entry.name == name);
+    let place = route.place(name, entry.map_or(&route.origin, |entry| &entry.origin));
+    let Some(text) = entry.map(|entry| entry.value.as_str()).or(key.default) else {
+        problems.push(Problem::missing(place, format!("missing; expected {}", key.form)));
+        return None;
+    };
+    // In JSON, a URL ends with its string.
+    let mut strings = text.split(|c| c == '"' && key.is_json());
+    let parsed =
+        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
+    parsed.map_err(|why| problems.push(malformed(format!("{place} {}", shown(text)), why, key.form))).ok()
+}
+
+/// The SQL itself is for the server to judge.
+fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
+    let place = |key: &str, origin: &Origin| origin.place(&format!("{key} of source {number}"));
+    let of_entry = |Given { name, value, origin }: &Given| {
+        let why = match Source::keys().find(|key| key == name) {
+            None if Setting::named(name).is_some() => "put settings above the first [[source]]",
+            None => return Some(unknown(place(name, origin), nearest(name, Source::keys()))),
+            Some("table") if source.table().is_none() => "expected [schema.]table, with * only in the schema",
+            _ if value.trim().is_empty() || value.contains('\0') => "expected SQL over the table's row",
+            _ => return None,
+        };
+        Some(Problem::new(place(name, origin), why))
+    };
+    let missing = Source::REQUIRED.into_iter().filter(|key| source.get(key).is_none());
+    let missing = missing.map(|key| Problem::new(place(key, &source.origin), "missing"));
+    source.entries.iter().filter_map(of_entry).chain(missing).collect()
+}
+
+/// Refuses a URL with a password in a setting that is no secret, because such values appear in logs.
+fn without_login<T>(text: &str, value: T) -> Parsed<T> {
+    if holds_password(text) {
+        return Err(Some("an address with a password belongs in database_url or amqp_url".into()));
+    }
+    Ok(value)
+}
+
+fn unknown_name(given: &Given) -> Option<Problem> {
+    if setting_of(given).is_some() || is_fallback(given) || is_service_link(given) || given.is_path() {
+        return None;
+    }
+    if let Some(stray) = given.name.chars().find_map(lookalike) {
+        return Some(Problem::new(
+            given.origin.place(&given.name),
+            format!("unknown; the name holds {stray}"),
+        ));
+    }
+    let near = nearest(&given.name, SETTINGS.iter().map(|setting| setting.name)).and_then(Setting::named);
+    Some(unknown(given.origin.place(&given.name), near.map(|setting| setting.spelled(&given.origin))))
+}
+
+fn unknown(subject: String, near: Option<impl fmt::Display>) -> Problem {
+    match near {
+        Some(near) => Problem::new(subject, format!("unknown; did you mean {near}?")),
+        None => Problem::new(subject, "unknown"),
+    }
+}
+
+fn malformed(subject: String, why: Option<String>, form: &str) -> Problem {
+    match why {
+        Some(why) => Problem::new(subject, format!("{why} (accepted: {form})")),
+        None => Problem::new(subject, format!("expected {form}")),
+    }
+}
+
+/// A value in quotes, on one line. One that looks like a server's address may hold a password and was put
+/// under the wrong name, so it stays hidden.
+fn shown(value: &str) -> String {
+    if may_be_secret(value) { "(hidden)".into() } else { format!("{:?}", cut(value, SHOWN_MAX)) }
+}
+
+/// The least similarity (Jaro-Winkler, 0 to 1) that counts as a typo.
+const NEAR: f64 = 0.85;
+
+/// The known name that `written` was probably meant to be. The common prefix is left out,
+/// or every variable would be near to every other.
+fn nearest(written: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+    let written = cut(written, SHOWN_MAX).trim_start_matches('-').replace('-', "_").to_lowercase();
+    let written = written.strip_prefix("outboxd_").unwrap_or(&written);
+    known
+        .map(|name| (strsim::jaro_winkler(written, name), name))
+        .filter(|(similarity, _)| *similarity >= NEAR)
+        .max_by(|(a, _), (b, _)| a.total_cmp(b))
+        .map(|(_, name)| name)
+}
 
 #[cfg(test)]
 mod tests;

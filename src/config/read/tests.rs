@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::{nearest, shown};
 use crate::config::*;
 use crate::route::{Destination, Pattern, Route, Template, Unroutable};
 
@@ -433,5 +434,44 @@ fn a_builder_keeps_the_config_and_checks_what_it_adds() {
     {
         let problems = builder().set(name, value).build().unwrap_err().to_string();
         assert!(problems.contains(expected), "{problems}");
+    }
+}
+
+#[test]
+fn mistyped_names_are_recognised() {
+    let cases = [
+        ("intervall", Some("interval")),
+        ("OUTBOXD_BATCH_ROW", Some("batch_rows")),
+        ("--batch-rows", Some("batch_rows")),
+        ("batch-rows", Some("batch_rows")),
+        ("batchrows", Some("batch_rows")),
+        ("OUTBOXD_DATABASE_URL", Some("database_url")),
+        ("OUTBOXD_AMQP_URI", Some("amqp_url")),
+        ("backoff", Some("backoff_max")),
+        ("OUTBOXD_", None),
+        ("OUTBOXD_FOO", None),
+        ("log", None),
+        ("", None),
+        ("größe", None),
+    ];
+    for (written, expected) in cases {
+        assert_eq!(nearest(written, SETTINGS.iter().map(|setting| setting.name)), expected, "{written}");
+    }
+}
+
+#[test]
+fn shown_values_are_short_and_hold_no_address() {
+    let (eighty, more) = ("é".repeat(80), "é".repeat(81));
+    let cases = [
+        ("5", r#""5""#.to_owned()),
+        ("", r#""""#.into()),
+        ("a\nb\u{1b}", r#""a\nb\u{1b}""#.into()),
+        ("amqp://user:hunter2@host", "(hidden)".into()),
+        ("host=db password=hunter2", "(hidden)".into()),
+        (&eighty, format!("{eighty:?}")),
+        (&more, format!("\"{eighty}...\"")),
+    ];
+    for (value, expected) in cases {
+        assert_eq!(shown(value), expected);
     }
 }

@@ -14,10 +14,3 @@ pub use setting::{Group, RouteKey, Setting};
 pub use source::Source;
 pub use table::{ROUTE_KEYS, SETTINGS, Settings};
 pub(crate) use table::{part, read_rows};
-
-impl Settings {
-    /// Whether a confirmed event is deleted in the transaction that would mark it PUBLISHED.
-    pub(crate) fn deletes_confirmed(&self) -> bool {
-        self.retention.is_some_and(|it| it.is_zero())
-    }
-}

@@ -162,6 +162,13 @@ pub const ROUTE_KEYS: &[RouteKey] = &[
     RouteKey { name: "body", default: Some("none"), form: BODY.expected },
 ];
 
+impl Settings {
+    /// Whether a confirmed event is deleted in the transaction that would mark it PUBLISHED.
+    pub(crate) fn deletes_confirmed(&self) -> bool {
+        self.retention.is_some_and(|it| it.is_zero())
+    }
+}
+
 impl Setting {
     pub(crate) fn named(name: &str) -> Option<&'static Self> {
         SETTINGS.iter().find(|setting| setting.name == name)
