@@ -10,10 +10,10 @@ use toml::de::{DeString, DeTable, DeValue};
 
 use crate::config::Source;
 use crate::config::settings::given::{Given, GivenRoute, Origin, Problem, Problems};
-use crate::config::settings::pasted::lookalike;
+use crate::config::settings::stray_chars::lookalike;
 use crate::config::settings::{RouteKey, Setting};
 
-const ABOVE: &str = "put settings above the first [[route]]";
+const MOVE_ABOVE_ROUTES: &str = "put settings above the first [[route]]";
 
 /// Most top-level keys: far more than there are settings.
 const KEYS_MAX: usize = 200;
@@ -38,15 +38,16 @@ pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>
 type FileEntries = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
 
 pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
-    let document = DeTable::parse(text).map_err(|error| Problems(vec![syntax(text, path, &error)]))?;
+    let document =
+        DeTable::parse(text).map_err(|error| Problems(vec![syntax_problem(text, path, &error)]))?;
     if document.get_ref().len() > KEYS_MAX {
         let why = format!("has more than {KEYS_MAX} top-level keys; is it outboxd's configuration?");
         return Err(Problems(vec![Problem::new(path.escape_debug(), why)]));
     }
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
-    let mut file = File { line_ends, path, problems: Vec::new() };
+    let mut file = FileReader { line_ends, path, problems: Vec::new() };
     let (mut given, mut routes, mut sources) = FileEntries::default();
-    for (key, value) in file.in_order(document.get_ref()) {
+    for (key, value) in file.in_file_order(document.get_ref()) {
         if key.get_ref() == "route" {
             routes = file.routes(value);
             continue;
@@ -55,17 +56,17 @@ pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
             sources = file.sources(value);
             continue;
         }
-        let known = Setting::named(key.get_ref()).is_some();
-        given.extend(file.entry(key, value, known, str::to_owned));
+        let is_known = Setting::named(key.get_ref()).is_some();
+        given.extend(file.entry(key, value, is_known, str::to_owned));
     }
     if file.problems.is_empty() {
         Ok((given, routes, sources))
     } else {
-        Err(Problems::first_of(file.problems))
+        Err(Problems::truncated(file.problems))
     }
 }
 
-fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
+fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     // `message` is made of the parser's own words, never of the document's.
     let Some(span) = error.span() else {
         return Problem::new(path.escape_debug(), error.message());
@@ -83,14 +84,14 @@ fn syntax(text: &str, path: &str, error: &toml::de::Error) -> Problem {
         Some(stray) => Problem::new(subject, format!("{}; the line holds {stray}", error.message())),
         // `exchange` and `routing_key` are settings and keys of a route.
         None if error.message().contains("duplicate") && is_setting_in_route => {
-            Problem::new(subject, format!("{} in this route; {ABOVE}", error.message()))
+            Problem::new(subject, format!("{} in this route; {MOVE_ABOVE_ROUTES}", error.message()))
         }
         None => Problem::new(subject, error.message()),
     }
 }
 
 /// A value as JSON text. `inf`, `nan` and integers beyond 64 bits make it invalid, which its reader reports.
-fn json(value: &DeValue<'_>) -> String {
+fn to_json(value: &DeValue<'_>) -> String {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     match value {
         DeValue::String(text) => quoted(text),
@@ -101,28 +102,28 @@ fn json(value: &DeValue<'_>) -> String {
         DeValue::Float(number) => number.as_str().trim_start_matches('+').into(),
         DeValue::Boolean(truth) => truth.to_string(),
         DeValue::Array(items) => {
-            format!("[{}]", Vec::from_iter(items.iter().map(|it| json(it.get_ref()))).join(", "))
+            format!("[{}]", Vec::from_iter(items.iter().map(|it| to_json(it.get_ref()))).join(", "))
         }
         DeValue::Table(table) => {
             let entries =
-                table.iter().map(|(key, it)| format!("{}: {}", quoted(key.get_ref()), json(it.get_ref())));
+                table.iter().map(|(key, it)| format!("{}: {}", quoted(key.get_ref()), to_json(it.get_ref())));
             format!("{{{}}}", Vec::from_iter(entries).join(", "))
         }
     }
 }
 
-type Key<'d> = Spanned<DeString<'d>>;
-type Value<'d> = Spanned<DeValue<'d>>;
+type SpannedKey<'d> = Spanned<DeString<'d>>;
+type SpannedValue<'d> = Spanned<DeValue<'d>>;
 
-struct File<'d> {
+struct FileReader<'d> {
     line_ends: Vec<usize>,
     path: &'d str,
     problems: Vec<Problem>,
 }
 
-impl<'d> File<'d> {
+impl<'d> FileReader<'d> {
     /// The parser sorts by key; problems read better in the file's own order.
-    fn in_order<'t>(&self, table: &'t DeTable<'d>) -> Vec<(&'t Key<'d>, &'t Value<'d>)> {
+    fn in_file_order<'t>(&self, table: &'t DeTable<'d>) -> Vec<(&'t SpannedKey<'d>, &'t SpannedValue<'d>)> {
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
         entries
@@ -136,10 +137,10 @@ impl<'d> File<'d> {
     /// One key and its value. A list or table is a problem. Under an unknown name it passes, so that the name is reported.
     fn entry(
         &mut self,
-        key: &Key<'d>,
-        value: &Value<'d>,
-        known: bool,
-        called: impl FnOnce(&str) -> String,
+        key: &SpannedKey<'d>,
+        value: &SpannedValue<'d>,
+        is_known: bool,
+        describe_key: impl FnOnce(&str) -> String,
     ) -> Option<Given> {
         let name = key.get_ref();
         let origin = self.origin(&key.span());
@@ -149,8 +150,8 @@ impl<'d> File<'d> {
             DeValue::Float(number) => number.to_string(),
             DeValue::Boolean(truth) => truth.to_string(),
             DeValue::Datetime(time) => time.to_string(),
-            DeValue::Array(_) | DeValue::Table(_) if known => {
-                let subject = origin.place(&called(name));
+            DeValue::Array(_) | DeValue::Table(_) if is_known => {
+                let subject = origin.place(&describe_key(name));
                 self.problems.push(Problem::new(subject, "expected a single value, not a list or a table"));
                 return None;
             }
@@ -159,57 +160,57 @@ impl<'d> File<'d> {
         Some(Given { name: name.to_string(), value, origin })
     }
 
-    fn routes(&mut self, value: &Value<'d>) -> Vec<GivenRoute> {
+    fn routes(&mut self, value: &SpannedValue<'d>) -> Vec<GivenRoute> {
         let DeValue::Array(tables) = value.get_ref() else {
-            self.no_table("route", value);
+            self.report_not_a_table("route", value);
             return Vec::new();
         };
         let mut routes = Vec::new();
         for (table, index) in tables.iter().zip(1..) {
             match table.get_ref() {
                 DeValue::Table(entries) => routes.push(self.route(index, &table.span(), entries)),
-                _ => self.no_table("route", table),
+                _ => self.report_not_a_table("route", table),
             }
         }
         routes
     }
 
     fn route(&mut self, index: usize, span: &Range<usize>, table: &DeTable<'d>) -> GivenRoute {
-        let entries = self.in_order(table).into_iter().filter_map(|(key, value)| {
-            let known = RouteKey::named(key.get_ref()).is_some();
+        let entries = self.in_file_order(table).into_iter().filter_map(|(key, value)| {
+            let is_known = RouteKey::named(key.get_ref()).is_some();
             // Reported here, so that commands that use no routes do not go on with the setting's default.
-            if !known && Setting::named(key.get_ref()).is_some() {
-                let why = format!("in TOML this line belongs to route {index}; {ABOVE}");
+            if !is_known && Setting::named(key.get_ref()).is_some() {
+                let why = format!("in TOML this line belongs to route {index}; {MOVE_ABOVE_ROUTES}");
                 self.problems.push(Problem::new(self.origin(&key.span()).place(key.get_ref()), why));
                 return None;
             }
             if let ("headers", table @ DeValue::Table(_)) = (&**key.get_ref(), value.get_ref()) {
                 return Some(Given {
                     name: "headers".into(),
-                    value: json(table),
+                    value: to_json(table),
                     origin: self.origin(&key.span()),
                 });
             }
-            self.entry(key, value, known, |name| format!("{name} of route {index}"))
+            self.entry(key, value, is_known, |name| format!("{name} of route {index}"))
         });
         GivenRoute { entries: entries.collect(), index, origin: self.origin(span) }
     }
 
-    fn sources(&mut self, value: &Value<'d>) -> Vec<Source> {
-        let source = |table: &Value<'d>| {
-            let entries = self.in_order(table.get_ref().as_table()?).into_iter();
+    fn sources(&mut self, value: &SpannedValue<'d>) -> Vec<Source> {
+        let source = |table: &SpannedValue<'d>| {
+            let entries = self.in_file_order(table.get_ref().as_table()?).into_iter();
             let entries =
                 entries.filter_map(|(key, value)| self.entry(key, value, true, str::to_owned)).collect();
             Some(Source { entries, origin: self.origin(&table.span()) })
         };
         let sources = value.get_ref().as_array().and_then(|tables| tables.iter().map(source).collect());
         sources.unwrap_or_else(|| {
-            self.no_table("source", value);
+            self.report_not_a_table("source", value);
             Vec::new()
         })
     }
 
-    fn no_table(&mut self, name: &str, value: &Value<'d>) {
+    fn report_not_a_table(&mut self, name: &str, value: &SpannedValue<'d>) {
         let subject = self.origin(&value.span()).place(name);
         self.problems.push(Problem::new(subject, format!("expected a table, headed [[{name}]]")));
     }
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn only_single_values_are_values() {
+    fn a_list_or_table_in_place_of_a_single_value_is_rejected() {
         let text = "batch_rows = [1]\nroute = [1, {event_type = [], exchange = {}, other = []}]\n[interval]\nx = 1\n";
         let expected = "batch_rows in o.toml line 1: expected a single value, not a list or a table\n\
                         route in o.toml line 2: expected a table, headed [[route]]\n\
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_syntax_say_where_and_hide_the_line() {
+    fn syntax_errors_give_the_position_and_never_quote_the_line() {
         let cases = [
             ("amqp_url = \"amqp://u:hunter2@host\n", 1),
             ("amqp_url = amqp://u:hunter2@host\n", 1),

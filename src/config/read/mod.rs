@@ -4,9 +4,9 @@
 //! A problem shows the invalid value, unless the value may hold a password.
 
 mod builder;
+mod credentials;
 mod file;
-mod listing;
-mod logins;
+mod in_effect;
 
 use std::fmt;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::config::settings::form::{
     BODY, EXCHANGE, HEADERS, MEDIA_TYPE, PATTERN, Parse, Parsed, ROUTING_KEY, UNROUTABLE,
 };
 use crate::config::settings::given::{
-    Given, GivenRoute, Origin, Problem, Problems, SHOWN_MAX, effective, holds_password, is_fallback,
+    Given, GivenRoute, Origin, Problem, Problems, SHOWN_CHARS_MAX, effective, holds_password, is_fallback,
     is_service_link, setting_of,
 };
-use crate::config::settings::pasted::lookalike;
+use crate::config::settings::stray_chars::lookalike;
 use crate::config::settings::{Lookup, RouteKey, Setting};
 use crate::config::settings::{ROUTE_KEYS, SETTINGS, Settings, part, read_rows};
 use crate::config::url::database::DatabaseAddress;
@@ -30,7 +30,7 @@ use crate::text::cut;
 
 pub use builder::Builder;
 pub use file::parse_toml;
-pub use listing::InEffect;
+pub use in_effect::InEffect;
 
 /// What was given by flags, environment, file or code, as text.
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub(crate) struct Reading {
 }
 
 /// Stands for the name of a setting that does not exist.
-const UNKNOWN: &str = "";
+const NO_SETTING: &str = "";
 
 impl Input {
     pub(crate) fn new(given: &[Given], routes: &[GivenRoute]) -> Self {
@@ -83,20 +83,23 @@ impl Input {
 
     /// What is not given stays as it is in `settings`.
     fn read_over(&self, mut settings: Settings) -> Reading {
-        let (mut reader, mut of_routes) = (Reader::new(&self.given), Vec::new());
-        reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (UNKNOWN, it)));
+        let (mut reader, mut route_problems) = (Reader::new(&self.given), Vec::new());
+        reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (NO_SETTING, it)));
         settings.database.fallbacks.extend_from_slice(&reader.fallbacks);
         reader.require_urls(&mut settings);
         read_rows(&mut reader, &mut settings);
         for (source, number) in self.sources.iter().zip(1..) {
             let problems = source_problems(source, number);
             settings.sources.extend(problems.is_empty().then(|| source.clone()));
-            reader.problems.extend(problems.into_iter().map(|it| (UNKNOWN, it)));
+            reader.problems.extend(problems.into_iter().map(|it| (NO_SETTING, it)));
         }
-        reader.relate(&mut settings);
-        logins::attach(&mut settings, &self.given);
-        settings.routing.routes.extend(self.routes.iter().filter_map(|it| read_route(it, &mut of_routes)));
-        reader.problems.extend(of_routes.into_iter().map(|it| ("route", it)));
+        reader.apply_cross_rules(&mut settings);
+        credentials::attach(&mut settings, &self.given);
+        settings
+            .routing
+            .routes
+            .extend(self.routes.iter().filter_map(|it| read_route(it, &mut route_problems)));
+        reader.problems.extend(route_problems.into_iter().map(|it| ("route", it)));
         Reading { settings, problems: reader.problems }
     }
 }
@@ -113,12 +116,12 @@ impl Reading {
     /// Fails over any problem.
     pub(crate) fn all(self) -> Result<Settings, Problems> {
         let problems = Vec::from_iter(self.problems.into_iter().map(|(_, it)| it));
-        if problems.is_empty() { Ok(self.settings) } else { Err(Problems::first_of(problems)) }
+        if problems.is_empty() { Ok(self.settings) } else { Err(Problems::truncated(problems)) }
     }
 
     /// Fails over these settings, the log's, and unknown names.
     pub(crate) fn only(mut self, names: &[&str]) -> Result<Settings, Problems> {
-        self.problems.retain(|(name, _)| names.contains(name) || [UNKNOWN, "log_format"].contains(name));
+        self.problems.retain(|(name, _)| names.contains(name) || [NO_SETTING, "log_format"].contains(name));
         self.all()
     }
 }
@@ -135,7 +138,7 @@ impl Lookup for Reader<'_> {
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
         let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
         parse(text, &self.fallbacks)
-            .and_then(|value| if setting.secret { Ok(value) } else { without_login(text, value) })
+            .and_then(|value| if setting.secret { Ok(value) } else { reject_password(text, value) })
             .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
             .ok()
     }
@@ -178,7 +181,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Applies the rules that involve more than one setting.
-    fn relate(&mut self, settings: &mut Settings) {
+    fn apply_cross_rules(&mut self, settings: &mut Settings) {
         // A relay that listens has no stage 1 to wait for.
         if settings.listen && self.is_given("listen") && !self.is_given("min_age") {
             settings.min_age = Duration::ZERO;
@@ -212,7 +215,7 @@ impl<'a> Reader<'a> {
     fn describe(&self, setting: &Setting) -> String {
         match effective(self.given, setting.name) {
             Some(given) if setting.secret => given.origin.place(&given.name),
-            Some(given) => format!("{} {}", given.origin.place(&given.name), shown(&given.value)),
+            Some(given) => format!("{} {}", given.origin.place(&given.name), display_value(&given.value)),
             None => format!("{} {:?} (the default)", setting.name, setting.default.unwrap_or_default()),
         }
     }
@@ -221,8 +224,8 @@ impl<'a> Reader<'a> {
 /// Reads every key before it gives up, so that all problems are reported.
 fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<RouteEntry> {
     for entry in route.entries.iter().filter(|entry| RouteKey::named(&entry.name).is_none()) {
-        let near = nearest(&entry.name, ROUTE_KEYS.iter().map(|key| key.name));
-        problems.push(unknown(route.place(&entry.name, &entry.origin), near));
+        let similar = most_similar(&entry.name, ROUTE_KEYS.iter().map(|key| key.name));
+        problems.push(unknown(route.place(&entry.name, &entry.origin), similar));
     }
     let event_type = read_key(route, "event_type", PATTERN.parse, problems);
     let exchange = read_key(route, "exchange", EXCHANGE.parse, problems);
@@ -253,17 +256,19 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
     // In JSON, a URL ends with its string.
     let mut strings = text.split(|c| c == '"' && key.is_json());
     let parsed =
-        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| without_login(it, value)));
-    parsed.map_err(|why| problems.push(malformed(format!("{place} {}", shown(text)), why, key.form))).ok()
+        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| reject_password(it, value)));
+    parsed
+        .map_err(|why| problems.push(malformed(format!("{place} {}", display_value(text)), why, key.form)))
+        .ok()
 }
 
 /// The SQL itself is for the server to judge.
 fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
     let place = |key: &str, origin: &Origin| origin.place(&format!("{key} of source {number}"));
-    let of_entry = |Given { name, value, origin }: &Given| {
+    let entry_problem = |Given { name, value, origin }: &Given| {
         let why = match Source::keys().find(|key| key == name) {
             None if Setting::named(name).is_some() => "put settings above the first [[source]]",
-            None => return Some(unknown(place(name, origin), nearest(name, Source::keys()))),
+            None => return Some(unknown(place(name, origin), most_similar(name, Source::keys()))),
             Some("table") if source.table().is_none() => "expected [schema.]table, with * only in the schema",
             _ if value.trim().is_empty() || value.contains('\0') => "expected SQL over the table's row",
             _ => return None,
@@ -272,11 +277,11 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
     };
     let missing = Source::REQUIRED.into_iter().filter(|key| source.get(key).is_none());
     let missing = missing.map(|key| Problem::new(place(key, &source.origin), "missing"));
-    source.entries.iter().filter_map(of_entry).chain(missing).collect()
+    source.entries.iter().filter_map(entry_problem).chain(missing).collect()
 }
 
 /// Refuses a URL with a password in a setting that is no secret, because such values appear in logs.
-fn without_login<T>(text: &str, value: T) -> Parsed<T> {
+fn reject_password<T>(text: &str, value: T) -> Parsed<T> {
     if holds_password(text) {
         return Err(Some("an address with a password belongs in database_url or amqp_url".into()));
     }
@@ -293,13 +298,14 @@ fn unknown_name(given: &Given) -> Option<Problem> {
             format!("unknown; the name holds {stray}"),
         ));
     }
-    let near = nearest(&given.name, SETTINGS.iter().map(|setting| setting.name)).and_then(Setting::named);
-    Some(unknown(given.origin.place(&given.name), near.map(|setting| setting.spelled(&given.origin))))
+    let similar =
+        most_similar(&given.name, SETTINGS.iter().map(|setting| setting.name)).and_then(Setting::named);
+    Some(unknown(given.origin.place(&given.name), similar.map(|setting| setting.name_at(&given.origin))))
 }
 
-fn unknown(subject: String, near: Option<impl fmt::Display>) -> Problem {
-    match near {
-        Some(near) => Problem::new(subject, format!("unknown; did you mean {near}?")),
+fn unknown(subject: String, similar: Option<impl fmt::Display>) -> Problem {
+    match similar {
+        Some(similar) => Problem::new(subject, format!("unknown; did you mean {similar}?")),
         None => Problem::new(subject, "unknown"),
     }
 }
@@ -313,21 +319,21 @@ fn malformed(subject: String, why: Option<String>, form: &str) -> Problem {
 
 /// A value in quotes, on one line. One that looks like a server's address may hold a password and was put
 /// under the wrong name, so it stays hidden.
-fn shown(value: &str) -> String {
-    if may_be_secret(value) { "(hidden)".into() } else { format!("{:?}", cut(value, SHOWN_MAX)) }
+fn display_value(value: &str) -> String {
+    if may_be_secret(value) { "(hidden)".into() } else { format!("{:?}", cut(value, SHOWN_CHARS_MAX)) }
 }
 
 /// The least similarity (Jaro-Winkler, 0 to 1) that counts as a typo.
-const NEAR: f64 = 0.85;
+const SIMILARITY_MIN: f64 = 0.85;
 
 /// The known name that `written` was probably meant to be. The common prefix is left out,
 /// or every variable would be near to every other.
-fn nearest(written: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
-    let written = cut(written, SHOWN_MAX).trim_start_matches('-').replace('-', "_").to_lowercase();
+fn most_similar(written: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+    let written = cut(written, SHOWN_CHARS_MAX).trim_start_matches('-').replace('-', "_").to_lowercase();
     let written = written.strip_prefix("outboxd_").unwrap_or(&written);
     known
         .map(|name| (strsim::jaro_winkler(written, name), name))
-        .filter(|(similarity, _)| *similarity >= NEAR)
+        .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .max_by(|(a, _), (b, _)| a.total_cmp(b))
         .map(|(_, name)| name)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{nearest, shown};
+use super::{display_value, most_similar};
 use crate::config::*;
 use crate::route::{Destination, Pattern, Route, Template, Unroutable};
 
@@ -109,7 +109,7 @@ fn the_limits_are_those_of_the_table() {
 }
 
 #[test]
-fn the_nearest_origin_wins_and_only_it_is_read() {
+fn the_highest_ranking_origin_wins_and_only_its_value_is_parsed() {
     let all = [
         (Origin::Code, "batch_rows", "4"),
         (Origin::Flag, "--batch-rows", "3"),
@@ -179,7 +179,7 @@ fn all_problems_are_reported_at_once() {
 }
 
 #[test]
-fn settings_must_agree() {
+fn settings_that_contradict_each_other_are_rejected() {
     let cases = [
         (
             "--max-age",
@@ -220,7 +220,7 @@ fn settings_must_agree() {
 }
 
 #[test]
-fn who_listens_sends_at_once_unless_told_otherwise() {
+fn listen_sets_min_age_to_zero_unless_min_age_is_given() {
     let age = |more: &[(Origin, &str, &str)]| read(more).unwrap().claim.min_age.as_secs();
     let listen = (Origin::Flag, "--listen", "on");
     assert_eq!(age(std::slice::from_ref(&listen)), 0);
@@ -283,7 +283,7 @@ fn commands_without_a_broker_look_at_their_own_settings_only() {
 }
 
 #[test]
-fn commands_by_hand_need_no_broker() {
+fn operator_commands_need_no_broker() {
     let given = |more: &[(Origin, &str, &str)]| {
         let all: Vec<Given> = more.iter().map(|(origin, name, value)| given(origin, name, value)).collect();
         Operator::from_given(&all, &[]).map_err(|problems| problems.to_string())
@@ -358,7 +358,7 @@ fn every_setting_has_its_names() {
 }
 
 #[test]
-fn what_is_wrong_takes_nothing_else_along() {
+fn an_invalid_setting_leaves_the_other_parts_valid() {
     let right = [
         ("database_url", "postgres://h/d"),
         ("amqp_url", "amqp://h"),
@@ -404,7 +404,7 @@ fn metrics(name: &str, value: &str) -> Result<Metrics, String> {
 }
 
 #[test]
-fn addresses_and_files_are_told_from_what_is_none() {
+fn metrics_settings_accept_only_socket_addresses_and_file_paths() {
     assert_eq!(metrics("metrics_addr", "none"), Ok(Metrics::default()));
     let addr = |text: &str| metrics("metrics_addr", text).map(|it| it.addr.map(|addr| addr.to_string()));
     assert_eq!(addr("127.0.0.1:9790"), Ok(Some("127.0.0.1:9790".into())));
@@ -455,7 +455,7 @@ fn mistyped_names_are_recognised() {
         ("größe", None),
     ];
     for (written, expected) in cases {
-        assert_eq!(nearest(written, SETTINGS.iter().map(|setting| setting.name)), expected, "{written}");
+        assert_eq!(most_similar(written, SETTINGS.iter().map(|setting| setting.name)), expected, "{written}");
     }
 }
 
@@ -472,6 +472,6 @@ fn shown_values_are_short_and_hold_no_address() {
         (&more, format!("\"{eighty}...\"")),
     ];
     for (value, expected) in cases {
-        assert_eq!(shown(value), expected);
+        assert_eq!(display_value(value), expected);
     }
 }

@@ -5,18 +5,18 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Kind, Result, Server};
 
-use super::shell::{self, End, OUTPUT_MAX, Ran, SHELL};
-use super::{jwt, lock_by};
+use super::shell::{self, CommandEnd, CommandOutput, OUTPUT_MAX, SHELL};
+use super::{jwt, lock_until};
 
 /// Most bytes of a password. Tokens have a few thousand.
 const PASSWORD_MAX: usize = 16 * 1024;
 
 /// How much of standard error is told: its last lines, cut to so many characters.
-const TOLD_LINES: usize = 5;
-const TOLD_CHARS: usize = 400;
+const STDERR_LINES_MAX: usize = 5;
+const STDERR_CHARS_MAX: usize = 400;
 
 /// So many letters and digits in a row may be a key.
-const KEY_MIN: usize = 20;
+const KEY_CHARS_MIN: usize = 20;
 
 /// The shell's exit code for a program that it does not find.
 const NOT_FOUND: i32 = 127;
@@ -49,59 +49,62 @@ impl PasswordCommand {
         lifetime: Option<Duration>,
         deadline: Instant,
     ) -> Result<Password> {
-        let asked = Instant::now();
-        let mut last = lock_by(&self.last, deadline).ok_or_else(|| self.timed_out(server, ""))?;
-        if let Some(password) = last.as_ref().filter(|it| asked < it.shared_until) {
+        let requested_at = Instant::now();
+        let mut last = lock_until(&self.last, deadline).ok_or_else(|| self.timed_out(server, ""))?;
+        if let Some(password) = last.as_ref().filter(|it| requested_at < it.shared_until) {
             return Ok(password.clone());
         }
-        let ran = shell::run(&self.script, deadline).map_err(|error| {
+        let output = shell::run(&self.script, deadline).map_err(|error| {
             self.error(Kind::Unavailable(server), &format!("could not be run with {SHELL}: {error}"))
         })?;
-        let text = self.judge(server, &ran, last.as_ref().map_or("", |it| &it.text))?;
-        let (now, expires) = (Instant::now(), expiry(&text, asked, lifetime));
+        let text = self.extract_password(server, &output, last.as_ref().map_or("", |it| &it.text))?;
+        let (now, expires) = (Instant::now(), expiry(&text, requested_at, lifetime));
         // Database sessions are replaced twice a minute. A broker session lasts, so it needs a new token.
-        let is_kept = server == Server::Database && lifetime.is_some();
-        let left = expires.filter(|_| is_kept).map_or(Duration::ZERO, |it| it.saturating_duration_since(now));
+        let is_cached = server == Server::Database && lifetime.is_some();
+        let left =
+            expires.filter(|_| is_cached).map_or(Duration::ZERO, |it| it.saturating_duration_since(now));
         Ok(last.insert(Password { text, expires, shared_until: now + left / 2 }).clone())
     }
 
     /// Makes the next session run the command.
-    pub(super) fn forget(&self) {
-        if let Some(Some(password)) = lock_by(&self.last, Instant::now()).as_deref_mut() {
+    pub(super) fn invalidate(&self) {
+        if let Some(Some(password)) = lock_until(&self.last, Instant::now()).as_deref_mut() {
             password.shared_until = Instant::now();
         }
     }
 
-    fn judge(&self, server: Server, ran: &Ran, previous: &str) -> Result<String> {
-        let said = || {
-            let secrets = format!("{} {previous}", String::from_utf8_lossy(&ran.stdout));
-            told(&String::from_utf8_lossy(&ran.stderr), &secrets)
+    fn extract_password(&self, server: Server, output: &CommandOutput, previous: &str) -> Result<String> {
+        let stderr = || {
+            let secrets = format!("{} {previous}", String::from_utf8_lossy(&output.stdout));
+            redacted_stderr(&String::from_utf8_lossy(&output.stderr), &secrets)
         };
         let unusable = |why: &str| {
             self.error(Kind::Denied(server), why).with_remedy("its first line must be the password alone")
         };
         let failed = |why: &str| {
-            self.error(Kind::Unavailable(server), &format!("{why}{}", said()))
+            self.error(Kind::Unavailable(server), &format!("{why}{}", stderr()))
                 .with_remedy("try it by hand, as the relay's user")
         };
-        match ran.end {
-            End::TimedOut => Err(self.timed_out(server, &said())),
-            End::TooMuchOutput => Err(unusable(&format!("printed more than {OUTPUT_MAX} bytes"))),
+        match output.end {
+            CommandEnd::TimedOut => Err(self.timed_out(server, &stderr())),
+            CommandEnd::TooMuchOutput => Err(unusable(&format!("printed more than {OUTPUT_MAX} bytes"))),
             // The shell's own words would repeat a password that was given in place of the command.
-            End::Exited(status) if status.code() == Some(NOT_FOUND) => Err(self
+            CommandEnd::Exited(status) if status.code() == Some(NOT_FOUND) => Err(self
                 .error(Kind::Denied(server), "names a program that was not found")
                 .with_remedy("install it, or give its full path")),
-            End::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
+            CommandEnd::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
             // In `curl | jq`, a server that is down leaves no exit code.
-            End::Exited(_) if ran.stdout.trim_ascii().is_empty() => Err(failed("printed no password")),
-            End::Exited(_) => {
-                first_line(&ran.stdout).map_err(|why| unusable(&format!("printed {why}{}", said())))
+            CommandEnd::Exited(_) if output.stdout.trim_ascii().is_empty() => {
+                Err(failed("printed no password"))
+            }
+            CommandEnd::Exited(_) => {
+                first_line(&output.stdout).map_err(|why| unusable(&format!("printed {why}{}", stderr())))
             }
         }
     }
 
-    fn timed_out(&self, server: Server, said: &str) -> Error {
-        self.error(Kind::Unavailable(server), &format!("did not end within open_timeout{said}"))
+    fn timed_out(&self, server: Server, stderr: &str) -> Error {
+        self.error(Kind::Unavailable(server), &format!("did not end within open_timeout{stderr}"))
             .with_remedy("it cannot ask for input; if it is only slow, raise open_timeout")
     }
 
@@ -129,24 +132,24 @@ fn first_line(output: &[u8]) -> std::result::Result<String, String> {
 }
 
 /// The end of standard error, without a shell's trace, the words of `secrets`, and words that look like secrets.
-fn told(stderr: &str, secrets: &str) -> String {
+fn redacted_stderr(stderr: &str, secrets: &str) -> String {
     let lines = stderr.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('+'));
-    let last: Vec<_> = lines.rev().take(TOLD_LINES).collect();
+    let last: Vec<_> = lines.rev().take(STDERR_LINES_MAX).collect();
     let is_secret = |word: &str| {
-        word.len() > TOLD_CHARS
+        word.len() > STDERR_CHARS_MAX
             || looks_secret(word)
             || secrets.split_whitespace().any(|it| word.contains(it))
     };
     let words = last.iter().rev().flat_map(|line| line.split_whitespace());
     let words = words.map(|word| if is_secret(word) { "(hidden)" } else { word });
-    let text: String = words.flat_map(|word| word.chars().chain([' '])).take(TOLD_CHARS).collect();
+    let text: String = words.flat_map(|word| word.chars().chain([' '])).take(STDERR_CHARS_MAX).collect();
     if text.is_empty() { text } else { format!(", and said {:?}", text.trim_end()) }
 }
 
 /// A key, a `name=value`, a secret in JSON, or a URL with a login.
 fn looks_secret(word: &str) -> bool {
     let mut runs = word.split(|c: char| !c.is_ascii_alphanumeric() && !"+-_%~".contains(c));
-    runs.any(|run| run.len() >= KEY_MIN && run.contains(|c: char| c.is_ascii_digit()))
+    runs.any(|run| run.len() >= KEY_CHARS_MIN && run.contains(|c: char| c.is_ascii_digit()))
         || word.trim_matches('=').contains('=')
         || ["password\":\"", "secret\":\"", "token\":\""].iter().any(|it| word.to_lowercase().contains(it))
         || (word.contains("://") && word.contains('@'))
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_told_without_secrets() {
+    fn standard_error_is_reported_without_secrets() {
         for (stderr, expected) in [
             ("\nUnable to locate\ncredentials.\n", "Unable to locate credentials."),
             ("+ key other\nrefused 'hunter2'", "refused (hidden)"),
@@ -184,9 +187,9 @@ mod tests {
             (r#"sent {"Password":"pw"}"#, "sent (hidden)"),
             ("1\n2\n3\n4\n5\n6\u{1b}", "2 3 4 5 6\u{1b}"),
         ] {
-            assert_eq!(told(stderr, "hunter2\n"), format!(", and said {expected:?}"));
+            assert_eq!(redacted_stderr(stderr, "hunter2\n"), format!(", and said {expected:?}"));
         }
-        assert!(told(&"word ".repeat(1000), "").len() < TOLD_CHARS + 20);
+        assert!(redacted_stderr(&"word ".repeat(1000), "").len() < STDERR_CHARS_MAX + 20);
     }
 
     fn ask(command: &PasswordCommand, server: Server, lifetime: Option<Duration>) -> String {

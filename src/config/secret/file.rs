@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use crossbeam_channel::bounded;
 
-use super::lock_by;
+use super::lock_until;
 
 /// Most bytes of a secret; this also bounds `/dev/zero`.
 const SECRET_MAX: u64 = 64 * 1024;
@@ -31,7 +31,7 @@ impl UrlFile {
     }
 
     /// Whether it is a copy that systemd made at the start, which does not follow its original.
-    pub(super) fn is_copy(&self) -> bool {
+    pub(super) fn is_systemd_copy(&self) -> bool {
         self.path.starts_with(SYSTEMD_COPIES)
     }
 
@@ -50,7 +50,7 @@ impl UrlFile {
     }
 
     fn read(&self, deadline: Instant) -> io::Result<()> {
-        let _reading = lock_by(&self.reading, deadline).ok_or(ErrorKind::TimedOut)?;
+        let _reading = lock_until(&self.reading, deadline).ok_or(ErrorKind::TimedOut)?;
         if !fs::metadata(&self.path)?.is_file() {
             return Err(io::Error::other("not a regular file"));
         }

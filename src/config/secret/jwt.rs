@@ -1,4 +1,4 @@
-//! When a password ends, if it is a JSON Web Token. The server verifies the token; we only read its `exp`.
+//! When a password ends, if it is a JSON Web Token. The server verifies the token; we only read its `exp_claim`.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,11 +8,11 @@ use serde_json::Value;
 
 /// When the token expires. `None` also if that is past: a server that still takes it goes by another clock.
 pub(super) fn expires(token: &str) -> Option<Instant> {
-    let left = exp(token)?.checked_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?)?;
+    let left = exp_claim(token)?.checked_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?)?;
     Instant::now().checked_add(left)
 }
 
-fn exp(token: &str) -> Option<Duration> {
+fn exp_claim(token: &str) -> Option<Duration> {
     let [_header, claims, _signature] = token.split('.').collect::<Vec<_>>()[..] else { return None };
     let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
@@ -38,7 +38,7 @@ mod tests {
             (r#"{"inner":{"exp":1}}"#, None),
             ("no JSON", None),
         ] {
-            assert_eq!(exp(&token(claims)).map(|it| it.as_secs()), expected, "{claims}");
+            assert_eq!(exp_claim(&token(claims)).map(|it| it.as_secs()), expected, "{claims}");
         }
         for password in ["", "..", "a.b.c", "hunter2", &token(r#"{"exp":1}"#), &token(r#"{"exp":1.8e19}"#)] {
             assert_eq!(expires(password), None, "{password}");

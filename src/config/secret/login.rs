@@ -10,7 +10,7 @@ use super::command::expiry;
 
 /// RabbitMQ 3.10 closes the connection, as for a wrong password, if the login's frame has more than 4096 bytes. About 200
 /// of them are not the password's.
-const LONG_TOKEN: usize = 3800;
+const LONG_TOKEN_BYTES: usize = 3800;
 
 /// The current URL and password.
 pub(crate) struct Login {
@@ -22,7 +22,7 @@ pub(crate) struct Login {
     source: Secret,
     server: Server,
     /// Why the URL's file could not be read this time.
-    unread: Option<String>,
+    read_error: Option<String>,
 }
 
 impl Secret {
@@ -33,7 +33,7 @@ impl Secret {
     pub(crate) fn login(&self, server: Server, limit: Duration) -> Result<Login> {
         let now = Instant::now();
         // A file that hangs must leave time to connect with the last URL.
-        let unread =
+        let read_error =
             self.file.as_ref().and_then(|it| it.refresh(now + limit / 2).err()).map(|it| it.to_string());
         let url = self.current();
         let (password, expires) = match &self.command {
@@ -46,7 +46,7 @@ impl Secret {
                 (None, expiry(changing.unwrap_or_default(), now, self.lifetime))
             }
         };
-        Ok(Login { url, password, expires, source: self.clone(), server, unread })
+        Ok(Login { url, password, expires, source: self.clone(), server, read_error })
     }
 }
 
@@ -66,13 +66,13 @@ impl Login {
         let name = self.source.name.as_deref().unwrap_or(variable);
         let mut login = format!("user and password in {name}");
         if let Some(command) = &self.source.command {
-            command.forget();
+            command.invalidate();
             login = format!("the user in {name}, and the password from {}", command.name);
-        } else if self.source.file.as_ref().is_some_and(|it| it.is_copy()) {
+        } else if self.source.file.as_ref().is_some_and(|it| it.is_systemd_copy()) {
             login.push_str("; if they have changed, restart the service, so that systemd copies them again");
         }
         let bytes = self.password.as_deref().or(password_in(&self.url)).map_or(0, str::len);
-        if self.server == Server::Broker && bytes > LONG_TOKEN {
+        if self.server == Server::Broker && bytes > LONG_TOKEN_BYTES {
             login = format!(
                 "{login}; a token of {bytes} bytes may be too long for it (its log: frame_too_large)"
             );
@@ -84,7 +84,7 @@ impl Login {
             parts.collect::<Vec<_>>().join(&login)
         };
         let mut what = renamed(error.what());
-        if let Some(why) = &self.unread {
+        if let Some(why) = &self.read_error {
             what = format!("{what}; this used the last URL of {name}, which cannot be read now ({why})");
         }
         error.remedy().map(renamed).into_iter().fold(Error::new(error.kind(), what), Error::with_remedy)
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_token_is_suspected_of_its_length() {
+    fn a_failed_login_with_a_long_token_mentions_its_length() {
         for (bytes, expected) in [(3000, false), (5000, true)] {
             let secret = Secret::new(format!("amqp://u:{}@mq", "x".repeat(bytes)));
             let login = secret.login(Server::Broker, Duration::ZERO).unwrap();
@@ -127,9 +127,9 @@ mod tests {
         for (path, expected) in
             [("/run/credentials/x.service/amqp_url", true), ("/run/secrets/amqp_url", false)]
         {
-            let (source, server) = (Secret::default().kept_in(path.into()), Server::Broker);
+            let (source, server) = (Secret::default().with_file(path.into()), Server::Broker);
             let login =
-                Login { url: String::new(), password: None, expires: None, source, server, unread: None };
+                Login { url: String::new(), password: None, expires: None, source, server, read_error: None };
             let refused = Error::new(Kind::Denied(server), "refused")
                 .with_remedy("check user and password in AMQP_URL");
             assert_eq!(login.explain(refused).to_string().contains("restart the service"), expected);
@@ -139,13 +139,13 @@ mod tests {
     #[test]
     fn a_login_expires_with_its_token_or_its_lifetime_whichever_is_first() {
         let hours = |count: u64| Duration::from_secs(count * 3600 + 1800);
-        let exp = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + hours(5)).as_secs();
-        let token = format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(format!("{{\"exp\":{exp}}}")));
+        let exp_claim = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap() + hours(5)).as_secs();
+        let token = format!("e30.{}.c2ln", BASE64_URL_SAFE_NO_PAD.encode(format!("{{\"exp\":{exp_claim}}}")));
         let fixed = Secret::new(format!("amqp://:{token}@mq1:1,mq2/shop"));
         let printing = |text: &str| fixed.clone().with_password_command(format!("echo {text}"));
         for (secret, expected) in [
             (fixed.clone(), None),
-            (fixed.clone().kept_in("/nonexistent".into()), Some(5)),
+            (fixed.clone().with_file("/nonexistent".into()), Some(5)),
             (printing(&token), Some(5)),
             (printing(&token).with_password_lifetime(hours(2)), Some(2)),
             (printing(&token).with_password_lifetime(hours(9)), Some(5)),

@@ -18,7 +18,7 @@ use file::UrlFile;
 pub(crate) use login::Login;
 
 /// How often a wait for a command or a lock checks on it.
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Text that is never printed: a URL with a password in it.
 ///
@@ -57,7 +57,7 @@ impl Secret {
     pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref();
         let secret = Self::new(file::read_line(path)?).named(&format!("the file {path:?}"));
-        Ok(if path.is_file() { secret.kept_in(std::path::absolute(path)?) } else { secret })
+        Ok(if path.is_file() { secret.with_file(std::path::absolute(path)?) } else { secret })
     }
 
     /// Runs `command` with `/bin/sh` for each new session. The first line of its output replaces the URL's password.
@@ -99,7 +99,7 @@ impl Secret {
     }
 
     /// Notes the file that the text was read from.
-    pub(crate) fn kept_in(self, path: PathBuf) -> Self {
+    pub(crate) fn with_file(self, path: PathBuf) -> Self {
         Self { file: Some(Arc::new(UrlFile::new(path, self.text.clone()))), ..self }
     }
 
@@ -132,13 +132,13 @@ impl fmt::Display for Secret {
 }
 
 /// Takes the lock, or gives up at the deadline.
-fn lock_by<T>(mutex: &Mutex<T>, deadline: Instant) -> Option<MutexGuard<'_, T>> {
+fn lock_until<T>(mutex: &Mutex<T>, deadline: Instant) -> Option<MutexGuard<'_, T>> {
     loop {
         match mutex.try_lock() {
             Ok(guard) => return Some(guard),
             Err(TryLockError::Poisoned(poisoned)) => return Some(poisoned.into_inner()),
             Err(TryLockError::WouldBlock) if Instant::now() >= deadline => return None,
-            Err(TryLockError::WouldBlock) => thread::sleep(POLL),
+            Err(TryLockError::WouldBlock) => thread::sleep(POLL_INTERVAL),
         }
     }
 }

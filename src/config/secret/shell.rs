@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use socket2::SockRef;
 
-use super::POLL;
+use super::POLL_INTERVAL;
 
 pub(super) const SHELL: &str = "/bin/sh";
 
@@ -20,35 +20,35 @@ pub(super) const OUTPUT_MAX: usize = 1024 * 1024;
 /// A command that reads from the terminal stops its group, but must not stop the watcher.
 const WATCHER: &str = "trap '' TTIN TTOU; read -r line; kill -s KILL 0";
 
-pub(super) struct Ran {
-    pub(super) end: End,
+pub(super) struct CommandOutput {
+    pub(super) end: CommandEnd,
     pub(super) stdout: Vec<u8>,
     pub(super) stderr: Vec<u8>,
 }
 
-pub(super) enum End {
+pub(super) enum CommandEnd {
     Exited(ExitStatus),
     TimedOut,
     TooMuchOutput,
 }
 
-pub(super) fn run(script: &str, deadline: Instant) -> io::Result<Ran> {
+pub(super) fn run(script: &str, deadline: Instant) -> io::Result<CommandOutput> {
     let mut watcher = shell(WATCHER, 0, Stdio::null).stdin(Stdio::piped()).spawn()?;
-    let ran = i32::try_from(watcher.id()).map_err(io::Error::other).and_then(|group| {
+    let output = i32::try_from(watcher.id()).map_err(io::Error::other).and_then(|group| {
         let mut child = shell(script, group, Stdio::piped).stdin(Stdio::null()).spawn()?;
-        let ran = collect(&mut child, deadline);
+        let output = collect(&mut child, deadline);
         // It may have left the group. This does nothing if it has ended.
         let _ = child.kill();
         reap(child);
-        ran
+        output
     });
     // After a success, an agent that the command has started may stay.
-    if matches!(&ran, Ok(Ran { end: End::Exited(status), .. }) if status.success()) {
+    if matches!(&output, Ok(CommandOutput { end: CommandEnd::Exited(status), .. }) if status.success()) {
         let _ = watcher.kill();
     }
     drop(watcher.stdin.take());
     reap(watcher);
-    ran
+    output
 }
 
 fn shell(script: &str, group: i32, output: fn() -> Stdio) -> Command {
@@ -58,20 +58,20 @@ fn shell(script: &str, group: i32, output: fn() -> Stdio) -> Command {
 }
 
 /// Waits for the command, not for the end of its pipes: a child of it may keep them open.
-fn collect(child: &mut Child, deadline: Instant) -> io::Result<Ran> {
+fn collect(child: &mut Child, deadline: Instant) -> io::Result<CommandOutput> {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let end = loop {
         let status = child.try_wait()?;
         read_available(child.stdout.as_mut(), &mut stdout)?;
         read_available(child.stderr.as_mut(), &mut stderr)?;
         match status {
-            _ if stdout.len().max(stderr.len()) > OUTPUT_MAX => break End::TooMuchOutput,
-            Some(status) => break End::Exited(status),
-            None if Instant::now() >= deadline => break End::TimedOut,
-            None => thread::sleep(POLL),
+            _ if stdout.len().max(stderr.len()) > OUTPUT_MAX => break CommandEnd::TooMuchOutput,
+            Some(status) => break CommandEnd::Exited(status),
+            None if Instant::now() >= deadline => break CommandEnd::TimedOut,
+            None => thread::sleep(POLL_INTERVAL),
         }
     };
-    Ok(Ran { end, stdout, stderr })
+    Ok(CommandOutput { end, stdout, stderr })
 }
 
 fn read_available(pipe: Option<impl Read + AsFd>, bytes: &mut Vec<u8>) -> io::Result<()> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use super::pasted::{around, bare, lookalike};
+use super::stray_chars::{describe_ends, lookalike, parse_bare};
 use crate::config::url::broker::BrokerAddress;
 use crate::config::url::database::DatabaseAddress;
 use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
@@ -45,14 +45,14 @@ impl<T> Form<T> {
 macro_rules! duration {
     ($min:literal to $max:literal, like $like:literal) => {
         Form::new("TIME", concat!("a duration from ", $min, " to ", $max, ", such as ", $like), |text, _| {
-            within(text, $min, $max, parse_duration)
+            parse_in_range(text, $min, $max, parse_duration)
         })
     };
     (none or $min:literal to $max:literal, like $like:literal) => {
         Form::new(
             "TIME",
             concat!("none, or a duration from ", $min, " to ", $max, ", such as ", $like),
-            |text, _| or_none(text, |text| within(text, $min, $max, parse_duration)),
+            |text, _| or_none(text, |text| parse_in_range(text, $min, $max, parse_duration)),
         )
     };
 }
@@ -60,7 +60,7 @@ macro_rules! duration {
 macro_rules! size {
     ($min:literal to $max:literal, like $like:literal) => {
         Form::new("SIZE", concat!("a size from ", $min, " to ", $max, ", such as ", $like), |text, _| {
-            within(text, $min, $max, parse_size)
+            parse_in_range(text, $min, $max, parse_size)
         })
     };
 }
@@ -68,7 +68,7 @@ macro_rules! size {
 macro_rules! count {
     ($type:ty, $min:literal to $max:literal) => {
         Form::<$type>::new("N", concat!("a whole number from ", $min, " to ", $max), |text, _| {
-            within(text, $min, $max, parse_count)
+            parse_in_range(text, $min, $max, parse_count)
         })
     };
 }
@@ -85,7 +85,7 @@ pub(crate) const LISTEN_URL: Form<Option<Secret>> =
 
 pub(crate) const AMQP_URL: Form<Secret> =
     Form::url("an AMQP URL, such as amqp://user@host:5672/vhost, or amqps:// for TLS", |text, _| {
-        url(text.trim_matches(' '), |text| BrokerAddress::parse(text).map(drop))
+        parse_url(text.trim_matches(' '), |text| BrokerAddress::parse(text).map(drop))
     });
 
 /// Secret, because a command may hold a key. An empty one is none: unit files unset variables that way.
@@ -110,13 +110,13 @@ pub(crate) const TABLE: Form<TableName> = Form::new(
     |text, _| match TableName::parse(text) {
         // These quotes are SQL's.
         Some(table) if text.starts_with('"') => Ok(table),
-        table => bare(text, |_| table),
+        table => parse_bare(text, |_| table),
     },
 );
 
 pub(crate) const TIME_ZONE: Form<Option<String>> =
     Form::new("ZONE", "none, or a time zone as PostgreSQL names it, such as Asia/Tokyo", |text, _| {
-        or_none(text, |text| bare(text, time_zone))
+        or_none(text, |text| parse_bare(text, time_zone))
     });
 
 pub(crate) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
@@ -135,18 +135,18 @@ pub(crate) const LOG_FORMAT: Form<LogFormat> = Form::new("FORMAT", "text or json
 /// No host name: it might resolve to an interface that nobody meant to listen on.
 pub(crate) const SOCKET: Form<Option<SocketAddr>> =
     Form::new("ADDR", "none, or an IP address with a port, such as 127.0.0.1:9790", |text, _| {
-        or_none(text, |text| bare(text, |text| text.parse().ok()))
+        or_none(text, |text| parse_bare(text, |text| text.parse().ok()))
     });
 
 pub(crate) const FILE: Form<Option<PathBuf>> = Form::new(
     "FILE",
     "none, or the path of a file, such as /var/lib/prometheus/node-exporter/outboxd.prom",
-    |text, _| or_none(text, |text| bare(text, file_path)),
+    |text, _| or_none(text, |text| parse_bare(text, file_path)),
 );
 
 pub(crate) const EXCHANGE: Form<String> =
     Form::new("NAME", "the name of an exchange, at most 200 bytes", |text, _| {
-        bare(text, |text| (text.len() <= EXCHANGE_MAX).then(|| text.into()))
+        parse_bare(text, |text| (text.len() <= EXCHANGE_MAX).then(|| text.into()))
     });
 
 pub(crate) const ROUTING_KEY: Form<Template> = Form::new(
@@ -167,16 +167,16 @@ pub(crate) const BODY: Form<Option<String>> =
 
 pub(crate) const PATTERN: Form<Pattern> =
     Form::new("TYPE", "an event type, where * stands for any run of characters", |text, _| {
-        bare(text, |text| Pattern::parse(text).ok())
+        parse_bare(text, |text| Pattern::parse(text).ok())
     });
 
 pub(crate) const MEDIA_TYPE: Form<String> =
     Form::new("TYPE", "a media type of 1 to 255 bytes, such as application/json", |text, _| {
-        bare(text, |text| (1..=SHORT_STRING_MAX).contains(&text.len()).then(|| text.into()))
+        parse_bare(text, |text| (1..=SHORT_STRING_MAX).contains(&text.len()).then(|| text.into()))
     });
 
 pub(crate) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accept", |text, _| {
-    bare(text, |text| Unroutable::parse(&text.to_ascii_lowercase()).ok())
+    parse_bare(text, |text| Unroutable::parse(&text.to_ascii_lowercase()).ok())
 });
 
 /// humantime 2.4 panics if nanoseconds carry the sum of a duration's parts past `u64::MAX` seconds
@@ -203,13 +203,13 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
 }
 
 /// A value from `min` to `max`, both included.
-pub(crate) fn within<T: PartialOrd>(
+pub(crate) fn parse_in_range<T: PartialOrd>(
     text: &str,
     min: &str,
     max: &str,
     parse: fn(&str) -> Option<T>,
 ) -> Parsed<T> {
-    bare(text.trim(), |text| {
+    parse_bare(text.trim(), |text| {
         let limits = parse(min)?..=parse(max)?;
         parse(text).filter(|value| limits.contains(value))
     })
@@ -224,7 +224,7 @@ pub(crate) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> P
 }
 
 fn one_of<T: Copy>(text: &str, choices: &[(&str, T)]) -> Parsed<T> {
-    bare(text.trim(), |text| choices.iter().find(|it| it.0.eq_ignore_ascii_case(text)).map(|it| it.1))
+    parse_bare(text.trim(), |text| choices.iter().find(|it| it.0.eq_ignore_ascii_case(text)).map(|it| it.1))
 }
 
 /// A whole number in decimal digits alone: no sign, no separators.
@@ -253,21 +253,21 @@ pub(crate) fn parse_size(text: &str) -> Option<usize> {
 }
 
 fn database_url(text: &str, fallbacks: &[Fallback]) -> Parsed<Secret> {
-    url(text.trim(), |text| DatabaseAddress::parse(text, fallbacks).map(drop))
+    parse_url(text.trim(), |text| DatabaseAddress::parse(text, fallbacks).map(drop))
 }
 
-fn url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<Secret> {
+fn parse_url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<Secret> {
     // A driver may take the empty text for the local server.
     if text.trim().is_empty() {
         return Err(Some("is empty".into()));
     }
     // The quote would become part of the database's or virtual host's name. After `=` it may end a password.
     if text.ends_with(['"', '\'']) && !text.contains('=') {
-        return Err(around(text));
+        return Err(describe_ends(text));
     }
     let checked = check(text);
     // Stray characters explain more than the parser's error that they cause.
-    bare(text, |text| checked.is_ok().then(|| Secret::new(text))).map_err(|why| why.or(checked.err()))
+    parse_bare(text, |text| checked.is_ok().then(|| Secret::new(text))).map_err(|why| why.or(checked.err()))
 }
 
 /// Refuses what can only be a folder.
@@ -289,7 +289,7 @@ fn routing_key(text: &str) -> Parsed<Template> {
         Ok(fixed) if fixed.len() > SHORT_STRING_MAX => {
             Err(Some(format!("more than {SHORT_STRING_MAX} bytes before anything is filled in")))
         }
-        _ => bare(text, |_| Some(template)),
+        _ => parse_bare(text, |_| Some(template)),
     }
 }
 
@@ -392,7 +392,7 @@ mod tests {
             ("99999999999999999999999999", None),
         ];
         for (text, expected) in cases {
-            assert_eq!(within(text, "1", "1000", parse_count::<u32>).ok(), expected, "{text:?}");
+            assert_eq!(parse_in_range(text, "1", "1000", parse_count::<u32>).ok(), expected, "{text:?}");
         }
     }
 
@@ -407,7 +407,7 @@ mod tests {
         ];
         for (text, expected) in cases {
             assert_eq!(
-                or_none(text, |text| within(text, "1", "9", parse_count::<u32>)).ok(),
+                or_none(text, |text| parse_in_range(text, "1", "9", parse_count::<u32>)).ok(),
                 expected,
                 "{text:?}"
             );

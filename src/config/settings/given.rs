@@ -11,7 +11,7 @@ use crate::error::finding::Finding;
 use crate::text::cut;
 
 /// Most characters of a name or a value that a problem shows.
-pub(crate) const SHOWN_MAX: usize = 80;
+pub(crate) const SHOWN_CHARS_MAX: usize = 80;
 
 /// Most problems that are listed.
 const PROBLEMS_MAX: usize = 50;
@@ -64,7 +64,7 @@ impl Origin {
 
     /// Names `what` and its place in one line, such as `window in outboxd.toml line 3`.
     pub(crate) fn place(&self, what: &str) -> String {
-        let what = cut(what, SHOWN_MAX);
+        let what = cut(what, SHOWN_CHARS_MAX);
         let what = what.escape_debug();
         match self {
             Self::Code | Self::Flag | Self::Environment | Self::VariableFile => what.to_string(),
@@ -125,7 +125,7 @@ pub struct Problems(pub Vec<Problem>);
 
 impl Problems {
     /// The first of these, and how many more there are.
-    pub(crate) fn first_of(mut problems: Vec<Problem>) -> Self {
+    pub(crate) fn truncated(mut problems: Vec<Problem>) -> Self {
         if problems.len() > PROBLEMS_MAX {
             let more = problems.drain(PROBLEMS_MAX..).count();
             problems.push(Problem::new("errors that are not shown", more));
@@ -145,12 +145,12 @@ impl std::error::Error for Problems {}
 /// The given value that wins for this setting.
 pub(crate) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
     let setting = Setting::named(name)?;
-    given.iter().filter(|it| setting.spelled(&it.origin) == it.name).max_by_key(|it| it.origin.rank())
+    given.iter().filter(|it| setting.name_at(&it.origin) == it.name).max_by_key(|it| it.origin.rank())
 }
 
 impl Setting {
     /// Its name at this origin.
-    pub(crate) fn spelled(&self, origin: &Origin) -> String {
+    pub(crate) fn name_at(&self, origin: &Origin) -> String {
         match origin {
             Origin::Flag => self.flag(),
             Origin::Environment => self.variable(),
@@ -169,7 +169,7 @@ impl GivenRoute {
 
 /// The setting that a value was given for; none when the name means nothing.
 pub(crate) fn setting_of(given: &Given) -> Option<&'static Setting> {
-    SETTINGS.iter().find(|setting| setting.spelled(&given.origin) == given.name)
+    SETTINGS.iter().find(|setting| setting.name_at(&given.origin) == given.name)
 }
 
 /// Whether it is a `PG*` variable, which stands for a part of the database's URL.
@@ -197,8 +197,11 @@ pub(crate) fn holds_password(text: &str) -> bool {
 pub fn origins(given: &[Given]) -> Vec<String> {
     let in_effect = SETTINGS.iter().filter_map(|setting| effective(given, setting.name));
     // The binary always fills in PGPASSFILE, so it says nothing.
-    let stands_in = |it: &&Given| is_fallback(it) && it.name != "PGPASSFILE" && !it.value.is_empty();
-    in_effect.chain(given.iter().filter(stands_in)).map(|given| given.origin.place(&given.name)).collect()
+    let is_set_fallback = |it: &&Given| is_fallback(it) && it.name != "PGPASSFILE" && !it.value.is_empty();
+    in_effect
+        .chain(given.iter().filter(is_set_fallback))
+        .map(|given| given.origin.place(&given.name))
+        .collect()
 }
 
 /// The settings whose flags hold a password: everyone on the machine can see that.
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_place_that_wins_is_told_and_no_value() {
+    fn origins_lists_the_winning_origin_of_each_setting_without_its_value() {
         let file = Origin::File { path: "o.toml".into(), line: Some(3) };
         let all = [
             given("OUTBOXD_WORKERS", "2", Origin::Environment),
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_in_a_flag_is_seen_whatever_its_form() {
+    fn a_password_in_a_flag_is_detected_in_every_url_form() {
         for (value, expected) in [
             ("postgres://u:p@h/d", true),
             ("postgres://u:p@h:x/d", true),

@@ -2,9 +2,9 @@
 
 pub(crate) mod form;
 pub(crate) mod given;
-pub(crate) mod pasted;
 mod setting;
 mod source;
+pub(crate) mod stray_chars;
 mod table;
 
 pub use form::parse_duration;

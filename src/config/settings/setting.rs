@@ -27,6 +27,7 @@ pub enum Group {
     /// Where the two servers are.
     Servers,
     /// When the relay works, and when it ends.
+    #[doc(alias = "Polling")]
     Pace,
     /// What one claim takes.
     Claim,
@@ -37,6 +38,7 @@ pub enum Group {
     /// The log; every command has these flags.
     Log,
     /// Metrics and health.
+    #[doc(alias = "Monitoring")]
     Watching,
 }
 

@@ -3,18 +3,18 @@
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::config::url::{has_login, has_stray_password, is_among, names_password, parameter};
+use crate::config::url::{describe_parameter, has_login, has_stray_password, is_among, names_password};
 
 const FORM: &str = "expected amqp://user:password@host:port/vhost";
-const LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";
+const HINT_HOST_LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";
 
 /// They share `open_timeout`, so more would leave each too little of it.
 const HOSTS_MAX: usize = 32;
 
-const ENCODE: &str =
+const HINT_ENCODE: &str =
     "a password with @, /, : or # in it must be percent-encoded (@ is %40, / is %2F, : is %3A, # is %23)";
 
-const SEPARATE: &str = "has a password in the wrong place: write amqp://user:password@host:port/vhost";
+const HINT_SEPARATORS: &str = "has a password in the wrong place: write amqp://user:password@host:port/vhost";
 
 /// These tune the application's own client. Our settings, and what the broker offers, take their place.
 const IGNORED: &str = "connection_timeout channel_max frame_max connect_timeout socket_timeout read_timeout \
@@ -83,17 +83,17 @@ impl BrokerAddress {
     /// What is wrong with it, without repeating any of it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.split('?').next().is_some_and(|it| it.contains([',', ';']) && it.matches("://").count() > 1) {
-            return Err(format!("holds several URLs: {LIST}"));
+            return Err(format!("holds several URLs: {HINT_HOST_LIST}"));
         }
         // A password with @, / or # would be split there, and its rest shown as the host.
-        let place =
+        let before_query =
             text.split_once("://").map_or(text, |(_, rest)| rest).split('?').next().unwrap_or_default();
-        let path = place.split_once('/').map_or("", |(_, path)| path);
-        if place.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
-            return Err(ENCODE.into());
+        let path = before_query.split_once('/').map_or("", |(_, path)| path);
+        if before_query.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
+            return Err(HINT_ENCODE.into());
         }
-        if has_stray_password(place) {
-            return Err(SEPARATE.into());
+        if has_stray_password(before_query) {
+            return Err(HINT_SEPARATORS.into());
         }
         // The URL parser would drop these silently.
         if text.contains(char::is_control) {
@@ -138,7 +138,7 @@ impl BrokerAddress {
         let (mut heartbeat_s, mut external) = (HEARTBEAT_S, false);
         for (index, (name, value)) in url.query_pairs().enumerate() {
             if names_password(&value) || has_login(&value) {
-                return Err(SEPARATE.into());
+                return Err(HINT_SEPARATORS.into());
             }
             match name.as_ref() {
                 "heartbeat" => {
@@ -171,7 +171,11 @@ impl BrokerAddress {
                         "server_name_indication" => files.map(|it| &mut it.server_name),
                         _ => {
                             // Before an `@`, the `?` may have been a password's.
-                            let name = parameter(name, index, url.query().is_some_and(|it| it.contains('@')));
+                            let name = describe_parameter(
+                                name,
+                                index,
+                                url.query().is_some_and(|it| it.contains('@')),
+                            );
                             return Err(format!(
                                 "{name} is not supported: remove it; for TLS use amqps:// with cacertfile, certfile and keyfile"
                             ));
@@ -208,7 +212,7 @@ fn url_per_host(text: &str) -> Result<Vec<Url>, String> {
         return Err(format!("names more than {HOSTS_MAX} hosts"));
     }
     if hosts.len() > 1 && (hosts.contains(&"") || list.contains(' ')) {
-        return Err(format!("has a space or an empty entry among its hosts: {LIST}"));
+        return Err(format!("has a space or an empty entry among its hosts: {HINT_HOST_LIST}"));
     }
     let parse = |host| Url::parse(&format!("{scheme}{login}{host}{tail}"));
     hosts.into_iter().map(|host| parse(host).map_err(|error| format!("{FORM} ({error})"))).collect()
@@ -226,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_virtual_host_may_be_called_as_a_folder_is() {
+    fn a_virtual_host_may_be_named_dot_or_dot_dot() {
         for (text, vhost) in
             [("amqp://h/.", "."), ("amqp://h/%2E", "."), ("amqp://h/%2e.", ".."), ("amqp://h/.x", ".x")]
         {

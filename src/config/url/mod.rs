@@ -24,10 +24,11 @@ pub(crate) fn names_password(text: &str) -> bool {
     })
 }
 
-/// Whether `password=` follows a wrong separator, or stands for the user. `place` is a URL between `://` and `?`.
-pub(crate) fn has_stray_password(place: &str) -> bool {
-    let after = place.split_once(|c: char| "/;&,".contains(c) || c.is_whitespace()).map(|(_, rest)| rest);
-    after.into_iter().chain(place.split(':').next()).any(names_password)
+/// Whether `password=` follows a wrong separator, or stands for the user. `before_query` is a URL between `://` and `?`.
+pub(crate) fn has_stray_password(before_query: &str) -> bool {
+    let after =
+        before_query.split_once(|c: char| "/;&,".contains(c) || c.is_whitespace()).map(|(_, rest)| rest);
+    after.into_iter().chain(before_query.split(':').next()).any(names_password)
 }
 
 /// Whether a name is in a list with spaces or `|` between its entries. `sslmode`, `sslMode` and `SSL Mode` are one name.
@@ -39,10 +40,10 @@ pub(crate) fn is_among(name: &str, list: &str) -> bool {
 }
 
 /// A parameter for an error: by its name, or by its position if the name may be a piece of a password.
-pub(crate) fn parameter(name: &str, index: usize, is_suspect: bool) -> String {
+pub(crate) fn describe_parameter(name: &str, index: usize, may_be_password: bool) -> String {
     let is_name =
         name.len() <= 40 && name.bytes().all(|it| it.is_ascii_alphabetic() || b" _-.[]".contains(&it));
-    if is_name && !is_suspect {
+    if is_name && !may_be_password {
         return format!("the parameter {name:?}");
     }
     format!(

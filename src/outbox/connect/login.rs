@@ -7,8 +7,8 @@ use std::time::Duration;
 use postgres::config::SslMode;
 use postgres::{Client, NoTls};
 
-use crate::config::url::database::tls::Mode;
-use crate::config::url::database::{DatabaseAddress, Place};
+use crate::config::url::database::tls::TlsMode;
+use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::sql::{self, Run, values};
 
@@ -24,14 +24,14 @@ pub(super) type Connected = std::result::Result<Client, postgres::Error>;
 /// Why `what` failed: the server's reason, or a certificate file that cannot be used.
 pub(super) fn connect(
     address: &DatabaseAddress,
-    place: &Place,
+    server: &DatabaseServer,
     limit: Duration,
     what: &str,
 ) -> Result<Client> {
     let mut options = address.options.clone();
-    let Some(path) = &address.search_path else { return log_in(address, options, place, limit, what) };
+    let Some(path) = &address.search_path else { return log_in(address, options, server, limit, what) };
     let with_path = |options| {
-        let mut client = log_in(address, options, place, limit, what)?;
+        let mut client = log_in(address, options, server, limit, what)?;
         let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
         Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
     };
@@ -50,16 +50,16 @@ pub(super) fn connect(
 fn log_in(
     address: &DatabaseAddress,
     mut options: postgres::Config,
-    place: &Place,
+    server: &DatabaseServer,
     limit: Duration,
     what: &str,
 ) -> Result<Client> {
-    options.host(&place.host).port(place.port).connect_timeout(limit);
-    if let Some(ip) = place.address {
+    options.host(&server.host).port(server.port).connect_timeout(limit);
+    if let Some(ip) = server.address {
         options.hostaddr(ip);
-    } else if !place.is_socket() {
+    } else if !server.is_socket() {
         // The limit is for each of a name's addresses, and a dead one must leave time for the next.
-        let addresses = (place.host.as_str(), place.port).to_socket_addrs().map_or(1, Iterator::count);
+        let addresses = (server.host.as_str(), server.port).to_socket_addrs().map_or(1, Iterator::count);
         options.connect_timeout(limit / u32::try_from(addresses.max(1)).unwrap_or(1));
     }
     let mut hint = None;
@@ -67,13 +67,13 @@ fn log_in(
         options.password(password);
         hint = address.password_variable.map(|variable| format!("the password is that of {variable}"));
     } else if let Some(path) = &address.password_file {
-        let login = PasswordKey {
-            host: &place.host,
-            port: place.port,
+        let key = PasswordKey {
+            host: &server.host,
+            port: server.port,
             database: address.database(),
             user: address.options.get_user().unwrap_or_default(),
         };
-        match passfile::password(path, &login) {
+        match passfile::password(path, &key) {
             Ok(Some(password)) => {
                 options.password(password);
                 hint = Some(format!("the password is that of the password file {}", path.display()));
@@ -84,7 +84,7 @@ fn log_in(
     }
     // The server repeats the user's name, which holds the password if the colon between them was percent-encoded.
     let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
-    connect_with(address, &mut options, place, what).map_err(|error| match (hint, error.kind()) {
+    connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
         (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => {
             Error::new(kind, format!("{what} failed: the server refuses the user, whose name holds a colon"))
                 .with_remedy("write the colon between user and password as it is, not as %3A")
@@ -97,17 +97,17 @@ fn log_in(
 fn connect_with(
     address: &DatabaseAddress,
     options: &mut postgres::Config,
-    place: &Place,
+    server: &DatabaseServer,
     what: &str,
 ) -> Result<Client> {
-    let connected = if place.is_socket() || address.tls.mode == Mode::Disable {
+    let connected = if server.is_socket() || address.tls.mode == TlsMode::Disable {
         options.ssl_mode(SslMode::Disable).connect(NoTls)
     } else {
         connect_with_tls(options, address)?
     };
     let role = options.get_user().unwrap_or_default();
     connected.map_err(|error| {
-        opening_failure(what, &error, address.database(), role, address.tls.shows_certificate())
+        opening_failure(what, &error, address.database(), role, address.tls.has_client_certificate())
     })
 }
 

@@ -26,53 +26,53 @@ pub(crate) struct PasswordKey<'a> {
 ///
 /// # Errors
 /// No line fits, or the file is ignored. Like libpq, we ignore a file that others may read.
-pub(crate) fn password(path: &Path, login: &PasswordKey<'_>) -> Result<Option<String>, String> {
+pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<String>, String> {
     let ignored = |why: String| format!("the password file {} is ignored: {why}", path.display());
     // Looked at before it is opened: opening a pipe would wait for a writer.
-    let about = match fs::metadata(path) {
-        Ok(about) => about,
+    let metadata = match fs::metadata(path) {
+        Ok(metadata) => metadata,
         Err(error) if [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()) => {
             return Ok(None);
         }
         Err(error) => return Err(ignored(error.to_string())),
     };
-    if !about.is_file() {
+    if !metadata.is_file() {
         return Err(ignored("it is no plain file".into()));
     }
     let file = fs::File::open(path).map_err(|error| ignored(error.to_string()))?;
-    if about.permissions().mode() & 0o077 != 0 {
+    if metadata.permissions().mode() & 0o077 != 0 {
         return Err(ignored("others may read it; its mode must be 0600".into()));
     }
     let mut bytes = Vec::new();
     file.take(FILE_MAX).read_to_end(&mut bytes).map_err(|error| ignored(error.to_string()))?;
     // A comment in another encoding must not spoil the other lines.
-    match find(&String::from_utf8_lossy(&bytes), login) {
+    match find(&String::from_utf8_lossy(&bytes), key) {
         Some(password) => Ok(Some(password)),
         None => Err(format!(
             "no line of the password file {} is for host {}, port {}, database {} and user {}",
             path.display(),
-            login.host,
-            login.port,
-            login.database,
-            if login.user.is_empty() { "(none: the address must name one)" } else { login.user },
+            key.host,
+            key.port,
+            key.database,
+            if key.user.is_empty() { "(none: the address must name one)" } else { key.user },
         )),
     }
 }
 
-fn find(text: &str, login: &PasswordKey<'_>) -> Option<String> {
+fn find(text: &str, key: &PasswordKey<'_>) -> Option<String> {
     // libpq looks up a socket by its folder, and the default folder as `localhost`.
-    let is_named = text.lines().any(|line| field(line).0 == login.host);
-    let is_default = DEFAULT_FOLDERS.contains(&login.host) && !is_named;
-    let found = find_host(text, if is_default { "localhost" } else { login.host }, login);
+    let is_named = text.lines().any(|line| field(line).0 == key.host);
+    let is_default = DEFAULT_FOLDERS.contains(&key.host) && !is_named;
+    let found = find_host(text, if is_default { "localhost" } else { key.host }, key);
     // Files that say `localhost` for another folder keep working.
-    found.or_else(|| find_host(text, "localhost", login).filter(|_| login.host.starts_with('/')))
+    found.or_else(|| find_host(text, "localhost", key).filter(|_| key.host.starts_with('/')))
 }
 
-fn find_host(text: &str, host: &str, login: &PasswordKey<'_>) -> Option<String> {
-    let port = login.port.to_string();
+fn find_host(text: &str, host: &str, key: &PasswordKey<'_>) -> Option<String> {
+    let port = key.port.to_string();
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let mut rest = line;
-        for wanted in [host, &port, login.database, login.user] {
+        for wanted in [host, &port, key.database, key.user] {
             let (field, after, any) = field(rest);
             if !any && field != wanted {
                 return None;
@@ -106,15 +106,15 @@ mod tests {
         *:*:*:other:any\n";
 
     #[test]
-    fn what_is_no_file_is_not_opened() {
+    fn a_path_that_is_not_a_regular_file_is_not_opened() {
         // Opening a pipe, or what never ends, would wait for ever.
-        let login = PasswordKey { host: "h", port: 1, database: "d", user: "u" };
-        assert!(password(Path::new("/dev/zero"), &login).unwrap_err().contains("no plain file"));
-        assert_eq!(password(Path::new("/nowhere/at/all"), &login), Ok(None));
+        let key = PasswordKey { host: "h", port: 1, database: "d", user: "u" };
+        assert!(password(Path::new("/dev/zero"), &key).unwrap_err().contains("no plain file"));
+        assert_eq!(password(Path::new("/nowhere/at/all"), &key), Ok(None));
     }
 
     #[test]
-    fn the_first_line_that_fits_counts() {
+    fn the_first_matching_line_gives_the_password() {
         let cases = [
             ("db1", 5432, "app", "relay", Some("one")),
             ("db1", 5433, "app", "relay", None),
@@ -127,8 +127,8 @@ mod tests {
             ("anywhere", 1, "x", "other", Some("any")),
         ];
         for (host, port, database, user, expected) in cases {
-            let login = PasswordKey { host, port, database, user };
-            assert_eq!(find(FILE, &login).as_deref(), expected, "{host}:{port}");
+            let key = PasswordKey { host, port, database, user };
+            assert_eq!(find(FILE, &key).as_deref(), expected, "{host}:{port}");
         }
     }
 }

@@ -12,12 +12,12 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use postgres::{Client, IsolationLevel, Transaction};
 
 use crate::config::Database;
-use crate::config::url::database::{DatabaseAddress, Place};
+use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result, Server};
 
 use super::failure::failure;
 use super::login;
-use super::target::{Probe, falls_back_to, objection};
+use super::target::{ServerFacts, is_usable_as_fallback, skip_reason};
 use crate::outbox::sql::{self, limits_begin};
 
 /// The longest wait for one call. Statements end after 15 s at most by the server's own limit; what takes longer is a
@@ -36,8 +36,8 @@ pub(crate) struct Opening {
 
 /// A session's thread that has not connected yet.
 struct Connecting {
-    place: Place,
-    opened: Receiver<Result<Probe>>,
+    server: DatabaseServer,
+    opened: Receiver<Result<ServerFacts>>,
     calls: Sender<Call>,
 }
 
@@ -52,7 +52,7 @@ impl Opening {
 
     /// Like [`Opening::open`], with a mark that shows whether a pooler is in between.
     pub(crate) fn open_marked(&mut self, database: &Database) -> Result<DatabaseSession> {
-        self.log_in(database, DatabaseAddress::marked)
+        self.log_in(database, DatabaseAddress::with_pooler_marker)
     }
 
     fn log_in(
@@ -73,30 +73,30 @@ impl Opening {
         started: Instant,
     ) -> Result<DatabaseSession> {
         let what = format!("connecting to database {address}");
-        let (mut failures, mut passed_over) = (Vec::new(), Vec::new());
-        let count = address.places.len();
-        for (n, place) in address.places.iter().enumerate() {
+        let (mut failures, mut skipped) = (Vec::new(), Vec::new());
+        let count = address.servers.len();
+        for (n, server) in address.servers.iter().enumerate() {
             // A silent server must leave time for the next ones.
             let left = database.open_timeout.saturating_sub(started.elapsed());
             let share = left / u32::try_from(count - n).unwrap_or(1);
             let limit = address.connect_timeout.map_or(share, |it| it.min(share));
-            let named = if count == 1 { what.clone() } else { place.to_string() };
-            match self.attempt(address, place, limit, &named) {
-                Ok(Some((calls, probe))) => {
-                    let session = DatabaseSession::new(calls, address, database, probe);
-                    let Some(why) = objection(address.target, probe.access) else { return Ok(session) };
+            let named = if count == 1 { what.clone() } else { server.to_string() };
+            match self.attempt(address, server, limit, &named) {
+                Ok(Some((calls, facts))) => {
+                    let session = DatabaseSession::new(calls, address, database, facts);
+                    let Some(why) = skip_reason(address.target, facts.access) else { return Ok(session) };
                     failures.push(unavailable(format!("{named} failed: {why}")));
-                    passed_over.push((session, probe.access));
+                    skipped.push((session, facts.access));
                 }
                 Ok(None) => failures.push(timed_out(&named, limit, database.open_timeout)),
                 Err(error) => failures.push(error),
             }
         }
-        let all_answered = passed_over.len() == count;
-        passed_over
+        let all_answered = skipped.len() == count;
+        skipped
             .into_iter()
             .find_map(|(session, access)| {
-                falls_back_to(address.target, access, all_answered).then_some(session)
+                is_usable_as_fallback(address.target, access, all_answered).then_some(session)
             })
             .ok_or_else(|| combined(&failures, &what))
     }
@@ -105,16 +105,16 @@ impl Opening {
     fn attempt(
         &mut self,
         address: &DatabaseAddress,
-        place: &Place,
+        server: &DatabaseServer,
         limit: Duration,
         what: &str,
-    ) -> Result<Option<(Sender<Call>, Probe)>> {
-        let attempt = match self.pending.iter().position(|it| it.place == *place) {
+    ) -> Result<Option<(Sender<Call>, ServerFacts)>> {
+        let attempt = match self.pending.iter().position(|it| it.server == *server) {
             Some(at) => self.pending.swap_remove(at),
-            None => spawn(address, place, limit, what)?,
+            None => spawn(address, server, limit, what)?,
         };
         match attempt.opened.recv_timeout(limit) {
-            Ok(probe) => Ok(Some((attempt.calls, probe?))),
+            Ok(facts) => Ok(Some((attempt.calls, facts?))),
             Err(RecvTimeoutError::Timeout) => {
                 self.pending.push(attempt);
                 Ok(None)
@@ -151,23 +151,29 @@ fn combined(failures: &[Error], what: &str) -> Error {
 }
 
 /// Starts a session's thread. The thread closes the client and ends when the sender of its calls is dropped.
-fn spawn(address: &DatabaseAddress, place: &Place, limit: Duration, what: &str) -> Result<Connecting> {
-    let (tell, opened) = bounded(1);
-    let (calls, todo) = bounded::<Call>(2);
-    let (address, theirs, what) = (address.clone(), place.clone(), what.to_owned());
+fn spawn(
+    address: &DatabaseAddress,
+    server: &DatabaseServer,
+    limit: Duration,
+    what: &str,
+) -> Result<Connecting> {
+    let (report_opened, opened) = bounded(1);
+    let (calls, queued_calls) = bounded::<Call>(2);
+    let (address, thread_server, what) = (address.clone(), server.clone(), what.to_owned());
     thread::Builder::new()
         .name("outboxd-db".into())
-        .spawn(move || match login::connect(&address, &theirs, limit, &what) {
+        .spawn(move || match login::connect(&address, &thread_server, limit, &what) {
             Ok(mut client) => {
-                let _ = tell.send(Probe::run(&mut client).map_err(|error| failure(&what, &error)));
-                todo.into_iter().for_each(|call| call(&mut client));
+                let _ =
+                    report_opened.send(ServerFacts::run(&mut client).map_err(|error| failure(&what, &error)));
+                queued_calls.into_iter().for_each(|call| call(&mut client));
             }
             Err(error) => {
-                let _ = tell.send(Err(error));
+                let _ = report_opened.send(Err(error));
             }
         })
         .map_err(|error| Error::new(Kind::Internal, format!("starting a thread failed: {error}")))?;
-    Ok(Connecting { place: place.clone(), opened, calls })
+    Ok(Connecting { server: server.clone(), opened, calls })
 }
 
 /// One session. Dropping it never blocks: the client is closed on the session's own thread.
@@ -181,13 +187,13 @@ pub(crate) struct DatabaseSession {
 }
 
 impl DatabaseSession {
-    fn new(calls: Sender<Call>, address: &DatabaseAddress, database: &Database, probe: Probe) -> Self {
+    fn new(calls: Sender<Call>, address: &DatabaseAddress, database: &Database, facts: ServerFacts) -> Self {
         let mut begin = limits_begin(database);
-        if probe.has_transaction_timeout {
+        if facts.has_transaction_timeout {
             begin = format!("{begin};\n{}", sql::session::NO_TRANSACTION_TIMEOUT);
         }
         let application_name = address.application_name().into();
-        Self { calls: Some(calls), begin: begin.into(), application_name, round_trip: probe.round_trip }
+        Self { calls: Some(calls), begin: begin.into(), application_name, round_trip: facts.round_trip }
     }
 
     /// The SQL that opens a transaction with time limits, for [`within_limits`].

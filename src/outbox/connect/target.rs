@@ -23,13 +23,13 @@ pub(super) enum Access {
 
 /// What a new session learns about its server.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Probe {
+pub(super) struct ServerFacts {
     pub(super) access: Access,
     pub(super) has_transaction_timeout: bool,
     pub(super) round_trip: Duration,
 }
 
-impl Probe {
+impl ServerFacts {
     pub(super) fn run(client: &mut Client) -> Result<Self, postgres::Error> {
         let asked = Instant::now();
         let row = client.row(sql::session::FACTS, values![])?;
@@ -47,7 +47,7 @@ impl Probe {
 }
 
 /// Why such a server is skipped; `None` if it is taken at once.
-pub(super) fn objection(wanted: SessionAttrs, access: Access) -> Option<&'static str> {
+pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'static str> {
     match (wanted, access) {
         (SessionAttrs::ReadOnly, Access::Writable) => {
             Some("database is not read only, as target_session_attrs demands")
@@ -62,7 +62,7 @@ pub(super) fn objection(wanted: SessionAttrs, access: Access) -> Option<&'static
 }
 
 /// Whether a server that was skipped will do, now that no better one was found.
-pub(super) fn falls_back_to(wanted: SessionAttrs, access: Access, all_answered: bool) -> bool {
+pub(super) fn is_usable_as_fallback(wanted: SessionAttrs, access: Access, all_answered: bool) -> bool {
     match access {
         Access::ReadOnlyByDefault => true,
         Access::Fenced => all_answered || wanted == SessionAttrs::Primary,

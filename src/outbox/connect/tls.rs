@@ -8,7 +8,7 @@ use postgres::tls::{MakeTlsConnect, TlsConnect};
 use postgres_native_tls::{MakeTlsConnector, TlsConnector, TlsStream};
 
 use crate::config::tls::TlsFile;
-use crate::config::url::database::tls::{Mode, Root, Tls};
+use crate::config::url::database::tls::{RootCertificates, TlsMode, TlsOptions};
 use crate::error::{self, Error, Kind};
 
 use super::login::Connected;
@@ -19,9 +19,9 @@ type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// # Errors
 /// A certificate or key file cannot be used. The inner result holds the errors of the connection itself.
-pub(super) fn connect(options: &postgres::Config, tls: &Tls) -> error::Result<Connected> {
+pub(super) fn connect(options: &postgres::Config, tls: &TlsOptions) -> error::Result<Connected> {
     // With `prefer` the server may decline TLS. Without a client certificate, there is also no file to check first.
-    if tls.mode == Mode::Prefer && tls.identity.is_none() {
+    if tls.mode == TlsMode::Prefer && tls.identity.is_none() {
         return Ok(options.connect(LazyTls(tls.clone())));
     }
     Ok(options.connect(MakeTlsConnector::new(connector(tls)?)))
@@ -31,14 +31,14 @@ pub(super) fn connect(options: &postgres::Config, tls: &Tls) -> error::Result<Co
 ///
 /// # Errors
 /// The error names the file that cannot be read or parsed.
-fn connector(tls: &Tls) -> error::Result<native_tls::TlsConnector> {
+fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
     let mut builder = native_tls::TlsConnector::builder();
     builder
-        .danger_accept_invalid_certs(tls.mode < Mode::VerifyCa)
-        .danger_accept_invalid_hostnames(tls.mode < Mode::VerifyFull)
+        .danger_accept_invalid_certs(tls.mode < TlsMode::VerifyCa)
+        .danger_accept_invalid_hostnames(tls.mode < TlsMode::VerifyFull)
         .use_sni(tls.sni);
     postgres_native_tls::set_postgresql_alpn(&mut builder);
-    if let Root::File(path) = &tls.root {
+    if let RootCertificates::File(path) = &tls.root {
         TlsFile { parameter: "database_url: sslrootcert", path }.trust(&mut builder)?;
     }
     if let Some((path, key)) = &tls.identity {
@@ -52,11 +52,11 @@ fn connector(tls: &Tls) -> error::Result<native_tls::TlsConnector> {
 ///
 /// Building a connector reads every CA certificate that the system trusts, which takes longer than the rest of opening a
 /// session. A server on the same machine or on a private network often offers no TLS, so that time would be wasted.
-struct LazyTls(Tls);
+struct LazyTls(TlsOptions);
 
 /// A [`LazyTls`] that the client has bound to one host name.
 struct LazyTlsForHost {
-    tls: Tls,
+    tls: TlsOptions,
     host: String,
 }
 

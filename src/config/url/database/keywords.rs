@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::url::{is_among, names_password, parameter};
+use crate::config::url::{describe_parameter, is_among, names_password};
 use crate::text::quoted;
 
 /// Each keyword's value. The last one given counts, except for the servers that a URL's query lists.
@@ -26,36 +26,39 @@ const IGNORED: &str = "charset client_encoding encoding server_version fallback_
     stringtype include_error_detail persist_security_info";
 
 /// These are accepted with a value that says what we do anyway.
-const IMPLIED: &str = "gssencmode=disable gssencmode=prefer sslcompression=0 sslcertmode=allow \
+const ACCEPTED_DEFAULTS: &str = "gssencmode=disable gssencmode=prefer sslcompression=0 sslcertmode=allow \
     trust_server_certificate=true integrated_security=false";
 
 /// Unsupported parameters that concern TLS.
-const TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl sslcrldir \
+const UNSUPPORTED_TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl sslcrldir \
     sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version requiressl \
     trust_server_certificate check_certificate_revocation gssencmode";
 
 /// Other unsupported parameters, which errors may name wherever they stand.
-const OTHERS: &str = "service require_auth requirepeer krbsrvname replication integrated_security timezone";
+const UNSUPPORTED_OTHER: &str =
+    "service require_auth requirepeer krbsrvname replication integrated_security timezone";
 
 /// The keyword for a name in any driver's spelling.
 pub(super) fn keyword(name: &str) -> Option<&'static str> {
     KEYWORDS.split(' ').find(|names| is_among(name, names))?.split('|').next()
 }
 
-/// Adds parameters under their keywords. With `is_suspect`, their names may be pieces of a password.
+/// Adds parameters under their keywords. With `may_be_password`, their names may be pieces of a password.
 pub(super) fn add(
     found: &mut Parameters,
     pairs: Vec<(&str, String)>,
-    mut is_suspect: bool,
+    mut may_be_password: bool,
 ) -> Result<(), String> {
     for (index, (name, value)) in pairs.into_iter().enumerate() {
-        is_suspect |= keyword(name) == Some("password") || names_password(&value);
+        may_be_password |= keyword(name) == Some("password") || names_password(&value);
         let (keyword, value) = match keyword(name) {
             Some(keyword) => (keyword, as_libpq(keyword, value)),
             // Prisma's is one name, which keeps its case.
             None if is_among(name, "schema") => ("search_path", as_identifier(value)),
-            None if is_among(name, IGNORED) || is_among(&format!("{name}={value}"), IMPLIED) => continue,
-            None => return Err(unsupported(name, index, is_suspect)),
+            None if is_among(name, IGNORED) || is_among(&format!("{name}={value}"), ACCEPTED_DEFAULTS) => {
+                continue;
+            }
+            None => return Err(unsupported(name, index, may_be_password)),
         };
         if !value.is_empty() {
             found.insert(keyword, value);
@@ -82,15 +85,15 @@ fn as_identifier(name: String) -> String {
     if name.bytes().all(|it| it.is_ascii_lowercase()) { name } else { quoted(&name) }
 }
 
-fn unsupported(name: &str, index: usize, is_suspect: bool) -> String {
-    let (is_suspect, instead) = match is_among(name, TLS) {
+fn unsupported(name: &str, index: usize, may_be_password: bool) -> String {
+    let (may_be_password, instead) = match is_among(name, UNSUPPORTED_TLS) {
         true => (
             false,
             ", and ask for TLS with sslmode=verify-full, sslrootcert, sslcert and an unencrypted sslkey",
         ),
-        false => (is_suspect && !is_among(name, OTHERS), ""),
+        false => (may_be_password && !is_among(name, UNSUPPORTED_OTHER), ""),
     };
-    format!("{} is not supported: remove it{instead}", parameter(name, index, is_suspect))
+    format!("{} is not supported: remove it{instead}", describe_parameter(name, index, may_be_password))
 }
 
 /// Turns `ssl` into `sslmode`. `ssl=true` verifies the server for JDBC and Node.js, and does not for libpq.

@@ -19,24 +19,24 @@ use crate::error::{Error, Kind, Result};
 use keywords::Parameters;
 use parameters::FORM;
 use socket::SocketOptions;
-use tls::{Mode, Tls};
+use tls::{TlsMode, TlsOptions};
 
 /// This applies unless the URL says otherwise.
 const DEFAULTS: &str = "application_name=outboxd";
 
-const PORT: u16 = 5432;
+const DEFAULT_PORT: u16 = 5432;
 
 /// Everything that sessions are opened with.
 #[derive(Clone)]
 pub(crate) struct DatabaseAddress {
     /// The places to try, in this order.
-    pub(crate) places: Vec<Place>,
+    pub(crate) servers: Vec<DatabaseServer>,
     /// The time limit for one place, if the URL sets one.
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) target: SessionAttrs,
     /// The client's options, without place and password.
     pub(crate) options: postgres::Config,
-    pub(crate) tls: Tls,
+    pub(crate) tls: TlsOptions,
     /// From a parameter such as `schema`.
     pub(crate) search_path: Option<String>,
     pub(crate) password: Option<String>,
@@ -47,7 +47,7 @@ pub(crate) struct DatabaseAddress {
 
 /// One server of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct DatabaseServer {
     /// A name, an address, or the folder of a socket.
     pub(crate) host: String,
     /// `hostaddr`: where to connect. The host is then only the name that TLS verifies.
@@ -78,7 +78,7 @@ impl SessionAttrs {
     }
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for DatabaseServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { host, port, .. } = self;
         if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
@@ -88,8 +88,8 @@ impl std::fmt::Display for Place {
 impl std::fmt::Display for DatabaseAddress {
     /// The servers as an operator knows them: hosts, ports and database, and no credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let places: Vec<_> = self.places.iter().map(Place::to_string).collect();
-        write!(f, "{}/{}", places.join(","), self.database())
+        let servers: Vec<_> = self.servers.iter().map(DatabaseServer::to_string).collect();
+        write!(f, "{}/{}", servers.join(","), self.database())
     }
 }
 
@@ -144,35 +144,36 @@ impl DatabaseAddress {
     }
 
     fn read(mut parameters: Parameters) -> std::result::Result<Self, String> {
-        parameters::check_shown(&parameters)?;
-        let places = places(&mut parameters)?;
+        parameters::reject_misplaced_password(&parameters)?;
+        let servers = take_servers(&mut parameters)?;
         let search_path = parameters.remove("search_path");
-        let mut tls = Tls::take(&mut parameters)?;
+        let mut tls = TlsOptions::take(&mut parameters)?;
         // PostgreSQL has no TLS on unix sockets.
-        if places.iter().all(Place::is_socket) {
-            tls.mode = Mode::Disable;
+        if servers.iter().all(DatabaseServer::is_socket) {
+            tls.mode = TlsMode::Disable;
         }
         let password = parameters.remove("password");
         let password_file = parameters.remove("passfile").map(PathBuf::from);
         if parameters.remove("load_balance_hosts").is_some_and(|it| it != "disable") {
             return Err("load_balance_hosts: hosts are tried in their order; expected disable".into());
         }
-        let target = SessionAttrs::parse(parameters.remove("target_session_attrs").as_deref(), places.len())?;
+        let target =
+            SessionAttrs::parse(parameters.remove("target_session_attrs").as_deref(), servers.len())?;
         let socket = SocketOptions::take(&mut parameters)?;
-        let mut options = postgres::Config::from_str(&text(&parameters)).map_err(|error| {
+        let mut options = postgres::Config::from_str(&client_text(&parameters)).map_err(|error| {
             // The source names the parameter, and never its value.
             error.source().map_or_else(|| FORM.into(), ToString::to_string)
         })?;
         options.ssl_mode(match tls.mode {
-            Mode::Disable => SslMode::Disable,
-            Mode::Prefer => SslMode::Prefer,
-            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => SslMode::Require,
+            TlsMode::Disable => SslMode::Disable,
+            TlsMode::Prefer => SslMode::Prefer,
+            TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => SslMode::Require,
         });
         // A trigger's RAISE NOTICE may hold a payload, and the client would log it.
         options.notice_callback(drop);
         socket.apply(&mut options);
         Ok(Self {
-            places,
+            servers,
             connect_timeout: socket.connect_timeout,
             target,
             options,
@@ -185,7 +186,7 @@ impl DatabaseAddress {
     }
 
     /// Adds a session option that a pooler refuses or drops; see `sql::session::DIRECT`.
-    pub(crate) fn marked(mut self) -> Self {
+    pub(crate) fn with_pooler_marker(mut self) -> Self {
         let options = self.options.get_options().unwrap_or_default();
         let options = format!("{options} -c outboxd.direct=on");
         self.options.options(options.trim());
@@ -201,7 +202,7 @@ impl DatabaseAddress {
     }
 }
 
-impl Place {
+impl DatabaseServer {
     pub(crate) fn is_socket(&self) -> bool {
         self.host.starts_with('/')
     }
@@ -213,7 +214,7 @@ pub(crate) fn describe(database: &Database) -> String {
 }
 
 /// Takes the places out of the parameters.
-fn places(parameters: &mut Parameters) -> std::result::Result<Vec<Place>, String> {
+fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<DatabaseServer>, String> {
     let mut list = |name: &str| {
         let text = parameters.remove(name);
         text.map(|text| text.split(',').map(|it| it.trim().to_owned()).collect::<Vec<_>>())
@@ -241,14 +242,14 @@ fn places(parameters: &mut Parameters) -> std::result::Result<Vec<Place>, String
             let address = addresses.get(n).filter(|it| !it.is_empty());
             let host = hosts.get(n).filter(|it| !it.is_empty()).or(address);
             let port = ports.get(n).or(ports.first()).filter(|it| !it.is_empty());
-            Ok(Place {
+            Ok(DatabaseServer {
                 host: host.ok_or_else(|| format!("names an empty host: {FORM}"))?.clone(),
                 address: address
                     .map(|it| it.parse())
                     .transpose()
                     .map_err(|_| "hostaddr: expected an IP address")?,
                 port: port
-                    .map_or(Ok(PORT), |it| it.parse())
+                    .map_or(Ok(DEFAULT_PORT), |it| it.parse())
                     .map_err(|_| "port: expected a number up to 65535")?,
             })
         })
@@ -256,7 +257,7 @@ fn places(parameters: &mut Parameters) -> std::result::Result<Vec<Place>, String
 }
 
 /// The parameters as the crate reads them: a later one replaces an earlier one.
-fn text(parameters: &Parameters) -> String {
+fn client_text(parameters: &Parameters) -> String {
     let pair = |(name, value): (&&str, &String)| {
         format!("{name}='{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
     };
@@ -277,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_checked_without_being_repeated() {
+    fn errors_for_invalid_urls_never_quote_the_url() {
         for good in [
             "postgres://u:secret@h:5432/d",
             "postgresql://u@h1,h2/d",
@@ -357,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_stands_for_what_the_url_leaves_out_and_for_nothing_else() {
+    fn pg_variables_fill_in_only_the_parts_that_the_url_omits() {
         let fallbacks = [
             fallback("PGHOST", "elsewhere"),
             fallback("PGPORT", "7"),
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_servers_one_that_can_be_written_is_taken() {
+    fn several_hosts_default_to_target_session_attrs_read_write() {
         for (url, expected) in [
             ("postgres://h/d", SessionAttrs::Any),
             ("postgres://h1,h2/d", SessionAttrs::ReadWrite),

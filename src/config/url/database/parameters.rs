@@ -13,10 +13,10 @@ use crate::text::{unescaped, unquoted};
 /// The form that errors show.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
 
-const ENCODE: &str =
+const HINT_ENCODE: &str =
     "a password with @, /, : or ? in it must be percent-encoded (@ is %40, / is %2F, : is %3A, ? is %3F)";
 
-const SEPARATE: &str =
+const HINT_SEPARATORS: &str =
     "write parameters as ?a=1&b=2 in a URL, and otherwise with only spaces or only semicolons between them";
 
 /// Reads any of the forms.
@@ -37,8 +37,8 @@ pub(crate) fn parse(text: &str) -> Result<Parameters, String> {
 }
 
 /// Refuses a password within another parameter's value, where a wrong separator puts it: those values are shown.
-pub(super) fn check_shown(parameters: &Parameters) -> Result<(), String> {
-    let is_suspect = |(keyword, value): &(&&str, &String)| match **keyword {
+pub(super) fn reject_misplaced_password(parameters: &Parameters) -> Result<(), String> {
+    let may_be_password = |(keyword, value): &(&&str, &String)| match **keyword {
         "password" => false,
         "application_name" => names_password(value),
         // `-c app.password=...` is the application's own setting.
@@ -47,8 +47,9 @@ pub(super) fn check_shown(parameters: &Parameters) -> Result<(), String> {
             .any(|it| names_password(it) && !it.split('=').next().unwrap_or(it).contains('.')),
         _ => names_password(value) || has_login(value),
     };
-    let suspect = parameters.iter().find(is_suspect);
-    suspect.map_or(Ok(()), |(keyword, _)| Err(format!("{keyword} seems to hold a password: {SEPARATE}")))
+    let suspect = parameters.iter().find(may_be_password);
+    suspect
+        .map_or(Ok(()), |(keyword, _)| Err(format!("{keyword} seems to hold a password: {HINT_SEPARATORS}")))
 }
 
 /// SQLAlchemy names its driver after a `+`.
@@ -58,17 +59,19 @@ fn is_postgres(scheme: &str) -> bool {
 }
 
 fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
-    let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if has_stray_password(place) {
-        return Err(SEPARATE.into());
+    let (before_query, query) = rest.split_once('?').unwrap_or((rest, ""));
+    if has_stray_password(before_query) {
+        return Err(HINT_SEPARATORS.into());
     }
     // With two `@`, the rest of the password would be shown as a host.
-    if place.matches('@').count() > 1 {
-        return Err(ENCODE.into());
+    if before_query.matches('@').count() > 1 {
+        return Err(HINT_ENCODE.into());
     }
-    let (credentials, place) =
-        place.split_once('@').map_or((None, place), |(credentials, place)| (Some(credentials), place));
-    let (hosts, database) = place.split_once('/').map_or((place, None), |(hosts, name)| (hosts, Some(name)));
+    let (credentials, before_query) = before_query
+        .split_once('@')
+        .map_or((None, before_query), |(credentials, before_query)| (Some(credentials), before_query));
+    let (hosts, database) =
+        before_query.split_once('/').map_or((before_query, None), |(hosts, name)| (hosts, Some(name)));
     let mut found = Parameters::new();
     if let Some(credentials) = credentials {
         let (user, password) =
@@ -79,15 +82,15 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
     insert(&mut found, "dbname", database.unwrap_or_default())?;
     insert_hosts(&mut found, hosts)?;
     // Before an `@`, the `?` may have been a password's.
-    let is_suspect = query.contains('@');
+    let may_be_password = query.contains('@');
     let mut pairs = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) =
-            pair.split_once('=').ok_or_else(|| format!("has a parameter without a value: {ENCODE}"))?;
+            pair.split_once('=').ok_or_else(|| format!("has a parameter without a value: {HINT_ENCODE}"))?;
         pairs.push((name, decoded(&value.replace('+', if is_jdbc { " " } else { "+" }))?));
     }
     let [hosts, addresses, ports] = ["host", "hostaddr", "port"].map(|name| values_of(name, &pairs));
-    keywords::add(&mut found, pairs, is_suspect)?;
+    keywords::add(&mut found, pairs, may_be_password)?;
     insert_repeated(&mut found, &hosts, &addresses, &ports);
     Ok(found)
 }
@@ -132,7 +135,7 @@ fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
     }
     // A comma would be taken for the next host.
     if names.iter().any(|name| name.contains(['@', ','])) {
-        return Err(ENCODE.into());
+        return Err(HINT_ENCODE.into());
     }
     insert_servers(found, &names, &ports);
     Ok(())
@@ -159,7 +162,7 @@ fn host_and_port(text: &str) -> Result<(&str, &str), String> {
     match rest.strip_prefix(':') {
         None if rest.is_empty() => Ok((name, "")),
         Some(port) if port.bytes().all(|it| it.is_ascii_digit()) => Ok((name, port)),
-        _ => Err(ENCODE.into()),
+        _ => Err(HINT_ENCODE.into()),
     }
 }
 
@@ -190,8 +193,8 @@ fn parse_pairs(text: &str) -> Result<Parameters, String> {
         rest = after.trim_start_matches(|c: char| c.is_whitespace() || c == ';');
     }
     // A single pair may be a bare password in Base64.
-    let (mut found, is_suspect) = (Parameters::new(), pairs.len() == 1 || has_login(text));
-    keywords::add(&mut found, pairs, is_suspect)?;
+    let (mut found, may_be_password) = (Parameters::new(), pairs.len() == 1 || has_login(text));
+    keywords::add(&mut found, pairs, may_be_password)?;
     let has_port =
         |hosts: &&String| has_semicolons && hosts.split(',').any(|it| it.matches(':').count() == 1);
     if let Some(hosts) = found.get("host").filter(has_port).cloned() {
@@ -221,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_are_read() {
+    fn urls_and_keyword_value_strings_are_parsed() {
         let cases: &[(&str, &[(&str, &str)])] = &[
             ("", &[]),
             ("postgres://", &[]),
@@ -260,7 +263,7 @@ mod tests {
 
     #[test]
     fn other_drivers_forms_equal_libpqs() {
-        for (theirs, libpq) in [
+        for (other_form, libpq) in [
             ("jdbc:postgresql://h?ssl=true&password=a+b%2B", "host=h sslmode=verify-full password='a b+'"),
             ("jdbc:postgresql://h?ssl=true&sslmode=require", "host=h sslmode=require"),
             ("jdbc:postgresql://h?targetServerType=master", "host=h target_session_attrs=primary"),
@@ -272,7 +275,7 @@ mod tests {
             (r#"Password="a;""b\";Host=::1"#, r#"host=::1 password=a;"b\\"#),
             ("pgsql:host=h;password=a://b==", "password=a://b== host=h"),
         ] {
-            assert_eq!(parse(theirs).unwrap(), parse(libpq).unwrap(), "{theirs}");
+            assert_eq!(parse(other_form).unwrap(), parse(libpq).unwrap(), "{other_form}");
         }
         assert_eq!(parse("password=a;port=1 host=h").unwrap()["password"], "a;port=1");
     }
@@ -296,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn of_any_other_repeated_parameter_the_last_value_counts() {
+    fn other_repeated_parameters_keep_their_last_value() {
         for (text, libpq) in [
             ("postgres://h?sslmode=disable&sslmode=require", "host=h sslmode=require"),
             ("postgres://u@h/d?user=v&dbname=e&options=a&options=b", "host=h user=v dbname=e options=b"),
@@ -309,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_without_being_repeated() {
+    fn errors_name_the_mistake_without_quoting_a_secret() {
         for (text, word) in [
             ("secret", "expected postgres://"),
             ("mysql://u:secret@h/d", "expected postgres://"),

@@ -4,7 +4,7 @@ use super::keywords::Parameters;
 
 /// How much is asked of the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mode {
+pub(crate) enum TlsMode {
     /// In the clear.
     Disable,
     /// Encrypted if the server can; not verified.
@@ -19,7 +19,7 @@ pub(crate) enum Mode {
 
 /// The authorities that are trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Root {
+pub(crate) enum RootCertificates {
     /// Those of the system.
     System,
     /// Those in a PEM file.
@@ -28,15 +28,15 @@ pub(crate) enum Root {
 
 /// What was asked for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Tls {
-    pub(crate) mode: Mode,
-    pub(crate) root: Root,
+pub(crate) struct TlsOptions {
+    pub(crate) mode: TlsMode,
+    pub(crate) root: RootCertificates,
     /// Our certificate and its key, PEM files.
     pub(crate) identity: Option<(String, String)>,
     pub(crate) sni: bool,
 }
 
-impl Tls {
+impl TlsOptions {
     /// Takes out the TLS parameters.
     ///
     /// # Errors
@@ -44,12 +44,12 @@ impl Tls {
     pub(crate) fn take(parameters: &mut Parameters) -> Result<Self, String> {
         let asked = match parameters.remove("sslmode").as_deref() {
             None => None,
-            Some("disable") => Some(Mode::Disable),
+            Some("disable") => Some(TlsMode::Disable),
             // libpq tries in the clear first; encrypting first keeps the promise of `allow` too.
-            Some("allow" | "prefer") => Some(Mode::Prefer),
-            Some("require") => Some(Mode::Require),
-            Some("verify-ca") => Some(Mode::VerifyCa),
-            Some("verify-full") => Some(Mode::VerifyFull),
+            Some("allow" | "prefer") => Some(TlsMode::Prefer),
+            Some("require") => Some(TlsMode::Require),
+            Some("verify-ca") => Some(TlsMode::VerifyCa),
+            Some("verify-full") => Some(TlsMode::VerifyFull),
             Some(_) => {
                 return Err(
                     "sslmode: expected disable, allow, prefer, require, verify-ca or verify-full".into()
@@ -58,24 +58,24 @@ impl Tls {
         };
         let root = parameters.remove("sslrootcert");
         let mode = match (asked, root.as_deref()) {
-            (None | Some(Mode::VerifyFull), Some("system")) => Mode::VerifyFull,
+            (None | Some(TlsMode::VerifyFull), Some("system")) => TlsMode::VerifyFull,
             (Some(_), Some("system")) => {
                 return Err("sslrootcert=system goes with sslmode=verify-full only".into());
             }
-            (None | Some(Mode::Prefer), Some(_)) => {
+            (None | Some(TlsMode::Prefer), Some(_)) => {
                 return Err(
                     "sslrootcert asks for a verified server: add sslmode=verify-full or verify-ca".into()
                 );
             }
             // As libpq has it, for those who believe that `require` verifies.
-            (Some(Mode::Require), Some(_)) => Mode::VerifyCa,
+            (Some(TlsMode::Require), Some(_)) => TlsMode::VerifyCa,
             // With the system's authorities, any public certificate would pass.
-            (Some(Mode::VerifyCa), None) => return Err("sslmode=verify-ca needs sslrootcert".into()),
-            (asked, _) => asked.unwrap_or(Mode::Prefer),
+            (Some(TlsMode::VerifyCa), None) => return Err("sslmode=verify-ca needs sslrootcert".into()),
+            (asked, _) => asked.unwrap_or(TlsMode::Prefer),
         };
         let root = match root {
-            Some(path) if path != "system" => Root::File(path),
-            _ => Root::System,
+            Some(path) if path != "system" => RootCertificates::File(path),
+            _ => RootCertificates::System,
         };
         let identity = match (parameters.remove("sslcert"), parameters.remove("sslkey")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -91,14 +91,14 @@ impl Tls {
             Some("0") => false,
             Some(_) => return Err("sslsni: expected 0 or 1".into()),
         };
-        if cfg!(not(feature = "tls")) && mode > Mode::Prefer {
+        if cfg!(not(feature = "tls")) && mode > TlsMode::Prefer {
             return Err("asks for TLS, and this build has none: build it with the feature tls".into());
         }
         Ok(Self { mode, root, identity, sni })
     }
 
     /// Whether we show a certificate of ours.
-    pub(crate) fn shows_certificate(&self) -> bool {
+    pub(crate) fn has_client_certificate(&self) -> bool {
         self.identity.is_some()
     }
 }
@@ -108,32 +108,32 @@ mod tests {
     use super::*;
     use crate::config::url::database::parameters::parse;
 
-    fn mode(query: &str) -> Result<Mode, String> {
-        Tls::take(&mut parse(&format!("postgres://h/d?{query}")).unwrap()).map(|tls| tls.mode)
+    fn mode(query: &str) -> Result<TlsMode, String> {
+        TlsOptions::take(&mut parse(&format!("postgres://h/d?{query}")).unwrap()).map(|tls| tls.mode)
     }
 
     #[test]
     #[cfg(feature = "tls")]
     fn modes_are_those_of_libpq() {
         for (query, expected) in [
-            ("", Mode::Prefer),
-            ("sslmode=disable", Mode::Disable),
-            ("sslmode=disable&sslrootcert=/ca", Mode::Disable),
-            ("sslmode=allow", Mode::Prefer),
-            ("sslmode=prefer", Mode::Prefer),
-            ("sslmode=require", Mode::Require),
-            ("sslmode=require&sslrootcert=/ca", Mode::VerifyCa),
-            ("sslmode=verify-ca&sslrootcert=/ca", Mode::VerifyCa),
-            ("sslmode=verify-full", Mode::VerifyFull),
-            ("sslmode=verify-full&sslrootcert=/ca", Mode::VerifyFull),
-            ("sslrootcert=system", Mode::VerifyFull),
+            ("", TlsMode::Prefer),
+            ("sslmode=disable", TlsMode::Disable),
+            ("sslmode=disable&sslrootcert=/ca", TlsMode::Disable),
+            ("sslmode=allow", TlsMode::Prefer),
+            ("sslmode=prefer", TlsMode::Prefer),
+            ("sslmode=require", TlsMode::Require),
+            ("sslmode=require&sslrootcert=/ca", TlsMode::VerifyCa),
+            ("sslmode=verify-ca&sslrootcert=/ca", TlsMode::VerifyCa),
+            ("sslmode=verify-full", TlsMode::VerifyFull),
+            ("sslmode=verify-full&sslrootcert=/ca", TlsMode::VerifyFull),
+            ("sslrootcert=system", TlsMode::VerifyFull),
         ] {
             assert_eq!(mode(query), Ok(expected), "{query}");
         }
     }
 
     #[test]
-    fn what_would_verify_nothing_is_refused() {
+    fn invalid_or_contradictory_tls_parameters_are_rejected() {
         for query in [
             "sslmode=secret",
             "sslmode=verify-ca",

@@ -9,21 +9,26 @@ use crate::config::settings::given::{Given, Origin, effective};
 pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
     let database = (settings.database_password_command.take(), settings.database_password_lifetime);
     let amqp = (settings.amqp_password_command.take(), settings.amqp_password_lifetime);
-    complete(&mut settings.database.url, "database", database, given);
-    complete(&mut settings.amqp_url, "amqp", amqp, given);
+    attach_to_url(&mut settings.database.url, "database", database, given);
+    attach_to_url(&mut settings.amqp_url, "amqp", amqp, given);
     if let Some(url) = &mut settings.listen_url {
-        complete(url, "listen", (settings.listen_password_command.take(), None), given);
+        attach_to_url(url, "listen", (settings.listen_password_command.take(), None), given);
     }
 }
 
 /// Completes the URL whose settings begin with `prefix`, such as `amqp`.
-fn complete(url: &mut Secret, prefix: &str, password: (Option<Secret>, Option<Duration>), given: &[Given]) {
+fn attach_to_url(
+    url: &mut Secret,
+    prefix: &str,
+    password: (Option<Secret>, Option<Duration>),
+    given: &[Given],
+) {
     let (command, lifetime) = password;
     let mut secret = url.clone();
     if let Some(value) = effective(given, &format!("{prefix}_url")) {
         secret = secret.named(&value.source(given));
         if let Some(path) = value.path(given) {
-            secret = secret.kept_in(path.into());
+            secret = secret.with_file(path.into());
         }
     }
     if let Some((command, value)) = command.zip(effective(given, &format!("{prefix}_password_command"))) {
@@ -51,9 +56,9 @@ impl Given {
     }
 
     fn path<'a>(&self, given: &'a [Self]) -> Option<&'a str> {
-        let is_mine =
+        let is_own_path =
             |it: &&Self| it.origin == self.origin && it.name.strip_prefix(PATH_OF) == Some(&self.name);
-        given.iter().filter(|it| it.is_path()).rfind(is_mine).map(|it| it.value.as_str())
+        given.iter().filter(|it| it.is_path()).rfind(is_own_path).map(|it| it.value.as_str())
     }
 
     /// Where it comes from, such as `AMQP_URL_FILE (/run/secrets/amqp)`.

@@ -3,9 +3,9 @@
 const QUOTES: &[char] = &['"', '\'', '`', '´', '“', '”', '„', '‘', '’', '‚', '«', '»'];
 
 /// Describes the stray characters at either end, if there are any.
-pub(crate) fn around(text: &str) -> Option<String> {
+pub(crate) fn describe_ends(text: &str) -> Option<String> {
     let (first, last) = (text.chars().next()?, text.chars().next_back()?);
-    let (begins, mut ends) = (name(first), name(last));
+    let (begins, mut ends) = (stray_name(first), stray_name(last));
     // In `password='a b'` the last quote is not stray.
     if QUOTES.contains(&last) && begins != Some(QUOTE) && text.matches(last).count() > 1 {
         ends = None;
@@ -21,25 +21,27 @@ pub(crate) fn around(text: &str) -> Option<String> {
 }
 
 /// Parses a value, and refuses quotes or white space around it. They would silently make a name a different one.
-pub(crate) fn bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
+pub(crate) fn parse_bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
     let is_quoted = text.starts_with(QUOTES) && text.ends_with(QUOTES);
-    let is_blank = |c| name(c).is_some_and(|it| it != QUOTE && it != BRACKET);
+    let is_blank = |c| stray_name(c).is_some_and(|it| it != QUOTE && it != BRACKET);
     match parse(text) {
         Some(value) if !is_quoted && !text.starts_with(is_blank) && !text.ends_with(is_blank) => Ok(value),
-        _ => Err(around(text)),
+        _ => Err(describe_ends(text)),
     }
 }
 
 /// Names a stray character that looks like an ASCII one, or like nothing.
 pub(crate) fn lookalike(c: char) -> Option<&'static str> {
-    name(c).filter(|_| !c.is_ascii()).map(|name| if name == QUOTE { "a typographic quote" } else { name })
+    stray_name(c)
+        .filter(|_| !c.is_ascii())
+        .map(|name| if name == QUOTE { "a typographic quote" } else { name })
 }
 
 const QUOTE: &str = "a quote";
 const BRACKET: &str = "an angle bracket";
 
 /// The name of a stray character; `None` for an ordinary one.
-fn name(c: char) -> Option<&'static str> {
+fn stray_name(c: char) -> Option<&'static str> {
     Some(match c {
         '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}' => "a line end",
         ' ' => "a space",
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_stands_around_a_value_is_named() {
+    fn stray_characters_at_either_end_are_named() {
         for (text, expected) in [
             ("", None),
             ("x", None),
@@ -85,13 +87,13 @@ mod tests {
             ("x\u{200b}", Some("ends with a character that cannot be seen")),
             ("<x>", Some("begins and ends with an angle bracket")),
         ] {
-            assert_eq!(around(text), expected.map(|it| format!("{it}: leave that out")), "{text:?}");
+            assert_eq!(describe_ends(text), expected.map(|it| format!("{it}: leave that out")), "{text:?}");
         }
     }
 
     #[test]
-    fn names_are_taken_as_they_are() {
-        let read = |text: &str| bare(text, |text| (text != "wrong").then(|| text.to_owned()));
+    fn names_are_accepted_unless_quoted_or_padded() {
+        let read = |text: &str| parse_bare(text, |text| (text != "wrong").then(|| text.to_owned()));
         for name in ["", "orders", "a b", "joe's", "'s-hertogenbosch", "<+09>-9", "größe", "日本"] {
             assert_eq!(read(name), Ok(name.into()));
         }
