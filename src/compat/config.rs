@@ -1,11 +1,13 @@
-//! [`Config`] and its parts: their constructors, and their conversion to [`Settings`] and back.
+//! Holds the constructors of [`Config`] and its parts, and converts these released structs to [`Settings`] and back.
+//! Parsing and validation are in `config/read`.
 
 use crate::config::read::{Builder, Input, Reading};
 use crate::config::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
 use crate::route::{RouteEntry, RouteTable};
 
-/// Converts between a released struct and the settings: `field: setting`. Other settings keep their defaults.
+/// Generates the conversions between a released struct and [`Settings`], from `field: setting` pairs. `of` copies the
+/// fields out of the settings, and `over` copies them into the settings.
 macro_rules! released {
     ($type:ident { $($field:ident: $setting:ident),* }) => {
         impl $type {
@@ -45,21 +47,22 @@ fn read(given: &[Given], routes: &[GivenRoute]) -> Reading {
 }
 
 impl Config {
-    /// The defaults, for an application that runs the relay inside itself.
+    /// Returns the default configuration with these two URLs, for an application that embeds the relay.
     ///
     /// # Errors
-    /// What is wrong with the URLs, without repeating them.
+    /// A URL is invalid. The error does not quote the URL.
     pub fn new(database_url: &str, amqp_url: &str) -> Result<Self, Problems> {
         let given =
             |name: &str, value: &str| Given { name: name.into(), value: value.into(), origin: Origin::Code };
         Self::from_given(&[given("database_url", database_url), given("amqp_url", amqp_url)], &[])
     }
 
-    /// Reads every setting: code wins over flag, environment, file and default, in that order. Only the value that wins
-    /// is checked, but an unknown name is always reported.
+    /// Parses every setting. Code overrides flags, flags override the environment, the environment overrides the file,
+    /// and the file overrides the defaults. Only the value that takes effect is validated, but an unknown name is
+    /// always reported.
     ///
     /// # Errors
-    /// All problems at once.
+    /// The error lists every invalid, missing or unknown setting.
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
         let settings = read(given, routes).all()?;
         if settings.routing.routes.iter().any(RouteEntry::has_envelope) {
@@ -69,7 +72,7 @@ impl Config {
         Ok(Self::of(settings))
     }
 
-    /// Goes on from this configuration to the options that it has no field for.
+    /// Returns a builder that starts from this configuration, for setting the options that `Config` has no field for.
     pub fn builder(self) -> Builder {
         Builder::new(self.into())
     }
@@ -98,7 +101,8 @@ impl From<Config> for Settings {
     fn from(config: Config) -> Self {
         let Config { database, routing, interval, grace, listen, listen_url, retention, .. } = config;
         let (mut claim, defaults) = (config.claim, Self::defaults());
-        // Two settings have a copy in the claim. It counts only while the other is at its default.
+        // `Claim` holds copies of `max_failures` and `payload_max`. A copy is used only while the original has its
+        // default value.
         if config.retry.max_failures != defaults.max_failures {
             claim.max_failures = config.retry.max_failures;
         }
@@ -112,17 +116,18 @@ impl From<Config> for Settings {
 }
 
 impl Database {
-    /// Like [`Config::from_given`], and checks only the database's settings.
+    /// Parses the settings like [`Config::from_given`], but validates only the database's settings.
     ///
     /// # Errors
-    /// All problems at once.
+    /// The error lists every invalid, missing or unknown setting.
     pub fn from_given(given: &[Given]) -> Result<Self, Problems> {
         Ok(read(given, &[]).only(part::DATABASE)?.database)
     }
 }
 
 impl TableName {
-    /// Like [`Config::from_given`], for a command that only prints SQL.
+    /// Parses the settings like [`Config::from_given`], but validates only the table's name. Commands that only print
+    /// SQL use this.
     #[doc(hidden)]
     pub fn from_given(given: &[Given]) -> Result<Self, Problems> {
         Ok(read(given, &[]).only(&["table"])?.database.table)
@@ -130,7 +135,7 @@ impl TableName {
 }
 
 impl Operator {
-    /// Like [`Config::from_given`], without the settings that only a relay needs.
+    /// Parses the settings like [`Config::from_given`], but ignores the settings that only a relay needs.
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
         let Config { database, claim, routing, retention, .. } =
             Config::of(Input::new(given, routes).for_operator()?);
@@ -139,19 +144,21 @@ impl Operator {
 }
 
 impl LogFormat {
-    /// The given format, or the default if that is invalid. The other constructors report the problem.
+    /// Returns the given log format, or the default if the given one is invalid. The other constructors report an
+    /// invalid format.
     pub fn from_given(given: &[Given]) -> Self {
         read(given, &[]).settings.log_format
     }
 }
 
 impl Parts {
-    /// Like [`Config::from_given`], but leaves out the invalid parts.
+    /// Parses the settings like [`Config::from_given`], but leaves out the invalid parts instead of failing.
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Self {
         Self::of(&read(given, routes))
     }
 
-    /// For when a source could not be read. It may hold routes and the table's name, so their defaults are not trusted.
+    /// Adjusts the parts after a configuration file could not be read. That file may set routes and the table's name,
+    /// so their defaults cannot be trusted.
     #[must_use]
     pub fn half_read(self, given: &[Given]) -> Self {
         Self { routing: None, is_table_known: Input::new(given, &[]).has("table"), ..self }

@@ -1,8 +1,9 @@
-//! The `PG*` variables, which fill in what the database's URL leaves out. The outbox interprets their values.
+//! Lists libpq's `PG*` variables, which supply the connection parameters that the database's URL omits. This file
+//! neither reads the environment nor interprets the values; `url/database` interprets them.
 
 use super::Secret;
 
-/// The variables, and libpq's keyword for each (PostgreSQL's manual, 34.15).
+/// The supported variables, each with libpq's keyword for the same parameter (PostgreSQL's manual, 34.15).
 const VARIABLES: &[(&str, &str)] = &[
     ("PGHOST", "host"),
     ("PGPORT", "port"),
@@ -22,7 +23,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("PGTARGETSESSIONATTRS", "target_session_attrs"),
 ];
 
-/// Variables that change libpq's connection, and that we do not support.
+/// The variables that affect a libpq connection but that outboxd does not support.
 const IGNORED: &[&str] = &[
     "PGHOSTADDR",
     "PGSERVICE",
@@ -37,12 +38,13 @@ const IGNORED: &[&str] = &[
     "PGTZ",
 ];
 
-/// Whether libpq looks at this environment variable and outboxd does not: worth a warning.
+/// Returns whether libpq uses this environment variable while outboxd ignores it. The program warns about such
+/// variables.
 pub fn is_ignored_variable(name: &str) -> bool {
     IGNORED.contains(&name)
 }
 
-/// The value of a `PG*` variable.
+/// A `PG*` variable with its value, which is used if the database's URL omits that parameter.
 #[derive(Debug, Clone)]
 pub struct Fallback {
     variable: &'static str,
@@ -51,29 +53,29 @@ pub struct Fallback {
 }
 
 impl Fallback {
-    /// `None` if `variable` is not a supported `PG*` variable.
+    /// Creates the fallback, or returns `None` if `variable` is not a supported `PG*` variable.
     pub fn new(variable: &str, value: Secret) -> Option<Self> {
         let (variable, keyword) = VARIABLES.iter().find(|(name, _)| *name == variable)?;
         Some(Self { variable, keyword, value })
     }
 
-    /// The variable's name, such as `PGHOST`.
+    /// Returns the variable's name, such as `PGHOST`.
     pub fn variable(&self) -> &'static str {
         self.variable
     }
 
-    /// Its name in a URL, such as `host`.
+    /// Returns the name of the same parameter in a URL, such as `host`.
     pub fn keyword(&self) -> &'static str {
         self.keyword
     }
 
-    /// Its value.
+    /// Returns the variable's value.
     pub fn value(&self) -> &Secret {
         &self.value
     }
 }
 
-/// Whether an environment variable of this name stands for a part of the database's URL.
+/// Returns whether `name` is a `PG*` variable that outboxd supports.
 pub fn is_libpq_variable(name: &str) -> bool {
     VARIABLES.iter().any(|(variable, _)| *variable == name)
 }

@@ -1,7 +1,12 @@
-//! The configuration, as plain values. Start with [`Config::new`], then set fields. These structs never gain
-//! a field: newer options are set through [`Config::builder`].
+//! The configuration of a relay. Start with [`Config::new`], then set fields. The structs of this module never gain a
+//! field, so newer options are set through [`Config::builder`].
 //!
-//! [`SETTINGS`] lists each field's default and limits.
+//! [`SETTINGS`] lists every setting with its default and its limits.
+
+// settings/  the table of all settings, and the forms of their values
+// read/      parses and validates the texts from flags, variables, the file and the builder
+// url/       parses the database's and the broker's URL
+// secret/    reads a URL's file and runs its password command before each login
 
 mod libpq;
 pub(crate) mod read;
@@ -35,139 +40,141 @@ pub use settings::{
 pub use settings::{ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use table_name::TableName;
 
-/// The whole configuration. The constructors check it. A field that you set yourself is not checked: keep it within the
-/// limits in [`SETTINGS`].
+/// The whole configuration of a relay. The constructors validate all values. A field that you set afterwards is not
+/// validated, so keep its value within the limits listed in [`SETTINGS`].
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where the events come from.
+    /// The PostgreSQL database and the outbox table that the events are read from.
     pub database: Database,
-    /// Which events are taken, and how many at once.
+    /// The rules for which events are due, and the size limits of one claim.
     pub claim: Claim,
-    /// Where the messages go to, and how many at once.
+    /// The RabbitMQ broker that messages are published to, and the limits on unconfirmed messages.
     pub broker: Broker,
-    /// Which destination an event has.
+    /// The routes that give each event its exchange and routing key.
     pub routing: Routing,
-    /// What a refusal leads to.
+    /// The retry policy for events whose publish attempt has failed.
     pub retry: Retry,
-    /// The poll interval.
+    /// The time between two polls of the outbox table.
     pub interval: Duration,
-    /// The longest time from the first SIGTERM to the end.
+    /// The shutdown timeout: the longest time from the first SIGTERM until the process exits.
     pub grace: Duration,
-    /// Whether the relay listens for commits (LISTEN/NOTIFY) and looks at the table when it hears of one.
-    /// See [`Config::listening`].
+    /// Whether the relay listens for commits (LISTEN/NOTIFY) and polls the table as soon as a notification arrives. See
+    /// [`Config::listening`].
     pub listen: bool,
-    /// Where it listens, if `database.url` leads through a transaction pooler.
+    /// A separate URL for the LISTEN session. It is needed if `database.url` points to a transaction pooler.
     pub listen_url: Option<Secret>,
-    /// The age at which `run` purges finished events. `None` keeps them. With zero, every relay and stage 1 delete a
-    /// confirmed event instead of marking it.
+    /// The age at which `outboxd run` purges finished events. `None` keeps them for ever. With zero, every relay and
+    /// stage 1 delete a confirmed event instead of marking it PUBLISHED.
     pub retention: Option<Duration>,
-    /// For the binary; the library ignores it.
+    /// The metrics settings of the `outboxd` program. The library ignores them.
     pub metrics: Metrics,
 }
 
-/// How to reach the outbox.
+/// The settings for connecting to PostgreSQL and finding the outbox table.
 #[derive(Debug, Clone)]
 pub struct Database {
-    /// Its address and login; may be empty if the fallbacks name the host.
+    /// The database's URL, including the credentials. The URL may be empty if `fallbacks` contains `PGHOST`.
     pub url: Secret,
-    /// The `PG*` variables, for the parts that the URL leaves out.
+    /// The `PG*` variables, which supply the connection parameters that the URL omits.
     pub fallbacks: Vec<Fallback>,
-    /// The outbox.
+    /// The name of the outbox table.
     pub table: TableName,
-    /// The longest time until a session is usable.
+    /// The timeout for connecting to the database and logging in.
     pub open_timeout: Duration,
-    /// The server ends a claim whose relay does nothing for this long.
+    /// PostgreSQL terminates a claim's session, and so releases its rows, if the transaction is idle for this long.
     pub claim_max_idle: Duration,
-    /// The zone of `timestamp` columns, as PostgreSQL names it. `None` is the session's zone.
+    /// The time zone of `timestamp` columns, as PostgreSQL names it. `None` means the session's time zone.
     pub time_zone: Option<String>,
 }
 
-/// Which events a claim takes, and its bounds.
+/// The rules for which events are due, and the size limits of a claim (one batch of rows that a relay has locked).
 #[derive(Debug, Clone)]
 pub struct Claim {
-    /// Most events in one claim. Claims grow up to it by themselves.
+    /// The maximum number of events in one claim. The relay grows its claims up to this size by itself.
     pub batch_rows: usize,
-    /// Most bytes of payload in one claim; a larger event goes alone.
+    /// The maximum number of payload bytes in one claim. An event that is larger than this is claimed alone.
     pub batch_bytes: usize,
     /// A WAITING event is due at this age.
     pub min_age: Duration,
-    /// A WAITING event older than this expires; the age of a scheduled one counts from its due time. It must be more than
-    /// `min_age`.
+    /// A WAITING event older than this expires. The age of a scheduled event counts from its due time. The value must
+    /// be greater than `min_age`.
     pub max_age: Option<Duration>,
-    /// A copy of [`Retry::max_failures`]. Set that one: this one counts only while that one is at its default.
+    /// A copy of [`Retry::max_failures`], which you should set instead. The copy is used only while
+    /// `Retry::max_failures` has its default value.
     pub max_failures: u32,
-    /// A copy of [`Routing::payload_max`]. Set that one: this one counts only while that one is at its default.
+    /// A copy of [`Routing::payload_max`], which you should set instead. The copy is used only while
+    /// `Routing::payload_max` has its default value.
     pub payload_max: usize,
-    /// Whether a DEAD event holds back the later ones of its key.
+    /// Whether a DEAD event blocks the later events that have the same ordering key.
     pub on_dead: OnDead,
 }
 
-/// What a DEAD event means for the later events of its key.
+/// The effect of a DEAD event on the later events that have the same ordering key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnDead {
-    /// They wait until a person has decided about it.
+    /// The later events wait until an operator has retried or skipped the DEAD event.
     #[default]
     Block,
-    /// They go on without it.
+    /// The later events are published without waiting for the DEAD event.
     Skip,
 }
 
-/// How to reach the broker, and how much to send at once.
+/// The settings for connecting to RabbitMQ, and the limits on unconfirmed messages.
 #[derive(Debug, Clone)]
 pub struct Broker {
-    /// Its address and login.
+    /// The broker's URL, including the credentials.
     pub url: Secret,
-    /// The longest time until a session is usable.
+    /// The timeout for connecting to the broker, logging in and opening the channels.
     pub open_timeout: Duration,
-    /// The longest wait for the next confirm.
+    /// The longest time that the relay waits for the next publisher confirm.
     pub publish_timeout: Duration,
-    /// Threads that publish, each with a channel of its own.
+    /// The number of publishing threads. Each thread has its own channel.
     pub workers: usize,
-    /// Most unconfirmed messages per channel.
+    /// The maximum number of unconfirmed messages on one channel.
     pub window: usize,
-    /// Most unconfirmed bytes per channel; a larger message goes alone.
+    /// The maximum number of unconfirmed bytes on one channel. A message that is larger than this is sent alone.
     pub window_bytes: usize,
 }
 
-/// Where events go.
+/// The rules that give each event its exchange and routing key.
 #[derive(Debug, Clone)]
 pub struct Routing {
-    /// The first whose pattern matches decides.
+    /// The routes, in order. An event takes the first route whose pattern matches its event type.
     pub routes: Vec<Route>,
-    /// For events that no route names.
+    /// The destination of events that match no route.
     pub fallback: Destination,
-    /// Largest payload that is sent, in bytes.
+    /// The size of the largest payload that the relay publishes, in bytes.
     pub payload_max: usize,
 }
 
-/// What a refusal leads to.
+/// The retry policy for events whose publish attempt has failed.
 #[derive(Debug, Clone)]
 pub struct Retry {
-    /// Refusals until an event is DEAD.
+    /// The number of failed attempts after which an event becomes DEAD.
     pub max_failures: u32,
-    /// The wait after the first refusal; it doubles with each further one.
+    /// The longest retry delay after the first failed attempt. The delay doubles with each further failure.
     pub backoff_base: Duration,
-    /// The longest such wait. It must be at least `backoff_base`.
+    /// The upper limit of the retry delay. It must be at least `backoff_base`.
     pub backoff_max: Duration,
 }
 
-/// Where the binary shows its metrics.
+/// The places where the `outboxd` program exposes its metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metrics {
-    /// Where `run` answers HTTP.
+    /// The address on which `outboxd run` serves metrics, health checks and the status page over HTTP.
     pub addr: Option<SocketAddr>,
-    /// The file that `once` writes at its end, and `run` at intervals.
+    /// The metrics file, which `outboxd once` writes before it exits and `outboxd run` writes at intervals.
     pub file: Option<PathBuf>,
 }
 
-/// The format of the binary's log.
+/// The log format of the `outboxd` program.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogFormat {
-    /// `key=value` pairs.
+    /// Each line consists of `key=value` pairs.
     #[default]
     Text,
-    /// An object per line.
+    /// Each line is one JSON object.
     Json,
 }
 
@@ -181,26 +188,27 @@ pub struct Operator {
     pub retention: Option<Duration>,
 }
 
-/// The valid parts of a configuration, so that `check` can go on when others are invalid.
+/// The valid parts of a configuration. An invalid part is `None`, so that `outboxd check` can still test the other
+/// parts.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Parts {
     pub database: Option<Database>,
-    /// The defaults, if a given value is invalid.
+    /// The claim settings. If one of them is invalid, this field holds the defaults.
     pub claim: Option<Claim>,
     pub broker: Option<Broker>,
     pub routing: Option<Routing>,
     pub interval: Option<Duration>,
     pub retention: Option<Duration>,
-    /// `Some` if the relay listens; inside is `listen_url`.
+    /// The outer option is `Some` if the relay listens for commits. The inner option is `listen_url`.
     pub listen: Option<Option<Secret>>,
-    /// False if the table's name is only the default, and a source that could not be read may name another.
+    /// This is false if the table's name is only the default, and a file that could not be read may name another table.
     pub is_table_known: bool,
 }
 
 impl Config {
-    /// Has commits wake the relay: sets [`listen`](Self::listen), and `min_age` to 0, because there is no stage 1 to wait
-    /// for. The table needs the trigger of [`init_notify`](crate::outbox::init_notify).
+    /// Makes commits wake the relay. This sets [`listen`](Self::listen), and sets `min_age` to 0 because there is no
+    /// stage 1 to wait for. The table needs the trigger that [`init_notify`](crate::outbox::init_notify) creates.
     #[must_use]
     pub fn listening(mut self) -> Self {
         self.listen = true;

@@ -1,26 +1,28 @@
-//! A table's name, as people write it.
+//! Parses and displays `[schema.]table` as it is written in the configuration. Quoting for SQL is done in `outbox/sql`.
 
 use std::fmt;
 
 use crate::text::unquoted;
 
-/// The name of a table, perhaps with its schema. Each part is the name itself: case is kept, nothing is
-/// quoted.
+/// The name of a table, optionally with its schema. Both fields hold the exact name, without quotes and with its case
+/// kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableName {
-    /// The schema; without one, the session's search path decides.
+    /// The schema's name. Without a schema, PostgreSQL looks the table up in the session's search path.
     pub schema: Option<String>,
-    /// The table.
+    /// The table's name, without the schema.
     pub name: String,
 }
 
-/// Most bytes of a name in PostgreSQL, which cuts a longer one without an error (manual, 4.1.1).
+/// The maximum length of a PostgreSQL identifier in bytes. The server silently truncates longer ones (manual, 4.1.1).
 const NAME_MAX: usize = 63;
 
 impl TableName {
-    /// Reads `[schema.]table`. A part is taken as it is, or stands in double quotes as in SQL, with `""` for
-    /// a quote. Each part has 1 to 63 bytes and no NUL. Anything else is `None`, and so is a URL that was put in
-    /// the wrong place: a table's name is shown in messages, and a password must not be.
+    /// Parses `[schema.]table`. Each part is either taken literally, or is in double quotes as in SQL, with `""` for a
+    /// quote. Each part must have 1 to 63 bytes and no NUL.
+    ///
+    /// Returns `None` for any other text. A URL is rejected too, because the table's name appears in messages and a URL
+    /// may hold a password.
     pub fn parse(text: &str) -> Option<Self> {
         if text.contains("://") {
             return None;
@@ -34,7 +36,7 @@ impl TableName {
     }
 }
 
-/// The first part of a name, and what follows it.
+/// Parses the first part of a dotted name, and returns that part with the remaining text.
 fn name_part(text: &str) -> Option<(String, &str)> {
     let (part, rest) = match text.strip_prefix('"') {
         Some(_) => unquoted(text, '"')?,
@@ -44,13 +46,13 @@ fn name_part(text: &str) -> Option<(String, &str)> {
         }
     };
     let valid = (1..=NAME_MAX).contains(&part.len()) && !part.contains('\0');
-    // A quote in an unquoted part is a mistyped quoted one.
+    // A quote within an unquoted part is rejected, because the user probably mistyped a quoted name.
     let valid = valid && (text.starts_with('"') || !part.contains('"'));
     valid.then_some((part, rest))
 }
 
 impl fmt::Display for TableName {
-    /// As [`TableName::parse`] reads it, with quotes only where they are needed.
+    /// Writes the name in the form that [`TableName::parse`] accepts, with quotes only where they are needed.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(schema) = &self.schema {
             write_part(f, schema)?;
@@ -87,7 +89,7 @@ mod tests {
             ("x; drop table y", Some((None, "x; drop table y")), "x; drop table y"),
             ("ügly", Some((None, "ügly")), "ügly"),
             (&long, Some((None, &long)), &long),
-            (&longer, None, ""), // 64 bytes
+            (&longer, None, ""), // This name has 64 bytes.
             ("", None, ""),
             (".", None, ""),
             (".t", None, ""),

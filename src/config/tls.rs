@@ -1,4 +1,5 @@
-//! Reads the certificate and key files of both servers' URLs.
+//! Reads the certificate and key files that the database's and the broker's URLs name. Errors name a file's path, and
+//! never quote its content.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -11,18 +12,18 @@ use openssl::x509::X509;
 use crate::error::{Error, Kind, Result};
 use crate::text::shell_word;
 
-/// Most bytes of a file. A bundle of all public CAs has about 200 KiB.
+/// The maximum size of a certificate or key file in bytes. A bundle of all public CAs has about 200 KiB.
 const FILE_MAX: u64 = 4 << 20;
 
-/// A file that a URL names.
+/// A certificate or key file that a URL names.
 pub(crate) struct TlsFile<'a> {
-    /// For errors, such as `amqp_url: keyfile`.
+    /// The setting and the URL parameter that name the file, such as `amqp_url: keyfile`. Errors begin with this text.
     pub(crate) parameter: &'a str,
     pub(crate) path: &'a str,
 }
 
 impl TlsFile<'_> {
-    /// Has the connector trust the CAs in this file, and no others.
+    /// Makes the connector trust the CAs in this file instead of the system's CAs.
     pub(crate) fn trust(&self, builder: &mut TlsConnectorBuilder) -> Result<()> {
         let roots = Certificate::stack_from_pem(&self.read()?).map_err(|error| self.unusable(error))?;
         if roots.is_empty() {
@@ -35,12 +36,13 @@ impl TlsFile<'_> {
         Ok(())
     }
 
-    /// The certificate in this file with its key, which may be PKCS#8, PKCS#1 or EC, in PEM or DER.
+    /// Loads the client certificate in this file together with its private key. The key may be PKCS#8, PKCS#1 or EC, in
+    /// PEM or DER.
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
         let (chain, key) = (self.read()?, key_file.read()?);
         let public = X509::from_pem(&chain).and_then(|it| it.public_key());
         let public = public.map_err(|_| self.unusable("holds no certificate in PEM"))?;
-        // Without a passphrase, OpenSSL would ask for one on the terminal.
+        // Pass an empty passphrase; otherwise OpenSSL would prompt on the terminal for an encrypted key's passphrase.
         let key =
             PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
         let key = key.map_err(|_| {

@@ -1,9 +1,9 @@
-//! How a Rust host sets what `Config` has no field for.
+//! The builder with which a Rust application sets the options that `Config` has no field for.
 
 use super::Input;
 use crate::config::settings::{Given, Origin, Problems, Settings, Source};
 
-/// Makes [`Settings`] from a [`Config`](crate::config::Config) and further options.
+/// Builds [`Settings`] from a [`Config`](crate::config::Config) and further options.
 ///
 /// ```
 /// use outboxd::config::Config;
@@ -33,31 +33,32 @@ impl Builder {
         Self { base, input: Input::default() }
     }
 
-    /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), written as in the configuration file. It wins over [`Builder::toml`].
+    /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), with the value written as in the configuration file. A
+    /// value set here overrides one from [`Builder::toml`].
     pub fn set(mut self, name: &str, value: impl ToString) -> Self {
         self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
         self
     }
 
-    /// Adds a table whose pending rows are moved into the outbox. `min_age` is then 0, unless it was set to another value
-    /// than its default, or here.
+    /// Adds a table whose pending rows are moved into the outbox. `min_age` then becomes 0, unless it is set through
+    /// this builder or differs from its default in the `Config`.
     pub fn source(mut self, source: Source) -> Self {
         self.input.sources.push(source);
         self
     }
 
-    /// Adds the text of a configuration file. Its routes come after those that are there.
+    /// Adds the text of a configuration file. Its routes are appended to the existing routes.
     ///
     /// # Errors
-    /// The text is not TOML. Its values are checked by [`Builder::build`].
+    /// The text is not valid TOML. The values in the text are validated later, by [`Builder::build`].
     pub fn toml(mut self, text: &str) -> Result<Self, Problems> {
         self.input.add_toml(text, "the TOML text").map(|()| self)
     }
 
-    /// Checks what was set here.
+    /// Validates the values that were given to this builder, and returns the settings.
     ///
     /// # Errors
-    /// All problems at once.
+    /// The error lists every invalid value.
     pub fn build(self) -> Result<Settings, Problems> {
         self.input.read_over(self.base).all()
     }

@@ -1,4 +1,5 @@
-//! Tells each URL where it comes from: its name in errors, its file and its password command.
+//! Attaches to each URL its name for errors, the file that it was read from, and its password command. This file
+//! neither reads the file nor runs the command; `config/secret` does both before each login.
 
 use std::time::Duration;
 
@@ -6,6 +7,8 @@ use crate::config::Secret;
 use crate::config::Settings;
 use crate::config::settings::given::{Given, Origin, effective};
 
+/// Moves the password commands into the URLs that they belong to, and gives each URL its name, file and password
+/// lifetime.
 pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
     let database = (settings.database_password_command.take(), settings.database_password_lifetime);
     let amqp = (settings.amqp_password_command.take(), settings.amqp_password_lifetime);
@@ -16,7 +19,8 @@ pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
     }
 }
 
-/// Completes the URL whose settings begin with `prefix`, such as `amqp`.
+/// Attaches the name, file, password command and password lifetime to one URL. `prefix` begins the names of that URL's
+/// settings, such as `amqp`.
 fn attach_to_url(
     url: &mut Secret,
     prefix: &str,
@@ -40,28 +44,32 @@ fn attach_to_url(
     *url = secret;
 }
 
-/// Begins the name of an entry that holds the path of another entry's file. [`Origin`] is released and cannot hold it.
+/// The name prefix of an extra [`Given`] that holds the path of the file from which another value was read. The path
+/// cannot be stored in [`Origin`], because that type is released and cannot gain a field.
 const PATH_OF: &str = "path of ";
 
 impl Given {
-    /// An entry that says which file this URL was read from. Pass both, and each session reads the file again.
+    /// Returns an extra entry that records the file from which this URL was read. If you pass both entries, the file is
+    /// read again before each login.
     #[doc(hidden)]
     #[must_use]
     pub fn read_from(&self, path: &str) -> Self {
         Self { name: format!("{PATH_OF}{}", self.name), value: path.into(), origin: self.origin.clone() }
     }
 
+    /// Returns whether this entry was made by [`Given::read_from`], and so is not a setting.
     pub(super) fn is_path(&self) -> bool {
         matches!(self.origin, Origin::VariableFile | Origin::Credential) && self.name.starts_with(PATH_OF)
     }
 
+    /// Returns the path of the file from which this value was read, if `given` records one.
     fn path<'a>(&self, given: &'a [Self]) -> Option<&'a str> {
         let is_own_path =
             |it: &&Self| it.origin == self.origin && it.name.strip_prefix(PATH_OF) == Some(&self.name);
         given.iter().filter(|it| it.is_path()).rfind(is_own_path).map(|it| it.value.as_str())
     }
 
-    /// Where it comes from, such as `AMQP_URL_FILE (/run/secrets/amqp)`.
+    /// Formats the value's origin with its file for a message, such as `AMQP_URL_FILE (/run/secrets/amqp)`.
     pub(super) fn source(&self, given: &[Self]) -> String {
         let place = self.origin.place(&self.name);
         match self.path(given) {

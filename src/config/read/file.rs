@@ -1,7 +1,6 @@
-//! Parses the configuration file into given values with their lines. It does not check the values.
+//! Parses the configuration file into unparsed values with their line numbers. This file does not validate the values.
 //!
-//! The parser's own way to print an error shows the line it is in, which may hold a password, so it is never
-//! used.
+//! Never display the TOML parser's error itself: it quotes the faulty line, which may hold a password.
 
 use std::ops::Range;
 
@@ -15,17 +14,18 @@ use crate::config::settings::{RouteKey, Setting};
 
 const MOVE_ABOVE_ROUTES: &str = "put settings above the first [[route]]";
 
-/// Most top-level keys: far more than there are settings.
+/// The maximum number of top-level keys in the file, which is far more than there are settings.
 const KEYS_MAX: usize = 200;
 
-/// Reads the text of a configuration file in TOML; `path` is only what problems call it.
+/// Parses the TOML text of a configuration file into settings and routes. `path` is used only in messages.
 ///
 /// # Errors
-/// The first syntax error, or every list or table that stands where a single value belongs, and every setting
-/// below a `[[route]]`.
+/// The error holds the first syntax error. If the syntax is valid, it lists every list or table in place of a single
+/// value, and every setting that stands below a `[[route]]`.
 pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>), Problems> {
     let (mut given, routes, sources) = parse(text, path)?;
-    // `Config` has no place for them, and refuses this name.
+    // `Config` has no field for sources. Pass each source on as the unknown setting `source`, so that
+    // `Config::from_given` rejects it instead of ignoring it.
     given.extend(sources.into_iter().map(|it| Given {
         name: "source".into(),
         value: String::new(),
@@ -67,7 +67,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
 }
 
 fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
-    // `message` is made of the parser's own words, never of the document's.
+    // `error.message()` is safe to show, because it never quotes the document.
     let Some(span) = error.span() else {
         return Problem::new(path.escape_debug(), error.message());
     };
@@ -77,12 +77,14 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     let subject = format!("{} line {line} column {column}", path.escape_debug());
     let is_setting_in_route = text.get(span.clone()).and_then(Setting::named).is_some()
         && before.lines().any(|line| line.trim_start().starts_with("[["));
-    // The character at the error first: a valid string before it may hold another.
+    // Check the character at the error's position first, because a valid string earlier in the line may hold another
+    // unusual character.
     let at_error = text.get(span.start..).unwrap_or_default().chars().take(1);
     let in_line = text.lines().nth(line - 1).unwrap_or_default().trim_start_matches('\u{feff}');
     match at_error.chain(in_line.chars()).find_map(lookalike) {
         Some(stray) => Problem::new(subject, format!("{}; the line holds {stray}", error.message())),
-        // `exchange` and `routing_key` are settings and keys of a route.
+        // `exchange` and `routing_key` are both settings and keys of a route. Written below a route, the setting
+        // becomes a duplicate key of that route.
         None if error.message().contains("duplicate") && is_setting_in_route => {
             Problem::new(subject, format!("{} in this route; {MOVE_ABOVE_ROUTES}", error.message()))
         }
@@ -90,7 +92,8 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     }
 }
 
-/// A value as JSON text. `inf`, `nan` and integers beyond 64 bits make it invalid, which its reader reports.
+/// Converts a TOML value to JSON text. `inf`, `nan` and integers beyond 64 bits give invalid JSON, which the parser of
+/// `headers` reports later.
 fn to_json(value: &DeValue<'_>) -> String {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     match value {
@@ -115,6 +118,7 @@ fn to_json(value: &DeValue<'_>) -> String {
 type SpannedKey<'d> = Spanned<DeString<'d>>;
 type SpannedValue<'d> = Spanned<DeValue<'d>>;
 
+/// Converts the parsed TOML document into given values, and collects the problems with its structure.
 struct FileReader<'d> {
     line_ends: Vec<usize>,
     path: &'d str,
@@ -122,7 +126,8 @@ struct FileReader<'d> {
 }
 
 impl<'d> FileReader<'d> {
-    /// The parser sorts by key; problems read better in the file's own order.
+    /// Returns a table's entries in the order of the file, so that problems are listed in that order. The parser sorts
+    /// the entries by key.
     fn in_file_order<'t>(&self, table: &'t DeTable<'d>) -> Vec<(&'t SpannedKey<'d>, &'t SpannedValue<'d>)> {
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
@@ -134,7 +139,8 @@ impl<'d> FileReader<'d> {
         Origin::File { path: self.path.into(), line: Some(line) }
     }
 
-    /// One key and its value. A list or table is a problem. Under an unknown name it passes, so that the name is reported.
+    /// Converts one key and its value. A list or a table under a known key is a problem. Under an unknown key it
+    /// becomes an empty value, so that the unknown name is reported later.
     fn entry(
         &mut self,
         key: &SpannedKey<'d>,
@@ -178,7 +184,8 @@ impl<'d> FileReader<'d> {
     fn route(&mut self, index: usize, span: &Range<usize>, table: &DeTable<'d>) -> GivenRoute {
         let entries = self.in_file_order(table).into_iter().filter_map(|(key, value)| {
             let is_known = RouteKey::named(key.get_ref()).is_some();
-            // Reported here, so that commands that use no routes do not go on with the setting's default.
+            // Report a misplaced setting here, and not with the route's problems. Commands that use no routes ignore
+            // those problems, and would run with the setting's default.
             if !is_known && Setting::named(key.get_ref()).is_some() {
                 let why = format!("in TOML this line belongs to route {index}; {MOVE_ABOVE_ROUTES}");
                 self.problems.push(Problem::new(self.origin(&key.span()).place(key.get_ref()), why));

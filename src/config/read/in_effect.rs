@@ -1,4 +1,5 @@
-//! The settings in effect as text, each with its origin. Secrets are left out.
+//! Lists the settings in effect as text, each with its origin, for `outboxd config`. The list must never contain a
+//! secret.
 
 use super::Input;
 use crate::config::Database;
@@ -9,20 +10,20 @@ use crate::config::url::{broker, database, may_be_secret};
 
 const HIDDEN: &str = "(hidden)";
 
-/// One setting, `PG*` variable or key of a route.
+/// The value in effect for one setting, `PG*` variable or key of a route.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct InEffect {
-    /// Its name.
+    /// The name of the setting, variable or key.
     pub name: String,
-    /// `None` if it is required and missing. Of a URL, only the servers.
+    /// The value as text, or `None` if a required value is missing. For a URL, the text has no credentials.
     pub value: Option<String>,
-    /// Where it was given; `None` for a default.
+    /// The place where the value was given, or `None` for a default.
     pub origin: Option<String>,
 }
 
 impl InEffect {
-    /// Every setting, then the `PG*` variables that are set.
+    /// Lists every setting, followed by the `PG*` variables that are set.
     pub fn settings(given: &[Given]) -> Vec<Self> {
         Self::of(&Input::new(given, &[]))
     }
@@ -42,18 +43,18 @@ impl InEffect {
                 "amqp_url" => row.value = broker.clone().or(row.value),
                 _ => {}
             }
-            // Defaults that follow from something else.
+            // These two defaults depend on other settings, so the row names that setting as its origin.
             match (setting.name, winner) {
                 ("min_age", None) if read.min_age.is_zero() => {
-                    (row.value, row.origin) =
-                        (Some("0s".into()), Some(if listens { "listen" } else { "source" }.into()))
+                    row.value = Some("0s".into());
+                    row.origin = Some(if listens { "listen" } else { "source" }.into());
                 }
                 ("database_url", None) if database.is_some() => row.origin = Some("PGHOST".into()),
                 _ => {}
             }
             row
         });
-        // The binary always fills in PGPASSFILE.
+        // PGPASSFILE is left out, because the binary always sets it, whether or not the user did.
         let variables =
             given.iter().filter(|it| is_fallback(it) && !it.value.is_empty() && it.name != "PGPASSFILE");
         let is_secret = |it: &Given| ["PGPASSWORD", "PGOPTIONS"].contains(&it.name.as_str());
@@ -62,19 +63,19 @@ impl InEffect {
             .collect()
     }
 
-    /// Every key of a route.
+    /// Lists every key of a route, including the keys that have their default.
     pub fn route(route: &GivenRoute) -> Vec<Self> {
         let entry = |name| route.entries.iter().rfind(|it| it.name == name);
         let rows = ROUTE_KEYS.iter().map(|key| {
             let row = Self::new(key.name, entry(key.name), key.default, false, &[]);
-            // Headers and bodies often name a URL, which alone is no reason to hide them.
+            // Headers and bodies often contain a URL, so they are hidden only if they seem to contain credentials.
             let is_plain = |text: &String| key.is_json() && !may_be_secret(&text.replace("://", "/"));
             Self { value: entry(key.name).map(|it| it.value.clone()).filter(is_plain).or(row.value), ..row }
         });
         rows.collect()
     }
 
-    /// The keys that a source has.
+    /// Lists the keys that were given for a source. The value of an unknown key is hidden.
     pub(crate) fn source(source: &Source) -> Vec<Self> {
         let is_unknown = |it: &Given| Source::keys().all(|key| key != it.name);
         source.entries.iter().map(|it| Self::new(&it.name, Some(it), None, is_unknown(it), &[])).collect()
@@ -89,7 +90,7 @@ impl InEffect {
     ) -> Self {
         let value = winner.map(|it| match it.value.as_str() {
             text @ ("" | "none") => text,
-            // An address under the wrong name may hold a password.
+            // A URL that was given for the wrong setting may hold a password, so it is hidden too.
             text if is_secret || may_be_secret(text) => HIDDEN,
             text => text,
         });

@@ -32,7 +32,7 @@ pub use builder::Builder;
 pub use file::parse_toml;
 pub use in_effect::InEffect;
 
-/// What was given by flags, environment, file or code, as text.
+/// The unparsed settings, routes and sources from flags, environment, file or code.
 #[derive(Default)]
 pub(crate) struct Input {
     pub(crate) given: Vec<Given>,
@@ -40,14 +40,15 @@ pub(crate) struct Input {
     pub(crate) sources: Vec<Source>,
 }
 
-/// The settings, and what is wrong with them. An invalid one has its default.
+/// The result of parsing an [`Input`]: the settings and the problems found. An invalid setting keeps its default.
 pub(crate) struct Reading {
     pub(crate) settings: Settings,
-    /// Each with the name of its setting.
+    /// The problems, each paired with the name of the setting that it concerns.
     problems: Vec<(&'static str, Problem)>,
 }
 
-/// Stands for the name of a setting that does not exist.
+/// The setting name under which a problem is filed if it concerns an unknown name or a source. Every command reports
+/// these problems.
 const NO_SETTING: &str = "";
 
 impl Input {
@@ -55,7 +56,7 @@ impl Input {
         Self { given: given.into(), routes: routes.into(), sources: Vec::new() }
     }
 
-    /// `path` is only what problems call the text.
+    /// Adds the settings, routes and sources of a configuration file's text. `path` is used only in messages.
     pub(crate) fn add_toml(&mut self, text: &str, path: &str) -> Result<(), Problems> {
         let (given, routes, sources) = file::parse(text, path)?;
         self.sources.extend(sources);
@@ -68,11 +69,13 @@ impl Input {
         effective(&self.given, name).is_some()
     }
 
+    /// Returns the settings for a relay, or the problems if any setting is invalid.
     pub(crate) fn for_relay(&self) -> Result<Settings, Problems> {
         self.read().all()
     }
 
-    /// For the commands that need no broker. `min_age` depends on `listen`.
+    /// Returns the settings for the commands that need no broker, and ignores the problems of other settings. `listen`
+    /// is validated too, because the default of `min_age` depends on it.
     pub(crate) fn for_operator(&self) -> Result<Settings, Problems> {
         self.read().only(&[part::DATABASE, part::CLAIM, part::ROUTING, &["listen", "retention"]].concat())
     }
@@ -81,7 +84,7 @@ impl Input {
         self.read_over(Settings::defaults())
     }
 
-    /// What is not given stays as it is in `settings`.
+    /// Parses the input on top of `settings`. A setting that the input does not give keeps its value from `settings`.
     fn read_over(&self, mut settings: Settings) -> Reading {
         let (mut reader, mut route_problems) = (Reader::new(&self.given), Vec::new());
         reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (NO_SETTING, it)));
@@ -109,24 +112,26 @@ impl Reading {
         Self { settings, problems: Vec::new() }
     }
 
+    /// Returns whether none of the named settings has a problem.
     pub(crate) fn is_valid(&self, names: &[&str]) -> bool {
         !self.problems.iter().any(|(name, _)| names.contains(name))
     }
 
-    /// Fails over any problem.
+    /// Returns the settings, or the problems if there are any.
     pub(crate) fn all(self) -> Result<Settings, Problems> {
         let problems = Vec::from_iter(self.problems.into_iter().map(|(_, it)| it));
         if problems.is_empty() { Ok(self.settings) } else { Err(Problems::truncated(problems)) }
     }
 
-    /// Fails over these settings, the log's, and unknown names.
+    /// Returns the settings, unless there is a problem with one of the named settings, `log_format`, a source or an
+    /// unknown name.
     pub(crate) fn only(mut self, names: &[&str]) -> Result<Settings, Problems> {
         self.problems.retain(|(name, _)| names.contains(name) || [NO_SETTING, "log_format"].contains(name));
         self.all()
     }
 }
 
-/// Reads single settings from the given values, and keeps their problems.
+/// Parses single settings from the given values, and collects their problems.
 struct Reader<'a> {
     given: &'a [Given],
     fallbacks: Vec<Fallback>,
@@ -134,7 +139,8 @@ struct Reader<'a> {
 }
 
 impl Lookup for Reader<'_> {
-    /// Parses the value that wins. None if there is none, or it is invalid.
+    /// Parses the value that takes effect for the setting. Returns `None` if no value was given, or if the value is
+    /// invalid; an invalid value is recorded as a problem.
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
         let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
         parse(text, &self.fallbacks)
@@ -146,7 +152,7 @@ impl Lookup for Reader<'_> {
 
 impl<'a> Reader<'a> {
     fn new(given: &'a [Given]) -> Self {
-        // An empty variable counts as unset: unit files unset them that way.
+        // An empty variable counts as unset, because systemd unit files unset a variable by making it empty.
         let variables = given.iter().filter(|it| is_fallback(it) && !it.value.is_empty());
         let fallbacks = variables.filter_map(|it| Fallback::new(&it.name, Secret::new(&it.value))).collect();
         Self { given, fallbacks, problems: Vec::new() }
@@ -156,11 +162,12 @@ impl<'a> Reader<'a> {
         effective(self.given, name).is_some()
     }
 
+    /// Records a problem for each of the two required URLs that is missing.
     fn require_urls(&mut self, settings: &mut Settings) {
         let Settings { database, amqp_url, .. } = settings;
         if !self.is_given("database_url") && database.url.expose().is_empty() {
             database.url = database.url.clone().named("the PG* variables");
-            // As with psql, PGHOST makes the URL optional.
+            // As with psql, the database's URL is optional if PGHOST is set.
             if !database.fallbacks.iter().any(|it| it.keyword() == "host") {
                 self.missing("database_url", ", or name the server with PGHOST");
             } else if let Err(why) = DatabaseAddress::parse("", &database.fallbacks) {
@@ -182,11 +189,11 @@ impl<'a> Reader<'a> {
 
     /// Applies the rules that involve more than one setting.
     fn apply_cross_rules(&mut self, settings: &mut Settings) {
-        // A relay that listens has no stage 1 to wait for.
+        // A relay that listens for commits has no stage 1 to wait for, so `min_age` defaults to 0.
         if settings.listen && self.is_given("listen") && !self.is_given("min_age") {
             settings.min_age = Duration::ZERO;
         }
-        // Nor have the events of a source.
+        // Events from a source have no stage 1 either, so `min_age` defaults to 0.
         if !settings.sources.is_empty()
             && !self.is_given("min_age")
             && settings.min_age == Settings::defaults().min_age
@@ -202,7 +209,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// None if one of the two is invalid by itself.
+    /// Returns the problem that two settings contradict each other. Returns `None` if either setting is invalid by
+    /// itself, because that is already reported.
     fn conflict(&self, name: &'static str, rule: &str, other: &str) -> Option<(&'static str, Problem)> {
         let valid = |name| Setting::named(name).filter(|_| self.problems.iter().all(|it| it.0 != name));
         Some((
@@ -211,7 +219,7 @@ impl<'a> Reader<'a> {
         ))
     }
 
-    /// The setting's value and where it comes from.
+    /// Formats a setting's origin and value for a problem. The value of a secret setting is left out.
     fn describe(&self, setting: &Setting) -> String {
         match effective(self.given, setting.name) {
             Some(given) if setting.secret => given.origin.place(&given.name),
@@ -221,7 +229,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads every key before it gives up, so that all problems are reported.
+/// Parses one route. It parses every key even after an error, so that all problems are reported at once.
 fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<RouteEntry> {
     for entry in route.entries.iter().filter(|entry| RouteKey::named(&entry.name).is_none()) {
         let similar = most_similar(&entry.name, ROUTE_KEYS.iter().map(|key| key.name));
@@ -253,7 +261,8 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
         problems.push(Problem::missing(place, format!("missing; expected {}", key.form)));
         return None;
     };
-    // In JSON, a URL ends with its string.
+    // Check each string of a JSON value separately for a password. Otherwise a URL in one string and an `@` in a later
+    // string would look like a URL with credentials.
     let mut strings = text.split(|c| c == '"' && key.is_json());
     let parsed =
         parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| reject_password(it, value)));
@@ -262,7 +271,8 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
         .ok()
 }
 
-/// The SQL itself is for the server to judge.
+/// Checks a source for unknown, missing and empty keys, and for an invalid table name. Only the server can validate the
+/// SQL in the values.
 fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
     let place = |key: &str, origin: &Origin| origin.place(&format!("{key} of source {number}"));
     let entry_problem = |Given { name, value, origin }: &Given| {
@@ -280,7 +290,7 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
     source.entries.iter().filter_map(entry_problem).chain(missing).collect()
 }
 
-/// Refuses a URL with a password in a setting that is no secret, because such values appear in logs.
+/// Rejects a URL with a password in a setting that is not secret, because the values of such settings appear in logs.
 fn reject_password<T>(text: &str, value: T) -> Parsed<T> {
     if holds_password(text) {
         return Err(Some("an address with a password belongs in database_url or amqp_url".into()));
@@ -288,6 +298,7 @@ fn reject_password<T>(text: &str, value: T) -> Parsed<T> {
     Ok(value)
 }
 
+/// Returns a problem if no setting has the given name. The problem suggests a similar name if there is one.
 fn unknown_name(given: &Given) -> Option<Problem> {
     if setting_of(given).is_some() || is_fallback(given) || is_service_link(given) || given.is_path() {
         return None;
@@ -317,17 +328,17 @@ fn malformed(subject: String, why: Option<String>, form: &str) -> Problem {
     }
 }
 
-/// A value in quotes, on one line. One that looks like a server's address may hold a password and was put
-/// under the wrong name, so it stays hidden.
+/// Formats a value for a problem: in quotes, shortened and on one line. A value that looks like a connection string is
+/// hidden, because it may be a URL with a password that was given for the wrong setting.
 fn display_value(value: &str) -> String {
     if may_be_secret(value) { "(hidden)".into() } else { format!("{:?}", cut(value, SHOWN_CHARS_MAX)) }
 }
 
-/// The least similarity (Jaro-Winkler, 0 to 1) that counts as a typo.
+/// The lowest Jaro-Winkler similarity (0 to 1) at which an unknown name counts as a typo of a known name.
 const SIMILARITY_MIN: f64 = 0.85;
 
-/// The known name that `written` was probably meant to be. The common prefix is left out,
-/// or every variable would be near to every other.
+/// Returns the known name that `written` is probably a typo of. The prefix `OUTBOXD_` is ignored, because it would make
+/// every variable similar to every other.
 fn most_similar(written: &str, known: impl Iterator<Item = &'static str>) -> Option<&'static str> {
     let written = cut(written, SHOWN_CHARS_MAX).trim_start_matches('-').replace('-', "_").to_lowercase();
     let written = written.strip_prefix("outboxd_").unwrap_or(&written);

@@ -1,4 +1,4 @@
-//! How values are read, resolved and refused, over all sources.
+//! Tests how values from all origins are parsed, which value takes effect, and how invalid values are reported.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn given(origin: &Origin, name: &str, value: &str) -> Given {
     Given { name: name.into(), value: value.into(), origin: origin.clone() }
 }
 
-/// Both URLs, and `more`.
+/// Returns valid values for both URLs, followed by the values in `more`.
 fn with(more: &[(Origin, &str, &str)]) -> Vec<Given> {
     let urls = [(Origin::Environment, "DATABASE_URL", DB), (Origin::Environment, "AMQP_URL", MQ)];
     urls.iter().chain(more).map(|(origin, name, value)| given(origin, name, value)).collect()
@@ -69,7 +69,7 @@ fn the_defaults_are_those_of_the_table() {
 
 #[test]
 fn the_limits_are_those_of_the_table() {
-    // name, just below, lowest, highest, just above
+    // Each case lists a setting, a value just below its minimum, its minimum, its maximum, and a value just above.
     let cases = [
         ("interval", "9ms", "10ms", "24h", "86400001ms"),
         ("min_age", "-1s", "0s", "30d", "2592000001ms"),
@@ -94,7 +94,7 @@ fn the_limits_are_those_of_the_table() {
     for (name, below, lowest, highest, above) in cases {
         let setting = Setting::named(name).unwrap();
         assert!(setting.form.contains(&format!("from {lowest} to {highest}")), "{name}: {}", setting.form);
-        // Out of the way of the relations between settings.
+        // These values keep the rules between settings, such as `min_age < max_age`, from rejecting the tested value.
         let aside =
             [(file(1), "min_age", "0s"), (file(2), "backoff_base", "1ms"), (file(3), "backoff_max", "24h")];
         for (value, fits) in [(below, false), (lowest, true), (highest, true), (above, false)] {
@@ -139,7 +139,7 @@ fn problems_name_the_place_the_value_and_the_form() {
         (file(7), "batch_rows", "a\nb", format!("batch_rows in o.toml line 7 \"a\\nb\": {rows}")),
         (Origin::Code, "batch_rows", MQ, format!("batch_rows (hidden): {rows}")),
         (Origin::Flag, "--routing-key", "{", format!("--routing-key \"{{\": a {{ without its }} {template}")),
-        // Held by two parts, reported once.
+        // `max_failures` is in both `Claim` and `Retry`, but its problem is reported only once.
         (
             Origin::Flag,
             "--max-failures",

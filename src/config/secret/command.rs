@@ -1,4 +1,5 @@
-//! A password command: when it runs, what counts as its password, and what is told of a failure.
+//! Decides when the password command runs, takes the password from its output, and reports its failures without
+//! revealing secrets. `shell.rs` runs the process.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -8,24 +9,27 @@ use crate::error::{Error, Kind, Result, Server};
 use super::shell::{self, CommandEnd, CommandOutput, OUTPUT_MAX, SHELL};
 use super::{jwt, lock_until};
 
-/// Most bytes of a password. Tokens have a few thousand.
+/// The maximum length of a password in bytes. Access tokens have a few thousand bytes.
 const PASSWORD_MAX: usize = 16 * 1024;
 
-/// How much of standard error is told: its last lines, cut to so many characters.
+/// An error quotes at most this many lines from the end of the command's standard error.
 const STDERR_LINES_MAX: usize = 5;
+/// An error quotes at most this many characters of the command's standard error.
 const STDERR_CHARS_MAX: usize = 400;
 
-/// So many letters and digits in a row may be a key.
+/// A word of this many characters that includes a digit may be a key, so errors hide it.
 const KEY_CHARS_MIN: usize = 20;
 
-/// The shell's exit code for a program that it does not find.
+/// The shell exits with this code if it cannot find the program.
 const NOT_FOUND: i32 = 127;
 
+/// A shell command that prints a password, with the result of its latest run.
 pub(super) struct PasswordCommand {
     script: String,
-    /// What errors call it. The script itself may hold a secret.
+    /// The name that errors use for the command. They never show the script, because it may hold a secret.
     pub(super) name: String,
-    /// Locked while it runs. Cloud tools are large, so sessions that open together share one run.
+    /// The password from the latest run. The mutex is held while the command runs, so that concurrent logins share one
+    /// run: the command-line tools of cloud providers are expensive to start.
     last: Mutex<Option<Password>>,
 }
 
@@ -33,7 +37,7 @@ pub(super) struct PasswordCommand {
 pub(super) struct Password {
     pub(super) text: String,
     pub(super) expires: Option<Instant>,
-    /// A session that asks before this time gets it too.
+    /// A login that requested a password before this time reuses this password.
     shared_until: Instant,
 }
 
@@ -42,7 +46,7 @@ impl PasswordCommand {
         Self { script, name, last: Mutex::default() }
     }
 
-    /// The password for a new session.
+    /// Returns the password for a new login. The command runs unless the password from its latest run can be reused.
     pub(super) fn password(
         &self,
         server: Server,
@@ -59,20 +63,23 @@ impl PasswordCommand {
         })?;
         let text = self.extract_password(server, &output, last.as_ref().map_or("", |it| &it.text))?;
         let (now, expires) = (Instant::now(), expiry(&text, requested_at, lifetime));
-        // Database sessions are replaced twice a minute. A broker session lasts, so it needs a new token.
+        // Only database passwords are cached, because database sessions are replaced twice a minute. A broker
+        // connection stays open for long, so it should start with a new token.
         let is_cached = server == Server::Database && lifetime.is_some();
         let left =
             expires.filter(|_| is_cached).map_or(Duration::ZERO, |it| it.saturating_duration_since(now));
         Ok(last.insert(Password { text, expires, shared_until: now + left / 2 }).clone())
     }
 
-    /// Makes the next session run the command.
+    /// Discards the cached password, so that the next login runs the command again.
     pub(super) fn invalidate(&self) {
         if let Some(Some(password)) = lock_until(&self.last, Instant::now()).as_deref_mut() {
             password.shared_until = Instant::now();
         }
     }
 
+    /// Returns the password that the command printed, or an error that explains the failure. `previous` is the password
+    /// from the run before, which the error must not reveal either.
     fn extract_password(&self, server: Server, output: &CommandOutput, previous: &str) -> Result<String> {
         let stderr = || {
             let secrets = format!("{} {previous}", String::from_utf8_lossy(&output.stdout));
@@ -88,12 +95,14 @@ impl PasswordCommand {
         match output.end {
             CommandEnd::TimedOut => Err(self.timed_out(server, &stderr())),
             CommandEnd::TooMuchOutput => Err(unusable(&format!("printed more than {OUTPUT_MAX} bytes"))),
-            // The shell's own words would repeat a password that was given in place of the command.
+            // Standard error is not quoted here: if a password was configured in place of the command, the shell's "not
+            // found" message would reveal it.
             CommandEnd::Exited(status) if status.code() == Some(NOT_FOUND) => Err(self
                 .error(Kind::Denied(server), "names a program that was not found")
                 .with_remedy("install it, or give its full path")),
             CommandEnd::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
-            // In `curl | jq`, a server that is down leaves no exit code.
+            // A pipeline such as `curl | jq` exits with 0 even if its server is down, so empty output counts as a
+            // temporary failure.
             CommandEnd::Exited(_) if output.stdout.trim_ascii().is_empty() => {
                 Err(failed("printed no password"))
             }
@@ -113,12 +122,14 @@ impl PasswordCommand {
     }
 }
 
-/// When a password that was new at `issued` ends, as far as that is known.
+/// Returns when a password expires: at the end of its configured lifetime or at its JWT expiry, whichever is earlier.
+/// Returns `None` if neither is known.
 pub(super) fn expiry(password: &str, issued: Instant, lifetime: Option<Duration>) -> Option<Instant> {
     lifetime.and_then(|it| issued.checked_add(it)).into_iter().chain(jwt::expires(password)).min()
 }
 
-/// Spaces are kept: they may belong to the password.
+/// Returns the first line of the output as the password. Spaces are not trimmed, because they may belong to the
+/// password.
 fn first_line(output: &[u8]) -> std::result::Result<String, String> {
     let line = output.split(|byte| b"\r\n".contains(byte)).next().unwrap_or_default();
     let line = std::str::from_utf8(line).map_err(|_| "a line that is not UTF-8")?;
@@ -131,7 +142,8 @@ fn first_line(output: &[u8]) -> std::result::Result<String, String> {
     }
 }
 
-/// The end of standard error, without a shell's trace, the words of `secrets`, and words that look like secrets.
+/// Formats the last lines of standard error for an error message. The shell's trace lines (`set -x`) are dropped. Words
+/// that contain a word of `secrets`, or that look like a secret, are replaced by `(hidden)`.
 fn redacted_stderr(stderr: &str, secrets: &str) -> String {
     let lines = stderr.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('+'));
     let last: Vec<_> = lines.rev().take(STDERR_LINES_MAX).collect();
@@ -146,7 +158,7 @@ fn redacted_stderr(stderr: &str, secrets: &str) -> String {
     if text.is_empty() { text } else { format!(", and said {:?}", text.trim_end()) }
 }
 
-/// A key, a `name=value`, a secret in JSON, or a URL with a login.
+/// Returns whether a word looks like a key, a `name=value` pair, a secret in JSON, or a URL with credentials.
 fn looks_secret(word: &str) -> bool {
     let mut runs = word.split(|c: char| !c.is_ascii_alphanumeric() && !"+-_%~".contains(c));
     runs.any(|run| run.len() >= KEY_CHARS_MIN && run.contains(|c: char| c.is_ascii_digit()))

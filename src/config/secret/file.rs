@@ -1,4 +1,4 @@
-//! Reads files that may hold secrets. Its errors never quote their content.
+//! Reads files that may hold secrets. Errors must never quote a file's content.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
@@ -11,17 +11,17 @@ use crossbeam_channel::bounded;
 
 use super::lock_until;
 
-/// Most bytes of a secret; this also bounds `/dev/zero`.
+/// The maximum size of a secret's file in bytes. The limit also ends a read of an endless file such as `/dev/zero`.
 const SECRET_MAX: u64 = 64 * 1024;
 
-/// Where systemd keeps its copies of credentials.
+/// The directory in which systemd keeps its copies of a service's credentials.
 const SYSTEMD_COPIES: &str = "/run/credentials";
 
-/// A file with a URL that may change.
+/// A file that holds a URL and may be rewritten while the relay runs.
 pub(super) struct UrlFile {
     path: PathBuf,
     last: Mutex<String>,
-    /// Held while it is read, so that a file system that hangs costs one thread at most.
+    /// This lock is held while the file is read, so that a hanging file system blocks at most one thread.
     reading: Mutex<()>,
 }
 
@@ -30,17 +30,19 @@ impl UrlFile {
         Self { path, last: Mutex::new(url), reading: Mutex::default() }
     }
 
-    /// Whether it is a copy that systemd made at the start, which does not follow its original.
+    /// Returns whether the file is a credential that systemd copied when the service started. Such a copy does not
+    /// change when the original does.
     pub(super) fn is_systemd_copy(&self) -> bool {
         self.path.starts_with(SYSTEMD_COPIES)
     }
 
-    /// The URL of the last read that worked.
+    /// Returns the URL from the last successful read.
     pub(super) fn last(&self) -> String {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Reads it again, on a thread that is left behind at the deadline.
+    /// Reads the file again. The read runs on its own thread, which is abandoned if it has not finished by the
+    /// deadline.
     pub(super) fn refresh(self: &Arc<Self>, deadline: Instant) -> io::Result<()> {
         let (file, (sender, done)) = (Arc::clone(self), bounded(1));
         thread::Builder::new()
@@ -55,7 +57,7 @@ impl UrlFile {
             return Err(io::Error::other("not a regular file"));
         }
         let url = read_line(&self.path)?;
-        // `echo URL > file` leaves it empty for a moment.
+        // Keep the last URL if the file is empty, because `echo URL > file` truncates the file before it writes.
         if url.is_empty() {
             return Err(io::Error::other("it is empty"));
         }
@@ -64,24 +66,24 @@ impl UrlFile {
     }
 }
 
-/// The secret in a file, without the blanks and line ends that editors and `echo` leave around it.
+/// Reads a secret of one line from a file, and trims the spaces and line ends that editors and `echo` leave around it.
 pub(super) fn read_line(path: &Path) -> io::Result<String> {
     let text = read_text(path, SECRET_MAX)?.trim_ascii().to_owned();
-    // What follows the first line would become part of a name that is shown.
+    // A second line would become part of the database's or virtual host's name, which appears in logs.
     if text.contains(['\r', '\n']) {
         return Err(io::Error::other("more than one line"));
     }
     Ok(text)
 }
 
-/// The text of a file that has at most so many bytes.
+/// Reads a UTF-8 file, and fails if the file has more than `bytes_max` bytes.
 pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > bytes_max {
         return Err(io::Error::other(format!("more than {bytes_max} bytes")));
     }
-    // UTF-16's byte order marks.
+    // A file that begins with one of these byte order marks is UTF-16.
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(io::Error::other(
             "it is UTF-16, as PowerShell and some editors write it; save it as UTF-8",

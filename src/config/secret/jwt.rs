@@ -1,4 +1,5 @@
-//! When a password ends, if it is a JSON Web Token. The server verifies the token; we only read its `exp_claim`.
+//! Reads the expiry time (the `exp` claim) of a password that is a JSON Web Token. Verifying the token is the server's
+//! job.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -6,7 +7,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 
-/// When the token expires. `None` also if that is past: a server that still takes it goes by another clock.
+/// Returns when the token expires, or `None` if the text is not a JWT with an expiry. An expiry in the past also gives
+/// `None`: if the server still accepts that token, its clock differs from ours.
 pub(super) fn expires(token: &str) -> Option<Instant> {
     let left = exp_claim(token)?.checked_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?)?;
     Instant::now().checked_add(left)

@@ -1,4 +1,5 @@
-//! What one session logs in with, and errors that name where it came from.
+//! Fetches the URL and the password for one login, and makes login errors name the flag, variable, file or command that
+//! the credentials came from.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -8,31 +9,34 @@ use crate::error::{Error, Kind, Result, Server};
 use super::Secret;
 use super::command::expiry;
 
-/// RabbitMQ 3.10 closes the connection, as for a wrong password, if the login's frame has more than 4096 bytes. About 200
-/// of them are not the password's.
+/// A password longer than this may be the reason for a failed broker login. RabbitMQ 3.10 closes the connection, as it
+/// does for a wrong password, if the login frame has more than 4096 bytes. About 200 bytes of that frame are not the
+/// password.
 const LONG_TOKEN_BYTES: usize = 3800;
 
-/// The current URL and password.
+/// The URL and the password for one attempt to log in.
 pub(crate) struct Login {
     pub(crate) url: String,
-    /// Replaces the URL's password.
+    /// The password command's output, which replaces the password in the URL.
     pub(crate) password: Option<String>,
-    /// When the password ends, if a new login can bring a newer one.
+    /// The time at which the password expires. It is `None` if that time is unknown, or if a new login would get no
+    /// newer password.
     pub(crate) expires: Option<Instant>,
     source: Secret,
     server: Server,
-    /// Why the URL's file could not be read this time.
+    /// The error from reading the URL's file for this login. If it is set, `url` is the last URL that could be read.
     read_error: Option<String>,
 }
 
 impl Secret {
-    /// Reads the file and runs the command, where there are any, within `limit`. Call it once for each session.
+    /// Returns the credentials for one login. If the secret has a file or a password command, this reads the file and
+    /// runs the command, all within `limit`.
     ///
     /// # Errors
-    /// The command gave no password.
+    /// The password command failed or printed no usable password.
     pub(crate) fn login(&self, server: Server, limit: Duration) -> Result<Login> {
         let now = Instant::now();
-        // A file that hangs must leave time to connect with the last URL.
+        // The read gets only half of the limit, so that a hanging file system leaves time to connect with the last URL.
         let read_error =
             self.file.as_ref().and_then(|it| it.refresh(now + limit / 2).err()).map(|it| it.to_string());
         let url = self.current();
@@ -51,16 +55,20 @@ impl Secret {
 }
 
 impl Login {
-    /// The error for a URL that cannot be parsed.
+    /// Returns the error for a URL that cannot be parsed.
     pub(crate) fn invalid(&self, reason: impl Display) -> Error {
         let name = self.source.name.as_deref().map_or_else(|| self.variable().to_lowercase(), Into::into);
-        // A file that has changed for the worse counts as trouble with its server.
+        // If the URL's file became invalid after the start, report a failed login and not a configuration error, so
+        // that the relay treats it as an outage.
         let kind = if self.url == self.source.text { Kind::Configuration } else { Kind::Denied(self.server) };
         Error::new(kind, format!("{name}: {reason}"))
     }
 
-    /// Takes an error of opening the session, whose advice names `DATABASE_URL` or `AMQP_URL`, and puts the real source
-    /// there. The password is not used again: a pooler's refusal cannot be told from an outage.
+    /// Rewrites a connection error so that it names the real source of the credentials instead of `DATABASE_URL` or
+    /// `AMQP_URL`.
+    ///
+    /// It also discards the cached password after any error, because a pooler that rejects a password looks the same as
+    /// an outage.
     pub(crate) fn explain(&self, error: Error) -> Error {
         let variable = self.variable();
         let name = self.source.name.as_deref().unwrap_or(variable);
@@ -98,7 +106,8 @@ impl Login {
     }
 }
 
-/// The password of a URL with any number of hosts. It is not percent-decoded, which a JWT does not need.
+/// Returns the password in a URL, which may list several hosts. The password is not percent-decoded, because a JWT
+/// contains no characters that need encoding.
 fn password_in(url: &str) -> Option<&str> {
     let (login, _hosts) = url.split_once("://")?.1.split_once('@')?;
     login.split_once(':').map(|(_user, password)| password)

@@ -1,6 +1,7 @@
-//! A server's URL together with where it comes from, so that each session logs in with the current password.
+//! Holds a server's URL together with its file and its password command, so that each login uses the current password.
 //!
-//! No text that leaves this module for a log or an error holds the URL, a command or a command's output.
+//! Log lines and errors from this module must never contain the URL, the password command or the command's standard
+//! output.
 
 mod command;
 pub(crate) mod file;
@@ -17,10 +18,10 @@ use command::PasswordCommand;
 use file::UrlFile;
 pub(crate) use login::Login;
 
-/// How often a wait for a command or a lock checks on it.
+/// The time between two checks while a thread waits for a command to exit or for a lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Text that is never printed: a URL with a password in it.
+/// A text that must not be printed, such as a URL with a password. `Debug` and `Display` show `(hidden)`.
 ///
 /// For a password that changes, read the URL from a file or add a command:
 /// ```no_run
@@ -36,21 +37,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Clone, Default)]
 pub struct Secret {
     text: String,
-    /// What errors call it.
+    /// The name that errors use for this secret, such as `--database-url`.
     name: Option<Arc<str>>,
+    /// The file that the URL is read from again before each login.
     file: Option<Arc<UrlFile>>,
+    /// The command whose output replaces the URL's password.
     command: Option<Arc<PasswordCommand>>,
+    /// The time for which a new password is valid, if the user has configured it.
     lifetime: Option<Duration>,
 }
 
 impl Secret {
-    /// Hides `text`.
+    /// Wraps `text` so that it is never printed.
     pub fn new(text: impl Into<String>) -> Self {
         Self { text: text.into(), ..Self::default() }
     }
 
-    /// Reads a URL from a file, now and again for each new session. While the file is missing or empty, the last URL is
-    /// used. A pipe is read only once.
+    /// Reads a URL from a file, now and again before each login. While the file is missing or empty, the last URL that
+    /// was read is used. A pipe is read only once.
     ///
     /// # Errors
     /// The file cannot be read, is not UTF-8, or has more than one line or 64 KiB.
@@ -60,59 +64,61 @@ impl Secret {
         Ok(if path.is_file() { secret.with_file(std::path::absolute(path)?) } else { secret })
     }
 
-    /// Runs `command` with `/bin/sh` for each new session. The first line of its output replaces the URL's password.
-    /// It inherits the environment, and is killed after `open_timeout`.
+    /// Runs `command` with `/bin/sh` before each login. The first line of its output replaces the URL's password. The
+    /// command inherits the environment, and is killed after `open_timeout`.
     #[must_use]
     pub fn with_password_command(self, command: impl Into<String>) -> Self {
         self.with_named_command(command.into(), "the password command".into())
     }
 
-    /// Says how long a new password is valid. A broker session is replaced before that time is over; a JWT needs no such
-    /// hint. Database sessions share one run of the password command for half of that time.
+    /// Sets how long a new password is valid. The relay replaces its broker connection before that time is over; for a
+    /// JWT it reads the expiry from the token, so no lifetime is needed. Database sessions reuse the password command's
+    /// output for half of the lifetime.
     #[must_use]
     pub fn with_password_lifetime(self, lifetime: Duration) -> Self {
         Self { lifetime: Some(lifetime), ..self }
     }
 
-    /// The text as it was first given or read. Do not log it.
+    /// Returns the text as it was first given or read. Do not log the result.
     pub fn expose(&self) -> &str {
         &self.text
     }
 
-    /// Sets what errors call it, such as `--database-url`.
+    /// Sets the name that errors use for this secret, such as `--database-url`.
     #[doc(hidden)]
     #[must_use]
     pub fn named(self, name: &str) -> Self {
         Self { name: Some(name.into()), ..self }
     }
 
-    /// Whether the password comes from a command.
+    /// Returns whether the password comes from a command.
     #[doc(hidden)]
     pub fn has_password_command(&self) -> bool {
         self.command.is_some()
     }
 
-    /// The URL that the latest session used. Do not log it.
+    /// Returns the URL that the latest login used. Do not log the result.
     #[doc(hidden)]
     pub fn current(&self) -> String {
         self.file.as_ref().map_or_else(|| self.text.clone(), |file| file.last())
     }
 
-    /// Notes the file that the text was read from.
+    /// Records the file that the text was read from, so that each login reads the file again.
     pub(crate) fn with_file(self, path: PathBuf) -> Self {
         Self { file: Some(Arc::new(UrlFile::new(path, self.text.clone()))), ..self }
     }
 
+    /// Sets the password command, and the name that errors use for the command.
     pub(crate) fn with_named_command(self, command: String, name: String) -> Self {
         Self { command: Some(Arc::new(PasswordCommand::new(command, name))), ..self }
     }
 
-    /// Like [`Secret::named`], unless it has a name.
+    /// Sets the name that errors use for this secret, unless the secret already has a name.
     pub(crate) fn or_named(self, name: &str) -> Self {
         if self.name.is_some() { self } else { self.named(name) }
     }
 
-    /// Shares the password command of `other`, unless it has its own.
+    /// Uses the password command and the password lifetime of `other`, where this secret has none of its own.
     pub(crate) fn or_command_of(self, other: &Self) -> Self {
         let command = self.command.or_else(|| other.command.clone());
         Self { command, lifetime: self.lifetime.or(other.lifetime), ..self }
@@ -131,7 +137,7 @@ impl fmt::Display for Secret {
     }
 }
 
-/// Takes the lock, or gives up at the deadline.
+/// Locks the mutex, or returns `None` if another thread still holds it at the deadline.
 fn lock_until<T>(mutex: &Mutex<T>, deadline: Instant) -> Option<MutexGuard<'_, T>> {
     loop {
         match mutex.try_lock() {

@@ -1,4 +1,5 @@
-//! Runs a shell command with a deadline and bounded output. One that is given up is killed with its children.
+//! Runs a shell command with a deadline and a limit on its output. A command that exceeds either is killed together
+//! with its child processes.
 
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsFd;
@@ -13,11 +14,13 @@ use super::POLL_INTERVAL;
 
 pub(super) const SHELL: &str = "/bin/sh";
 
-/// Most bytes of standard output, and of standard error.
+/// The maximum number of bytes that a command may write to standard output, and again to standard error.
 pub(super) const OUTPUT_MAX: usize = 1024 * 1024;
 
-/// Leads the command's process group, and kills it when its input closes. So the command also ends when we are killed.
-/// A command that reads from the terminal stops its group, but must not stop the watcher.
+/// The script of a watcher process, which leads the command's process group and kills the group when its standard input
+/// closes. The command therefore also ends if outboxd is killed.
+///
+/// The watcher ignores SIGTTIN and SIGTTOU, because a command that reads from the terminal stops its whole group.
 const WATCHER: &str = "trap '' TTIN TTOU; read -r line; kill -s KILL 0";
 
 pub(super) struct CommandOutput {
@@ -32,17 +35,19 @@ pub(super) enum CommandEnd {
     TooMuchOutput,
 }
 
+/// Runs the script with `/bin/sh` until it exits, prints too much, or reaches the deadline.
 pub(super) fn run(script: &str, deadline: Instant) -> io::Result<CommandOutput> {
     let mut watcher = shell(WATCHER, 0, Stdio::null).stdin(Stdio::piped()).spawn()?;
     let output = i32::try_from(watcher.id()).map_err(io::Error::other).and_then(|group| {
         let mut child = shell(script, group, Stdio::piped).stdin(Stdio::null()).spawn()?;
         let output = collect(&mut child, deadline);
-        // It may have left the group. This does nothing if it has ended.
+        // Kill the command directly too, because it may have left the watcher's process group. This does nothing if the
+        // command has exited.
         let _ = child.kill();
         reap(child);
         output
     });
-    // After a success, an agent that the command has started may stay.
+    // After a success, kill only the watcher, so that a background agent that the command started keeps running.
     if matches!(&output, Ok(CommandOutput { end: CommandEnd::Exited(status), .. }) if status.success()) {
         let _ = watcher.kill();
     }
@@ -57,7 +62,8 @@ fn shell(script: &str, group: i32, output: fn() -> Stdio) -> Command {
     command
 }
 
-/// Waits for the command, not for the end of its pipes: a child of it may keep them open.
+/// Collects the command's output until the command exits. It does not wait for the pipes to close, because a child of
+/// the command may keep them open.
 fn collect(child: &mut Child, deadline: Instant) -> io::Result<CommandOutput> {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let end = loop {
@@ -76,7 +82,7 @@ fn collect(child: &mut Child, deadline: Instant) -> io::Result<CommandOutput> {
 
 fn read_available(pipe: Option<impl Read + AsFd>, bytes: &mut Vec<u8>) -> io::Result<()> {
     let Some(pipe) = pipe else { return Ok(()) };
-    // This is `fcntl`, which works on any descriptor.
+    // `set_nonblocking` calls `fcntl`, which works on a pipe as well as on a socket.
     SockRef::from(&pipe).set_nonblocking(true)?;
     match pipe.take((OUTPUT_MAX + 1).saturating_sub(bytes.len()) as u64).read_to_end(bytes) {
         Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
@@ -84,7 +90,8 @@ fn read_available(pipe: Option<impl Read + AsFd>, bytes: &mut Vec<u8>) -> io::Re
     }
 }
 
-/// Leaves no zombie, and does not wait: even a killed process can hang in the kernel.
+/// Reaps the process so that no zombie remains. The wait runs on another thread, because even a killed process can hang
+/// in the kernel.
 fn reap(mut child: Child) {
     if matches!(child.try_wait(), Ok(None)) {
         let _ = thread::Builder::new().name("outboxd-secret".into()).spawn(move || child.wait());

@@ -1,4 +1,5 @@
-//! The forms that a value can have: how each is described and parsed. A row of the table adds the limits.
+//! Defines the forms that a setting's value can have, each with its description and its parser. The rows in `table.rs`
+//! add the limits.
 
 use core::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,17 +15,18 @@ use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
 use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX, envelope};
 use crate::route::{Pattern, Template, Unroutable};
 
-/// A value, or why the text is none. `Err(None)` only says that it does not have the form.
+/// A parsed value, or the reason why the text is invalid. With `Err(None)` there is no specific reason, and the error
+/// only describes the expected form.
 pub(crate) type Parsed<T> = Result<T, Option<String>>;
 
 /// A parser for one kind of value. Only the database's URLs use the second argument, the `PG*` variables.
 pub(crate) type Parse<T> = fn(&str, &[Fallback]) -> Parsed<T>;
 
-/// A kind of value.
+/// One kind of value, such as a duration or a URL, with its description and its parser.
 pub(crate) struct Form<T> {
-    /// Stands for the value in `--help`.
+    /// The word that stands for the value in `--help`, such as `TIME`.
     pub(crate) placeholder: &'static str,
-    /// Completes "expected ...".
+    /// A description of the accepted values, which completes the error text "expected ...".
     pub(crate) expected: &'static str,
     pub(crate) parse: Parse<T>,
     pub(crate) secret: bool,
@@ -88,14 +90,16 @@ pub(crate) const AMQP_URL: Form<Secret> =
         parse_url(text.trim_matches(' '), |text| BrokerAddress::parse(text).map(drop))
     });
 
-/// Secret, because a command may hold a key. An empty one is none: unit files unset variables that way.
+/// The form of a password command. It is secret because a command may hold a key. An empty text means `none`, because
+/// systemd unit files unset a variable by making it empty.
 pub(crate) const COMMAND: Form<Option<Secret>> = Form {
     placeholder: "COMMAND",
     expected: "none, or a shell command whose first line of output is the password",
     parse: |text, _| match text.trim() {
         text if text.is_empty() || text.eq_ignore_ascii_case("none") => Ok(None),
         text if text.contains('\0') => Err(None),
-        // The shell would take it for a letter, and its complaint would not show it.
+        // The shell would treat such a character as part of a word, and the user could not see it in the shell's error
+        // message.
         text => match text.chars().find_map(lookalike) {
             Some(stray) => Err(Some(format!("holds {stray}"))),
             None => Ok(Some(Secret::new(text))),
@@ -108,7 +112,7 @@ pub(crate) const TABLE: Form<TableName> = Form::new(
     "TABLE",
     "[schema.]table, each 1 to 63 bytes, in double quotes where it holds a dot or a quote",
     |text, _| match TableName::parse(text) {
-        // These quotes are SQL's.
+        // Double quotes around a table's name are SQL quoting, and not stray characters.
         Some(table) if text.starts_with('"') => Ok(table),
         table => parse_bare(text, |_| table),
     },
@@ -132,7 +136,8 @@ pub(crate) const LOG_FORMAT: Form<LogFormat> = Form::new("FORMAT", "text or json
     one_of(text, &[("text", LogFormat::Text), ("json", LogFormat::Json)])
 });
 
-/// No host name: it might resolve to an interface that nobody meant to listen on.
+/// The form of an address to listen on. Host names are rejected, because a name might resolve to an interface that the
+/// operator did not mean to expose.
 pub(crate) const SOCKET: Form<Option<SocketAddr>> =
     Form::new("ADDR", "none, or an IP address with a port, such as 127.0.0.1:9790", |text, _| {
         or_none(text, |text| parse_bare(text, |text| text.parse().ok()))
@@ -179,30 +184,31 @@ pub(crate) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accep
     parse_bare(text, |text| Unroutable::parse(&text.to_ascii_lowercase()).ok())
 });
 
-/// humantime 2.4 panics if nanoseconds carry the sum of a duration's parts past `u64::MAX` seconds
-/// (`18446744073709551615s 1000ms`). Eleven digits in all stay below that, even in years. So do 32 parts of ten digits.
+/// These three limits keep humantime 2.4 from panicking. It panics if nanoseconds carry the sum of a duration's parts
+/// past `u64::MAX` seconds (`18446744073709551615s 1000ms`). A text with eleven digits in total stays below that sum,
+/// even in years, and so does a text with 32 parts of ten digits each.
 const DURATION_DIGITS_MAX: usize = 11;
 const PART_DIGITS_MAX: usize = 10;
 const PARTS_MAX: usize = 32;
 
-/// Most bytes of a time zone's name.
+/// The maximum length of a time zone's name in bytes.
 const ZONE_MAX: usize = 63;
 
-/// Reads a duration such as `30s`, `500ms`, `1h 30m` or `1.5h`; the unit is never implied. `None` is any
-/// other text.
+/// Parses a duration such as `30s`, `500ms`, `1h 30m` or `1.5h`. The unit is required. Returns `None` for any other
+/// text.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     let text = text.trim();
     let digits = text.bytes().filter(u8::is_ascii_digit).count();
     let parts = || text.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
     let is_small = parts().count() <= PARTS_MAX && parts().all(|part| part.len() <= PART_DIGITS_MAX);
-    // humantime accepts a bare `0`. We always ask for the unit.
+    // humantime accepts `0` without a unit, but outboxd always requires the unit.
     if (digits > DURATION_DIGITS_MAX && !is_small) || text == "0" {
         return None;
     }
     humantime::parse_duration(text).ok()
 }
 
-/// A value from `min` to `max`, both included.
+/// Parses a value, and checks that it lies between `min` and `max`, both included.
 pub(crate) fn parse_in_range<T: PartialOrd>(
     text: &str,
     min: &str,
@@ -215,7 +221,7 @@ pub(crate) fn parse_in_range<T: PartialOrd>(
     })
 }
 
-/// `none`, or what `parse` reads.
+/// Parses the word `none` as `None`, and any other text with `parse`.
 pub(crate) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> Parsed<Option<T>> {
     match text.trim() {
         text if text.eq_ignore_ascii_case("none") => Ok(None),
@@ -227,17 +233,17 @@ fn one_of<T: Copy>(text: &str, choices: &[(&str, T)]) -> Parsed<T> {
     parse_bare(text.trim(), |text| choices.iter().find(|it| it.0.eq_ignore_ascii_case(text)).map(|it| it.1))
 }
 
-/// A whole number in decimal digits alone: no sign, no separators.
+/// Parses a whole number that consists only of decimal digits, without a sign or separators.
 pub(crate) fn parse_count<T: FromStr>(text: &str) -> Option<T> {
     let text = text.trim();
-    // `parse` would take a plus sign.
+    // `str::parse` alone would accept a leading plus sign.
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
     text.parse().ok()
 }
 
-/// Bytes as a whole number with a binary unit: `4096B`, `64KiB`, `8MiB`, `1GiB`.
+/// Parses a size into bytes. The text is a whole number with a binary unit, such as `4096B`, `64KiB`, `8MiB` or `1GiB`.
 pub(crate) fn parse_size(text: &str) -> Option<usize> {
     let text = text.trim();
     let unit_at = text.find(|c: char| !c.is_ascii_digit())?;
@@ -257,32 +263,34 @@ fn database_url(text: &str, fallbacks: &[Fallback]) -> Parsed<Secret> {
 }
 
 fn parse_url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<Secret> {
-    // A driver may take the empty text for the local server.
+    // Reject an empty URL, which a driver might interpret as the local server.
     if text.trim().is_empty() {
         return Err(Some("is empty".into()));
     }
-    // The quote would become part of the database's or virtual host's name. After `=` it may end a password.
+    // A trailing quote would become part of the database's or virtual host's name. If the text has an `=`, the quote is
+    // allowed, because it may close a quoted password.
     if text.ends_with(['"', '\'']) && !text.contains('=') {
         return Err(describe_ends(text));
     }
     let checked = check(text);
-    // Stray characters explain more than the parser's error that they cause.
+    // Report stray characters in preference to the parser's error, because they are the cause of that error.
     parse_bare(text, |text| checked.is_ok().then(|| Secret::new(text))).map_err(|why| why.or(checked.err()))
 }
 
-/// Refuses what can only be a folder.
+/// Parses the path of a file, and rejects a path that can only name a directory.
 fn file_path(text: &str) -> Option<PathBuf> {
     let path = PathBuf::from(text);
     (!text.contains('\0') && path.file_name().is_some() && !text.ends_with('/')).then_some(path)
 }
 
-/// Checks only the characters. The server knows whether the zone exists.
+/// Checks the length and the characters of a time zone's name. Only the server knows whether the zone exists.
 fn time_zone(text: &str) -> Option<String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/_+-:,.<>".contains(&byte);
     ((1..=ZONE_MAX).contains(&text.len()) && text.bytes().all(plain)).then(|| text.into())
 }
 
-/// A template whose fixed text alone is too long would make every event invalid, so it is refused here.
+/// Parses a routing key template. A template whose fixed text is already too long is rejected, because it would make
+/// every event invalid.
 fn routing_key(text: &str) -> Parsed<Template> {
     let template = Template::parse(text)?;
     match template.fill_all("", Some(""), Some("")) {
@@ -328,7 +336,7 @@ mod tests {
             ("99999999999y", Some(3_155_759_999_968_442_400_000)),
             ("100000000000y", None),
             ("18446744073709551616s", None),
-            // humantime panics on these two.
+            // humantime would panic on the next two texts.
             ("18446744073709551615s 1000ms", None),
             ("584542046090y 19767615s 1000ms", None),
         ];
@@ -361,7 +369,7 @@ mod tests {
             ("1_000B", None),
             ("8MiB 1KiB", None),
             ("８MiB", None),
-            ("8МiB", None), // a Cyrillic letter
+            ("8МiB", None), // The unit begins with a Cyrillic letter.
             ("18446744073709551616B", None),
             ("18014398509481984KiB", None),
         ];

@@ -1,4 +1,5 @@
-//! Given values: where each comes from, which of several wins, and the type for their problems.
+//! Defines a value as the user gave it, decides which origin wins if a setting is given several times, and defines the
+//! problems that validation reports. This file parses no values.
 
 use std::fmt;
 
@@ -10,13 +11,13 @@ use crate::error::Kind;
 use crate::error::finding::Finding;
 use crate::text::cut;
 
-/// Most characters of a name or a value that a problem shows.
+/// The maximum number of characters of a name or a value that a problem quotes.
 pub(crate) const SHOWN_CHARS_MAX: usize = 80;
 
-/// Most problems that are listed.
+/// The maximum number of problems that are listed. Further problems are only counted.
 const PROBLEMS_MAX: usize = 50;
 
-/// One value that was given, under the name that its origin uses.
+/// One unparsed value that the user gave, under the name that its origin uses for the setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Given {
     /// The name as it was written: `--batch-rows`, `OUTBOXD_BATCH_ROWS`, or `batch_rows` in a file and in
@@ -24,34 +25,35 @@ pub struct Given {
     pub name: String,
     /// The value as it was written.
     pub value: String,
-    /// Who gave it.
+    /// The place where the value was given.
     pub origin: Origin,
 }
 
-/// Where a value comes from. An earlier variant wins over a later one; within one origin the last value wins.
+/// The place where a value was given. If a setting is given in several places, an earlier variant wins over a later
+/// one, except that `Environment` and `VariableFile` rank equally. Within one rank, the last value wins.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// The application that the relay is part of.
+    /// The value was set in the code of the application that embeds the relay.
     Code,
-    /// The command line.
+    /// The value was given as a flag on the command line.
     Flag,
-    /// The environment.
+    /// The value was given in an environment variable.
     Environment,
-    /// A file that a variable of the environment names: `DATABASE_URL_FILE`.
+    /// The value was read from a file that an environment variable names, such as `DATABASE_URL_FILE`.
     VariableFile,
-    /// The configuration file.
+    /// The value was given in the configuration file.
     File {
-        /// Its path, as it was given.
+        /// The file's path, as the user gave it.
         path: String,
-        /// The line, counted from 1, where it is known.
+        /// The line number, counted from 1, if it is known.
         line: Option<usize>,
     },
-    /// A file of the setting's name among systemd's credentials.
+    /// The value was read from a systemd credential that has the setting's name.
     Credential,
 }
 
 impl Origin {
-    /// Higher wins.
+    /// Returns the origin's precedence. A value with a higher rank overrides a value with a lower rank.
     fn rank(&self) -> u8 {
         match self {
             Self::Code => 4,
@@ -62,7 +64,7 @@ impl Origin {
         }
     }
 
-    /// Names `what` and its place in one line, such as `window in outboxd.toml line 3`.
+    /// Formats a name together with this origin for a message, such as `window in outboxd.toml line 3`.
     pub(crate) fn place(&self, what: &str) -> String {
         let what = cut(what, SHOWN_CHARS_MAX);
         let what = what.escape_debug();
@@ -75,18 +77,18 @@ impl Origin {
     }
 }
 
-/// One `[[route]]` as it was given.
+/// One `[[route]]` as the user gave it, with its values not yet parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GivenRoute {
-    /// Its keys and their values.
+    /// The route's keys with their values.
     pub entries: Vec<Given>,
-    /// Which route it is, counted from 1.
+    /// The route's position among the routes, counted from 1.
     pub index: usize,
-    /// Where it begins.
+    /// The place where the route begins.
     pub origin: Origin,
 }
 
-/// One thing that is wrong with the configuration, in one line.
+/// One error in the configuration. It is displayed as one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     pub(crate) finding: Finding,
@@ -94,8 +96,8 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// `subject` is where the problem is, as its author knows it; `why` is what is wrong there. Neither may
-    /// hold a secret.
+    /// Creates a problem. `subject` names the setting or the place as the user wrote it, and `why` says what is wrong
+    /// there. Neither may contain a secret.
     pub fn new(subject: impl fmt::Display, why: impl fmt::Display) -> Self {
         Self {
             finding: Finding::error("configuration", Kind::Configuration, format!("{subject}: {why}")),
@@ -107,7 +109,8 @@ impl Problem {
         Self { missing: true, ..Self::new(subject, why) }
     }
 
-    /// Whether a required value was not given. It may still be in a source that could not be read.
+    /// Returns whether the problem is that a required value was not given. The value may still be in a file that could
+    /// not be read.
     pub fn is_missing(&self) -> bool {
         self.missing
     }
@@ -119,12 +122,12 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Everything that is wrong with the configuration. Displayed one per line.
+/// All errors in the configuration. They are displayed one per line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 
 impl Problems {
-    /// The first of these, and how many more there are.
+    /// Keeps the first [`PROBLEMS_MAX`] problems, and replaces the others with one line that gives their number.
     pub(crate) fn truncated(mut problems: Vec<Problem>) -> Self {
         if problems.len() > PROBLEMS_MAX {
             let more = problems.drain(PROBLEMS_MAX..).count();
@@ -142,14 +145,14 @@ impl fmt::Display for Problems {
 
 impl std::error::Error for Problems {}
 
-/// The given value that wins for this setting.
+/// Returns the value that takes effect for the named setting: the last one from the origin with the highest rank.
 pub(crate) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
     let setting = Setting::named(name)?;
     given.iter().filter(|it| setting.name_at(&it.origin) == it.name).max_by_key(|it| it.origin.rank())
 }
 
 impl Setting {
-    /// Its name at this origin.
+    /// Returns the name that the setting has at this origin: its flag, its variable or its key.
     pub(crate) fn name_at(&self, origin: &Origin) -> String {
         match origin {
             Origin::Flag => self.flag(),
@@ -161,23 +164,24 @@ impl Setting {
 }
 
 impl GivenRoute {
-    /// `key of route 2 in outboxd.toml line 9`.
+    /// Formats a key of this route for a message, such as `key of route 2 in outboxd.toml line 9`.
     pub(crate) fn place(&self, key: &str, origin: &Origin) -> String {
         origin.place(&format!("{key} of route {}", self.index))
     }
 }
 
-/// The setting that a value was given for; none when the name means nothing.
+/// Returns the setting that a value was given for, or `None` if no setting has that name.
 pub(crate) fn setting_of(given: &Given) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.name_at(&given.origin) == given.name)
 }
 
-/// Whether it is a `PG*` variable, which stands for a part of the database's URL.
+/// Returns whether the value is a `PG*` variable, which supplies a parameter that the database's URL omits.
 pub(crate) fn is_fallback(given: &Given) -> bool {
     given.origin == Origin::Environment && is_libpq_variable(&given.name)
 }
 
-/// Whether it is one of the variables that Kubernetes sets for a service whose name begins with `outboxd`.
+/// Returns whether the value is one of the variables that Kubernetes sets for a service whose name begins with
+/// `outboxd`. These variables begin with `OUTBOXD_`, but are not mistyped settings.
 pub(crate) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
     let is_port =
         name.ends_with("_PORT") && matches!(value.split_once("://"), Some(("tcp" | "udp" | "sctp", _)));
@@ -186,17 +190,18 @@ pub(crate) fn is_service_link(Given { name, value, origin }: &Given) -> bool {
     *origin == Origin::Environment && (is_port || is_numbered || is_service)
 }
 
-/// Whether a text is an address, even an invalid one, with a password in it.
+/// Returns whether a text is a URL or a connection string that contains a password, even if the text is otherwise
+/// invalid.
 pub(crate) fn holds_password(text: &str) -> bool {
     let login = text.split_once("://").and_then(|(_, rest)| rest.rsplit_once('@'));
     login.is_some_and(|(login, _)| login.contains(':')) || names_password(text)
 }
 
-/// Where each value that is not a default comes from, in the order of the settings, such as `--workers` or `window in
-/// outboxd.toml line 3`; and the `PG*` variables that are set. No value is told.
+/// Lists the origin of each setting that was given, such as `--workers` or `window in outboxd.toml line 3`, followed by
+/// the `PG*` variables that are set. The list contains no values.
 pub fn origins(given: &[Given]) -> Vec<String> {
     let in_effect = SETTINGS.iter().filter_map(|setting| effective(given, setting.name));
-    // The binary always fills in PGPASSFILE, so it says nothing.
+    // PGPASSFILE is left out, because the binary always sets it, whether or not the user did.
     let is_set_fallback = |it: &&Given| is_fallback(it) && it.name != "PGPASSFILE" && !it.value.is_empty();
     in_effect
         .chain(given.iter().filter(is_set_fallback))
@@ -204,7 +209,8 @@ pub fn origins(given: &[Given]) -> Vec<String> {
         .collect()
 }
 
-/// The settings whose flags hold a password: everyone on the machine can see that.
+/// Returns the URL settings that were given as flags with a password. Every user of the machine can read a process's
+/// command line.
 pub fn exposed_flags(given: &[Given]) -> Vec<&'static Setting> {
     let flags = given.iter().filter(|it| it.origin == Origin::Flag && holds_password(&it.value));
     flags.filter_map(setting_of).filter(|setting| setting.is_url()).collect()

@@ -1,4 +1,5 @@
-//! Which settings there are, and what their values look like. **To add or change one, open `table.rs`.** Pure.
+//! Defines the settings and the forms of their values. **To add or change a setting, open `table.rs`.** This module
+//! does no I/O.
 
 pub(crate) mod form;
 pub(crate) mod given;

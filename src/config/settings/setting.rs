@@ -1,49 +1,50 @@
-//! What a row of the table says about its setting, and the names that follow from it.
+//! Defines the description of one setting, derives its flag and variable names, and holds the macro that expands the
+//! rows of `table.rs`.
 
 use super::form::{DATABASE_URL, Parse, SWITCH};
 
-/// One setting, as its user knows it.
+/// The description of one setting: its name, its default and its help text.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
-    /// Its key in the configuration file; the flag and the environment variable derive from it.
+    /// The setting's key in the configuration file. The flag and the environment variable are derived from this name.
     pub name: &'static str,
-    /// Its value when none is given; without one, the commands that use it require it.
+    /// The value that applies if none is given. A setting without a default is required by the commands that use it.
     pub default: Option<&'static str>,
-    /// What a value looks like, as the end of "expected ...".
+    /// A description of the accepted values, which completes the error text "expected ...".
     pub form: &'static str,
-    /// What it is for, for `--help` and the manual.
+    /// The help text that `--help` and the manual show for the setting.
     pub meaning: &'static str,
-    /// What stands for its value in `--help`.
+    /// The word that stands for the value in `--help`, such as `TIME`.
     pub placeholder: &'static str,
-    /// Whether its value may hold a password and must never be printed.
+    /// Whether the value may hold a password, and so must never be printed.
     pub secret: bool,
-    /// What it belongs to.
+    /// The heading under which `--help` lists the setting.
     pub group: Group,
 }
 
-/// What a setting belongs to; the groups are the headings of `--help`.
+/// A group of related settings. Each group is one heading in `--help`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Group {
-    /// Where the two servers are.
+    /// The settings for connecting to the database and the broker.
     Servers,
-    /// When the relay works, and when it ends.
+    /// The settings for polling, for the age at which events are due, and for shutdown.
     #[doc(alias = "Polling")]
     Pace,
-    /// What one claim takes.
+    /// The limits on the size and the idle time of one claim.
     Claim,
-    /// How messages leave.
+    /// The settings for publishing messages to the broker.
     Publish,
-    /// What a refusal leads to.
+    /// The settings for retries, DEAD events and retention.
     Failures,
-    /// The log; every command has these flags.
+    /// The settings of the log. Every command has their flags.
     Log,
-    /// Metrics and health.
+    /// The settings for metrics and health checks.
     #[doc(alias = "Monitoring")]
     Watching,
 }
 
 impl Group {
-    /// The heading in `--help`.
+    /// Returns the group's heading in `--help`.
     pub fn title(self) -> &'static str {
         match self {
             Self::Servers => "Servers",
@@ -58,34 +59,36 @@ impl Group {
 }
 
 impl Setting {
-    /// The flag: `--batch-rows`.
+    /// Returns the setting's flag, such as `--batch-rows`.
     pub fn flag(&self) -> String {
         format!("--{}", self.name.replace('_', "-"))
     }
 
-    /// Whether its flag alone means `on`.
+    /// Returns whether the flag may be given without a value, which then means `on`.
     pub fn is_switch(&self) -> bool {
         self.form == SWITCH.expected
     }
 
-    /// Whether it is a server's URL, which may also come from a file of its own.
+    /// Returns whether the setting is a server's URL. A URL may also be read from a file of its own.
     #[doc(hidden)]
     pub fn is_url(&self) -> bool {
         self.placeholder == DATABASE_URL.placeholder
     }
 
-    /// For a setting about a password, the URL that the password is for.
+    /// Returns the URL setting that a password setting belongs to, such as `amqp_url` for `amqp_password_command`.
+    /// Returns `None` for other settings.
     #[doc(hidden)]
     pub fn password_for(&self) -> Option<&'static Self> {
         Self::named(&format!("{}_url", self.name.split_once("_password_")?.0))
     }
 
-    /// The variable that names a file with the value of a URL: `DATABASE_URL_FILE`.
+    /// Returns the variable that names a file holding this URL, such as `DATABASE_URL_FILE`.
     pub fn file_variable(&self) -> String {
         format!("{}_FILE", self.variable())
     }
 
-    /// The environment variable: `OUTBOXD_BATCH_ROWS`. The two URLs and their password commands have no prefix.
+    /// Returns the setting's environment variable, such as `OUTBOXD_BATCH_ROWS`. The variables for the database's and
+    /// the broker's URL and password command have no `OUTBOXD_` prefix.
     pub fn variable(&self) -> String {
         match self.name {
             "database_url" | "amqp_url" | "database_password_command" | "amqp_password_command" => {
@@ -96,20 +99,20 @@ impl Setting {
     }
 }
 
-/// One key of a `[[route]]` in the configuration file. Routes have neither flags nor variables.
+/// The description of one key of a `[[route]]` in the configuration file. Routes have neither flags nor variables.
 #[derive(Debug, Clone, Copy)]
 pub struct RouteKey {
-    /// The key.
+    /// The key's name in the configuration file.
     pub name: &'static str,
-    /// Its value when none is given; without one it must be given.
+    /// The value that applies if none is given. A key without a default is required.
     pub default: Option<&'static str>,
-    /// What a value looks like, as the end of "expected ...".
+    /// A description of the accepted values, which completes the error text "expected ...".
     pub form: &'static str,
 }
 
-/// Has values for some settings.
+/// A provider of setting values: either the defaults, or the values that the user gave.
 pub(crate) trait Lookup {
-    /// None if it has no valid one.
+    /// Returns the parsed value of the named setting, or `None` if the provider has no valid value for it.
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T>;
 }
 
@@ -121,7 +124,8 @@ impl Lookup for Defaults {
     }
 }
 
-/// Turns the rows of `table.rs` into `Settings`, `SETTINGS` with its documentation, and the code that reads them.
+/// Expands the rows of `table.rs` into the struct `Settings`, the constant `SETTINGS` with its documentation, and the
+/// function `read_rows`.
 macro_rules! settings {
     (@default) => { None };
     (@default $default:literal) => { Some($default) };
@@ -132,8 +136,8 @@ macro_rules! settings {
         $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal,
             $form:ident $(! $limits:tt)? $(=> $($place:ident).+)?;)+
     })+) => {
-        /// Everything that a relay is configured with. It has no public fields, so it can grow. A host makes it with
-        /// [`Config::builder`](crate::config::Config::builder).
+        /// The complete configuration of a relay. It has no public fields, so that new settings can be added without
+        /// breaking applications. Create it with [`Config::builder`](crate::config::Config::builder).
         #[derive(Debug, Clone)]
         pub struct Settings {
             $(pub(crate) $other: $other_type,)*
@@ -163,7 +167,7 @@ macro_rules! settings {
         },)+)+];
 
         impl Settings {
-            /// Without URLs.
+            /// Returns the default of every setting. The two required URLs are empty.
             pub(crate) fn defaults() -> Self {
                 let mut settings = Self { $($other: $blank,)* $($($($name: <$type>::default(),)?)+)+ };
                 read_rows(&mut Defaults, &mut settings);
@@ -171,7 +175,7 @@ macro_rules! settings {
             }
         }
 
-        /// Puts each value that the reader has into its places.
+        /// Stores each value that `reader` provides in `settings`, and leaves the other settings unchanged.
         pub(crate) fn read_rows(reader: &mut impl Lookup, settings: &mut Settings) {
             $($(if let Some(value) = reader.setting(stringify!($name), $form $(! $limits)?.parse) {
                 $(settings.$name = <$type>::clone(&value);)?

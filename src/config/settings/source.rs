@@ -1,12 +1,14 @@
-//! An application's own outbox table, as the operator describes it.
+//! Holds the keys of a `[[source]]`, which describes an application's own outbox table. `src/source` runs the SQL in
+//! them.
 
 use super::given::{Given, Origin};
 use crate::config::TableName;
 
-/// A table whose pending rows the relay moves into its outbox: a `[[source]]` of the configuration file.
+/// A table whose pending rows the relay moves into its outbox. It corresponds to a `[[source]]` in the configuration
+/// file.
 ///
-/// All values but the table's name are SQL over its row, and run with the relay's privileges. Never build them from
-/// untrusted input. `docs/sources.md` describes each.
+/// All values except the table's name are SQL over the table's row, and run with the relay's privileges. Never build
+/// them from untrusted input. `docs/sources.md` describes each key.
 ///
 /// ```
 /// use outboxd::config::Source;
@@ -38,13 +40,13 @@ impl Source {
         "expired_at",
     ];
 
-    /// Begins with `[schema.]table`. A `*` in the schema stands for any characters.
+    /// Creates a source for `[schema.]table`. A `*` in the schema's name matches any characters.
     pub fn new(table: impl Into<String>) -> Self {
         Self { entries: Vec::new(), origin: Origin::Code }.set("table", table)
     }
 
-    /// Sets a key as the file does. Unknown and missing keys are reported by
-    /// [`Builder::build`](crate::config::Builder::build).
+    /// Sets one key, as a line of a `[[source]]` does. [`Builder::build`](crate::config::Builder::build) reports
+    /// unknown and missing keys.
     #[must_use]
     pub fn set(mut self, key: &str, sql: impl Into<String>) -> Self {
         self.entries.push(Given { name: key.into(), value: sql.into(), origin: Origin::Code });
@@ -55,6 +57,7 @@ impl Source {
         Self::REQUIRED.into_iter().chain(Self::OPTIONAL)
     }
 
+    /// Returns the last value that was set for the key, trimmed.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.entries.iter().rfind(|it| it.name == key).map(|it| it.value.trim())
     }
@@ -63,6 +66,7 @@ impl Source {
         TableName::parse(self.get("table")?).filter(|it| !it.name.contains('*'))
     }
 
+    /// Returns whether moved rows are deleted from the source's table instead of being updated.
     pub(crate) fn deletes(&self) -> bool {
         self.get("done").is_some_and(|it| it.eq_ignore_ascii_case("delete"))
     }

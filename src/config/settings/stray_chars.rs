@@ -1,12 +1,13 @@
-//! Stray characters around a pasted value: quotes, line ends, invisible ones. Names them, and never shows the value.
+//! Detects the stray characters that copy and paste leaves around a value: quotes, line ends and invisible characters.
+//! Messages name the character and never show the value, which may be a secret.
 
 const QUOTES: &[char] = &['"', '\'', '`', '´', '“', '”', '„', '‘', '’', '‚', '«', '»'];
 
-/// Describes the stray characters at either end, if there are any.
+/// Returns an error text that names the stray characters at the ends of `text`, or `None` if there are none.
 pub(crate) fn describe_ends(text: &str) -> Option<String> {
     let (first, last) = (text.chars().next()?, text.chars().next_back()?);
     let (begins, mut ends) = (stray_name(first), stray_name(last));
-    // In `password='a b'` the last quote is not stray.
+    // A final quote that closes an earlier one, as in `password='a b'`, is not stray.
     if QUOTES.contains(&last) && begins != Some(QUOTE) && text.matches(last).count() > 1 {
         ends = None;
     }
@@ -20,7 +21,8 @@ pub(crate) fn describe_ends(text: &str) -> Option<String> {
     Some(format!("{what}: leave that out"))
 }
 
-/// Parses a value, and refuses quotes or white space around it. They would silently make a name a different one.
+/// Parses a value, and rejects it if quotes or white space surround it. Such characters would otherwise silently become
+/// part of a name.
 pub(crate) fn parse_bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
     let is_quoted = text.starts_with(QUOTES) && text.ends_with(QUOTES);
     let is_blank = |c| stray_name(c).is_some_and(|it| it != QUOTE && it != BRACKET);
@@ -30,7 +32,7 @@ pub(crate) fn parse_bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -
     }
 }
 
-/// Names a stray character that looks like an ASCII one, or like nothing.
+/// Returns the name of a non-ASCII stray character, which looks like an ASCII character or is invisible.
 pub(crate) fn lookalike(c: char) -> Option<&'static str> {
     stray_name(c)
         .filter(|_| !c.is_ascii())
@@ -40,7 +42,7 @@ pub(crate) fn lookalike(c: char) -> Option<&'static str> {
 const QUOTE: &str = "a quote";
 const BRACKET: &str = "an angle bracket";
 
-/// The name of a stray character; `None` for an ordinary one.
+/// Returns the name of a stray character, or `None` for an ordinary character.
 fn stray_name(c: char) -> Option<&'static str> {
     Some(match c {
         '\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}' => "a line end",

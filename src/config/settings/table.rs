@@ -1,17 +1,19 @@
-//! The table of settings. Each is one row, from which its flag, variable, key in the file, help and checks follow:
+//! The table of all settings. Each setting is one row, from which its flag, variable, key in the file, help text and
+//! validation are derived:
 //!
 //! ```text
 //! name: Type = "default", "help",
 //!     form and limits;
 //! ```
-//! `=> place` at the end also stores the value there. A row without a type has no field of its own.
+//! A row that ends with `=> place` also stores its value in that nested field of [`Settings`]. A row without a type has
+//! no field of its own.
 //!
 //! # Adding a setting
 //! 1. Add its row here. The forms are in `form.rs`.
-//! 2. Use the new field of [`Settings`]. The relay, the outbox and the publisher have them as `config`.
+//! 2. Use the new field of [`Settings`]. The relay, the outbox and the publisher hold the settings as `config`.
 //! 3. Add it to the table in `docs/configuration.md`, which `tests/tidy.rs` compares with this one.
 //!
-//! `run`, `once` and `check` get its flag by themselves. The other commands list their flags by name.
+//! `run`, `once` and `check` get the new flag automatically. The other commands list their flags by name.
 
 use core::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,7 +26,7 @@ use crate::route::CONTENT_TYPE;
 use crate::route::{RouteEntry, RouteTable};
 
 settings! {
-    // Fields that no single row fills, and how they begin.
+    // These fields of `Settings` have no row of their own. Each is listed with its initial value.
     [
         database: Database = Database {
             url: Secret::default(),
@@ -36,6 +38,7 @@ settings! {
         },
         routing: RouteTable = RouteTable { routes: Vec::new(), fallback: RouteEntry::default(), payload_max: 0 },
         sources: Vec<super::Source> = Vec::new(),
+        // A window that the user has set is a fixed limit; the default window may grow.
         is_window_given: bool = false,
     ]
     Servers {
@@ -122,7 +125,8 @@ settings! {
     }
 }
 
-/// Which settings belong together. A command reports the problems of only those parts that it uses; a relay uses all.
+/// The names of the settings that make up each part of the configuration. A command reports only the problems of the
+/// parts that it uses; a relay uses all parts.
 pub(crate) mod part {
     pub(crate) const DATABASE: &[&str] = &[
         "database_url",
@@ -163,7 +167,7 @@ pub const ROUTE_KEYS: &[RouteKey] = &[
 ];
 
 impl Settings {
-    /// Whether a confirmed event is deleted in the transaction that would mark it PUBLISHED.
+    /// Returns whether a confirmed event is deleted in the transaction that would otherwise mark it PUBLISHED.
     pub(crate) fn deletes_confirmed(&self) -> bool {
         self.retention.is_some_and(|it| it.is_zero())
     }

@@ -1,4 +1,5 @@
-//! The broker's URL, read by us: the client's own parser repeats the password in its errors.
+//! Parses the broker's URL. The AMQP client's own parser is not used, because its errors quote the password. Errors
+//! from this file must never quote a value from the URL.
 
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -8,7 +9,8 @@ use crate::config::url::{describe_parameter, has_login, has_stray_password, is_a
 const FORM: &str = "expected amqp://user:password@host:port/vhost";
 const HINT_HOST_LIST: &str = "several hosts are written as amqp://user:password@host1:port,host2:port/vhost";
 
-/// They share `open_timeout`, so more would leave each too little of it.
+/// The maximum number of hosts in a URL. The hosts share `open_timeout`, so with more hosts each would get too little
+/// time.
 const HOSTS_MAX: usize = 32;
 
 const HINT_ENCODE: &str =
@@ -16,28 +18,30 @@ const HINT_ENCODE: &str =
 
 const HINT_SEPARATORS: &str = "has a password in the wrong place: write amqp://user:password@host:port/vhost";
 
-/// These tune the application's own client. Our settings, and what the broker offers, take their place.
+/// These parameters tune an application's own AMQP client, and are ignored. outboxd uses its own settings and the
+/// broker's limits instead.
 const IGNORED: &str = "connection_timeout channel_max frame_max connect_timeout socket_timeout read_timeout \
     write_timeout blocked_connection_timeout connection_attempts retry_delay locale name connection_name auto_setup";
 
-/// RabbitMQ's ports, without and with TLS.
+/// RabbitMQ's default port for connections without TLS.
 const PORT: u16 = 5672;
+/// RabbitMQ's default port for TLS connections.
 const PORT_TLS: u16 = 5671;
 
-/// Seconds between heartbeats, when the URL names none: two missed ones end the connection.
+/// The heartbeat interval in seconds if the URL sets none. Two missed heartbeats close the connection.
 const HEARTBEAT_S: u16 = 10;
 
-/// The URL's parameters for TLS.
+/// The TLS parameters of the broker's URL: `cacertfile`, `certfile`, `keyfile` and `server_name_indication`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct TlsFiles {
     pub(crate) ca: Option<String>,
     pub(crate) certificate: Option<String>,
     pub(crate) key: Option<String>,
-    /// What the broker's certificate must be for, when it is not the host.
+    /// The name that the broker's certificate must contain, if that name differs from the host in the URL.
     pub(crate) server_name: Option<String>,
 }
 
-/// A name or an IP address, and a port.
+/// One broker node from the URL: a host name or an IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Host {
     pub(crate) name: String,
@@ -51,14 +55,14 @@ impl std::fmt::Display for Host {
     }
 }
 
-/// Where the broker is, and how we log in.
+/// The parsed URL of the broker: its hosts, the credentials and the connection parameters.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct BrokerAddress {
-    /// None for a connection in the clear.
+    /// The TLS parameters, or `None` for an unencrypted connection.
     pub(crate) tls: Option<TlsFiles>,
-    /// Whether the client certificate says who we are, instead of user and password.
+    /// Whether the client certificate authenticates the relay (SASL EXTERNAL) instead of the user name and password.
     pub(crate) external: bool,
-    /// At least one, and none twice.
+    /// The hosts in the order of the URL. The list is never empty and has no duplicates.
     pub(crate) hosts: Vec<Host>,
     pub(crate) user: String,
     pub(crate) password: String,
@@ -67,7 +71,7 @@ pub(crate) struct BrokerAddress {
 }
 
 impl std::fmt::Display for BrokerAddress {
-    /// Hosts, ports and virtual host: what an operator needs, and no credentials.
+    /// Writes the hosts, the ports and the virtual host, and never the credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (hosts, vhost) = (Vec::from_iter(self.hosts.iter().map(Host::to_string)).join(","), &self.vhost);
         let slash = if vhost.starts_with('/') { "" } else { "/" };
@@ -76,16 +80,17 @@ impl std::fmt::Display for BrokerAddress {
 }
 
 impl BrokerAddress {
-    /// Reads `amqp://user:password@host:port,host:port/vhost?heartbeat=10`, each part but one host optional. The
-    /// parameters have the names that RabbitMQ gives them ("URI Query Parameters" in its manual).
+    /// Parses `amqp://user:password@host:port,host:port/vhost?heartbeat=10`. Only the scheme and one host are required.
+    /// The parameters have RabbitMQ's names ("URI Query Parameters" in its manual).
     ///
     /// # Errors
-    /// What is wrong with it, without repeating any of it.
+    /// The error says what is wrong with the URL, and quotes no value from it.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if text.split('?').next().is_some_and(|it| it.contains([',', ';']) && it.matches("://").count() > 1) {
             return Err(format!("holds several URLs: {HINT_HOST_LIST}"));
         }
-        // A password with @, / or # would be split there, and its rest shown as the host.
+        // An unencoded @, / or # would split the password, and errors would then show the rest of the password as the
+        // host.
         let before_query =
             text.split_once("://").map_or(text, |(_, rest)| rest).split('?').next().unwrap_or_default();
         let path = before_query.split_once('/').map_or("", |(_, path)| path);
@@ -95,11 +100,12 @@ impl BrokerAddress {
         if has_stray_password(before_query) {
             return Err(HINT_SEPARATORS.into());
         }
-        // The URL parser would drop these silently.
+        // The URL parser would silently drop tabs and line breaks, so reject all control characters.
         if text.contains(char::is_control) {
             return Err("has a line break, or another character that cannot be seen".into());
         }
-        // Checked before parsing, which would remove `name/..` from the path. Celery writes `/` as `//`.
+        // Check the path before parsing, because the URL parser would remove `name/..` from it. A lone `/` is allowed,
+        // because Celery writes the default virtual host as `//`.
         if path.contains('/') && path != "/" {
             return Err(
                 "has a / in its virtual host: write it as %2F, or remove what follows if that is an exchange"
@@ -128,7 +134,7 @@ impl BrokerAddress {
                 hosts.push(host);
             }
         }
-        // The URL parser removes `.` and `..`, but a virtual host may have such a name.
+        // The URL parser removes `.` and `..` from a path, but both are valid names for a virtual host.
         let dotted = path.to_ascii_lowercase().replace("%2e", ".");
         let vhost = match url.path() {
             _ if matches!(dotted.as_str(), "." | "..") => dotted,
@@ -170,7 +176,8 @@ impl BrokerAddress {
                         "keyfile" => files.map(|it| &mut it.key),
                         "server_name_indication" => files.map(|it| &mut it.server_name),
                         _ => {
-                            // Before an `@`, the `?` may have been a password's.
+                            // If an `@` follows, the `?` may belong to a password, and this name may be the rest of
+                            // that password.
                             let name = describe_parameter(
                                 name,
                                 index,
@@ -202,7 +209,7 @@ pub(crate) fn describe(text: &str) -> String {
     BrokerAddress::parse(text).map(|address| address.to_string()).unwrap_or_default()
 }
 
-/// The URL once for each of its hosts, because the URL parser knows no lists.
+/// Parses the URL once for each of its hosts, because the URL parser does not support a list of hosts.
 fn url_per_host(text: &str) -> Result<Vec<Url>, String> {
     let (scheme, rest) = text.split_at(text.find("://").map_or(0, |at| at + "://".len()));
     let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

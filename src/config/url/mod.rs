@@ -1,9 +1,14 @@
-//! What both servers' connection strings share: how names are compared, and which parts may be a password. Pure.
+//! Parses the database's and the broker's URLs, and never connects. The two grammars differ, so each has its own
+//! parser.
+//!
+//! This file holds the helpers that both parsers share: comparing parameter names, and detecting text that may be a
+//! password.
 
 pub(crate) mod broker;
 pub(crate) mod database;
 
-/// Whether a text may be a connection string, in any driver's form. One that was given in the wrong place is not shown.
+/// Returns whether a text may be a connection string in any driver's format. Callers hide such a text, because a URL
+/// that was given in the wrong place may hold a password.
 pub(crate) fn may_be_secret(text: &str) -> bool {
     text.contains("://")
         || text.to_ascii_lowercase().contains("password\"")
@@ -11,12 +16,12 @@ pub(crate) fn may_be_secret(text: &str) -> bool {
         || names_password(text)
 }
 
-/// Whether a text holds `user:password@`.
+/// Returns whether a text contains `user:password@`.
 pub(crate) fn has_login(text: &str) -> bool {
     text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'))
 }
 
-/// Whether a text holds `password=`, `Pwd =` or the like.
+/// Returns whether a text contains `password=`, `Pwd =` or a similar assignment.
 pub(crate) fn names_password(text: &str) -> bool {
     text.to_ascii_lowercase().rsplit('=').skip(1).any(|before| {
         let key = before.trim_end().rsplit(|c: char| !c.is_alphabetic()).next().unwrap_or_default();
@@ -24,14 +29,16 @@ pub(crate) fn names_password(text: &str) -> bool {
     })
 }
 
-/// Whether `password=` follows a wrong separator, or stands for the user. `before_query` is a URL between `://` and `?`.
+/// Returns whether `password=` follows a wrong separator or stands in place of the user name. `before_query` is the
+/// part of a URL between `://` and `?`.
 pub(crate) fn has_stray_password(before_query: &str) -> bool {
     let after =
         before_query.split_once(|c: char| "/;&,".contains(c) || c.is_whitespace()).map(|(_, rest)| rest);
     after.into_iter().chain(before_query.split(':').next()).any(names_password)
 }
 
-/// Whether a name is in a list with spaces or `|` between its entries. `sslmode`, `sslMode` and `SSL Mode` are one name.
+/// Returns whether a name is in a list whose entries are separated by spaces or `|`. The comparison ignores case,
+/// spaces, `_` and `-`, so `sslmode`, `sslMode` and `SSL Mode` are equal.
 pub(crate) fn is_among(name: &str, list: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|it| !b" _-".contains(it)).map(|it| it.to_ascii_lowercase())
@@ -39,7 +46,8 @@ pub(crate) fn is_among(name: &str, list: &str) -> bool {
     list.split([' ', '|']).any(|it| letters(it).eq(letters(name)))
 }
 
-/// A parameter for an error: by its name, or by its position if the name may be a piece of a password.
+/// Describes a parameter for an error message: by its name, or by its position if the name may be a piece of a
+/// password.
 pub(crate) fn describe_parameter(name: &str, index: usize, may_be_password: bool) -> String {
     let is_name =
         name.len() <= 40 && name.bytes().all(|it| it.is_ascii_alphabetic() || b" _-.[]".contains(&it));

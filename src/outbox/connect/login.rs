@@ -18,10 +18,11 @@ use super::passfile::{self, PasswordKey};
 /// The client's own result of connecting and logging in.
 pub(super) type Connected = std::result::Result<Client, postgres::Error>;
 
-/// Connects to one of the places, on the calling thread. `limit` bounds only the TCP connect, not the login.
+/// Connects to one server and logs in, on the calling thread. `limit` bounds only the TCP connect, and not the login.
 ///
 /// # Errors
-/// Why `what` failed: the server's reason, or a certificate file that cannot be used.
+/// The server cannot be reached or rejects the login, a certificate file cannot be used, or a pooler dropped the URL's
+/// schema.
 pub(super) fn connect(
     address: &DatabaseAddress,
     server: &DatabaseServer,
@@ -35,18 +36,22 @@ pub(super) fn connect(
         let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
         Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
     };
-    // A pooler refuses or drops the option, and the usual schema seldom needs it.
-    if let Some(client) = if path == "public" { with_path(options.clone())? } else { None } {
+    // A pooler rejects or drops the `search_path` startup option. The schema `public` is usually the default already,
+    // so try without the option first.
+    let without_option = if path == "public" { with_path(options.clone())? } else { None };
+    if let Some(client) = without_option {
         return Ok(client);
     }
-    let (others, path) = (address.options.get_options().unwrap_or_default(), path.replace('\\', r"\\"));
-    options.options(&format!("{others} -c search_path={}", path.replace(' ', r"\ ")));
+    let other_options = address.options.get_options().unwrap_or_default();
+    let escaped_path = path.replace('\\', r"\\").replace(' ', r"\ ");
+    options.options(&format!("{other_options} -c search_path={escaped_path}"));
     with_path(options)?.ok_or_else(|| {
         Error::new(Kind::Configuration, format!("{what} failed: the URL's schema was dropped"))
             .with_remedy(SCHEMA_AT_POOLER)
     })
 }
 
+/// Finds the password and connects. If the login fails, the error says where the password came from.
 fn log_in(
     address: &DatabaseAddress,
     mut options: postgres::Config,
@@ -58,7 +63,8 @@ fn log_in(
     if let Some(ip) = server.address {
         options.hostaddr(ip);
     } else if !server.is_socket() {
-        // The limit is for each of a name's addresses, and a dead one must leave time for the next.
+        // The client applies the timeout to each IP address of the host name. Divide the limit, so that an unreachable
+        // address leaves time for the next one.
         let addresses = (server.host.as_str(), server.port).to_socket_addrs().map_or(1, Iterator::count);
         options.connect_timeout(limit / u32::try_from(addresses.max(1)).unwrap_or(1));
     }
@@ -82,7 +88,8 @@ fn log_in(
             Err(why) => hint = Some(why),
         }
     }
-    // The server repeats the user's name, which holds the password if the colon between them was percent-encoded.
+    // If the colon between user and password was percent-encoded, the user's name contains the password. The server's
+    // error quotes that name, so the error is replaced.
     let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
     connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
         (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => {

@@ -1,4 +1,4 @@
-//! Database sessions: how a session is opened, and what its errors mean.
+//! Opens database sessions and classifies their errors. `config/url/database` parses the URL.
 
 pub(crate) mod cause;
 pub(crate) mod failure;

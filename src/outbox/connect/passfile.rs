@@ -1,5 +1,6 @@
-//! The password file, as libpq has it: lines of `host:port:database:user:password`, in which `*` stands for anything
-//! and a backslash keeps a `:` or a backslash. Read anew for every session, so that a changed password is found.
+//! Looks up a password in libpq's password file (`~/.pgpass`). Each line is `host:port:database:user:password`, where
+//! `*` matches anything and a backslash escapes a `:` or a backslash. The file is read again for every session, so that
+//! a changed password takes effect.
 
 use std::fs;
 use std::io::{ErrorKind, Read};
@@ -8,13 +9,13 @@ use std::path::Path;
 
 use crate::text::unescaped;
 
-/// Far more than a password file has.
+/// The number of bytes that are read at most, which is far more than a real password file has.
 const FILE_MAX: u64 = 1024 * 1024;
 
-/// libpq's default folder for sockets is one of these, depending on its build.
+/// libpq's default socket directory is one of these, depending on how libpq was built.
 const DEFAULT_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/run/postgresql", "/tmp"];
 
-/// Whose password is looked for.
+/// The values that a line of the password file must match.
 pub(crate) struct PasswordKey<'a> {
     pub(crate) host: &'a str,
     pub(crate) port: u16,
@@ -22,13 +23,13 @@ pub(crate) struct PasswordKey<'a> {
     pub(crate) user: &'a str,
 }
 
-/// The password of the first line that fits; none when there is no file.
+/// Returns the password of the first matching line, or `None` if the file does not exist.
 ///
 /// # Errors
-/// No line fits, or the file is ignored. Like libpq, we ignore a file that others may read.
+/// No line matches, or the file is ignored. Like libpq, this function ignores a file that group or others can access.
 pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<String>, String> {
     let ignored = |why: String| format!("the password file {} is ignored: {why}", path.display());
-    // Looked at before it is opened: opening a pipe would wait for a writer.
+    // Check the file's type before opening it, because opening a named pipe would block until a writer appears.
     let metadata = match fs::metadata(path) {
         Ok(metadata) => metadata,
         Err(error) if [ErrorKind::NotFound, ErrorKind::NotADirectory].contains(&error.kind()) => {
@@ -45,7 +46,7 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
     }
     let mut bytes = Vec::new();
     file.take(FILE_MAX).read_to_end(&mut bytes).map_err(|error| ignored(error.to_string()))?;
-    // A comment in another encoding must not spoil the other lines.
+    // Decode lossily, so that a comment in another encoding does not make the other lines unusable.
     match find(&String::from_utf8_lossy(&bytes), key) {
         Some(password) => Ok(Some(password)),
         None => Err(format!(
@@ -60,11 +61,11 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
 }
 
 fn find(text: &str, key: &PasswordKey<'_>) -> Option<String> {
-    // libpq looks up a socket by its folder, and the default folder as `localhost`.
+    // libpq looks up a Unix socket under its directory, and the default socket directory under `localhost`.
     let is_named = text.lines().any(|line| field(line).0 == key.host);
     let is_default = DEFAULT_FOLDERS.contains(&key.host) && !is_named;
     let found = find_host(text, if is_default { "localhost" } else { key.host }, key);
-    // Files that say `localhost` for another folder keep working.
+    // As a last resort, a `localhost` line also matches any other socket directory, so that such files keep working.
     found.or_else(|| find_host(text, "localhost", key).filter(|_| key.host.starts_with('/')))
 }
 
@@ -84,7 +85,8 @@ fn find_host(text: &str, host: &str, key: &PasswordKey<'_>) -> Option<String> {
     })
 }
 
-/// A field up to its colon; what follows the colon, if there is one; whether the field is a bare `*`.
+/// Parses one field. Returns its value, the text after its colon if there is a colon, and whether the field is an
+/// unescaped `*`.
 fn field(text: &str) -> (String, Option<&str>, bool) {
     let (value, rest) = unescaped(text, |c| c == ':');
     (value, rest.strip_prefix(':'), text.strip_suffix(rest) == Some("*"))
@@ -107,7 +109,7 @@ mod tests {
 
     #[test]
     fn a_path_that_is_not_a_regular_file_is_not_opened() {
-        // Opening a pipe, or what never ends, would wait for ever.
+        // Opening a named pipe, or reading an endless device, could block for ever.
         let key = PasswordKey { host: "h", port: 1, database: "d", user: "u" };
         assert!(password(Path::new("/dev/zero"), &key).unwrap_err().contains("no plain file"));
         assert_eq!(password(Path::new("/nowhere/at/all"), &key), Ok(None));

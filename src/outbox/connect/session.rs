@@ -1,8 +1,9 @@
-//! A database session: a thread that owns the client and runs calls on it.
+//! Opens database sessions. Each session is a thread that owns the `postgres` client and runs calls on it.
 //!
-//! The client can wait for ever: while it connects, while the backend is frozen, while a COMMIT waits for a standby. So
-//! only this thread waits for the client, and callers wait for the thread with a deadline. A session that misses its
-//! deadline is given up. Its thread stays until the operating system reports that the connection is gone.
+//! The client can block for ever: while it connects, while the backend is frozen, or while a COMMIT waits for a
+//! standby. So only the session's thread waits for the client, and callers wait for that thread with a deadline. A
+//! session that misses its deadline is abandoned. Its thread stays until the operating system reports that the
+//! connection is gone.
 
 use std::sync::Arc;
 use std::thread;
@@ -20,21 +21,21 @@ use super::login;
 use super::target::{ServerFacts, is_usable_as_fallback, skip_reason};
 use crate::outbox::sql::{self, limits_begin};
 
-/// The longest wait for one call. Statements end after 15 s at most by the server's own limit; what takes longer is a
-/// COMMIT, or a server that does not answer at all.
+/// The longest time that a caller waits for one call. The server cancels a statement after 15 s at most, so a call that
+/// takes longer is a COMMIT, or the server is not responding at all.
 const CALL_MAX: Duration = Duration::from_secs(20);
 
-/// Work for a session's thread.
+/// A closure that runs on a session's thread.
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
 
-/// Opens sessions. An attempt that takes too long is kept, and the next try waits for it again. So a server that accepts
-/// connections and stays silent costs one thread at most.
+/// Opens database sessions. An attempt to connect that times out is kept, and the next call waits for that same attempt
+/// again. So a server that accepts connections but never responds blocks at most one thread.
 #[derive(Default)]
 pub(crate) struct Opening {
     pending: Vec<Connecting>,
 }
 
-/// A session's thread that has not connected yet.
+/// An attempt to connect that is still running on its session's thread.
 struct Connecting {
     server: DatabaseServer,
     opened: Receiver<Result<ServerFacts>>,
@@ -42,15 +43,16 @@ struct Connecting {
 }
 
 impl Opening {
-    /// Opens a session within `open_timeout`, on the first suitable server of the list.
+    /// Opens a session within `open_timeout`, on the first suitable server that the URL lists.
     ///
     /// # Errors
-    /// Names each server and its reason; never the URL.
+    /// No suitable server accepted the session. The error names each server with its reason, and never quotes the URL.
     pub(crate) fn open(&mut self, database: &Database) -> Result<DatabaseSession> {
         self.log_in(database, |address| address)
     }
 
-    /// Like [`Opening::open`], with a mark that shows whether a pooler is in between.
+    /// Opens a session like [`Opening::open`], with a startup option that reveals whether the session goes through a
+    /// pooler.
     pub(crate) fn open_marked(&mut self, database: &Database) -> Result<DatabaseSession> {
         self.log_in(database, DatabaseAddress::with_pooler_marker)
     }
@@ -76,7 +78,8 @@ impl Opening {
         let (mut failures, mut skipped) = (Vec::new(), Vec::new());
         let count = address.servers.len();
         for (n, server) in address.servers.iter().enumerate() {
-            // A silent server must leave time for the next ones.
+            // Each server gets an equal share of the remaining time, so that an unresponsive server leaves time for the
+            // next ones.
             let left = database.open_timeout.saturating_sub(started.elapsed());
             let share = left / u32::try_from(count - n).unwrap_or(1);
             let limit = address.connect_timeout.map_or(share, |it| it.min(share));
@@ -101,7 +104,8 @@ impl Opening {
             .ok_or_else(|| combined(&failures, &what))
     }
 
-    /// Tries one server; `None` if it takes longer than `limit`.
+    /// Connects to one server, or resumes the wait for an earlier attempt. Returns `None` if the attempt takes longer
+    /// than `limit`.
     fn attempt(
         &mut self,
         address: &DatabaseAddress,
@@ -132,7 +136,8 @@ fn thread_gone(what: &str) -> Error {
     Error::new(Kind::Internal, format!("{what} failed: the session's thread is gone"))
 }
 
-/// Names `open_timeout` if this server had nearly all of it.
+/// Returns the error for an attempt that timed out. The error names `open_timeout` if this server had nearly all of
+/// that time.
 fn timed_out(what: &str, limit: Duration, open_timeout: Duration) -> Error {
     if limit + Duration::from_millis(500) > open_timeout {
         return unavailable(format!("{what} took longer than open_timeout {open_timeout:?}"));
@@ -140,7 +145,7 @@ fn timed_out(what: &str, limit: Duration, open_timeout: Duration) -> Error {
     unavailable(format!("{what} took longer than {limit:.1?}"))
 }
 
-/// One error for all servers. It is transient if any of them is.
+/// Combines the errors of all servers into one error, which is transient if any server's error is transient.
 fn combined(failures: &[Error], what: &str) -> Error {
     if let [only] = failures {
         return only.clone();
@@ -176,13 +181,15 @@ fn spawn(
     Ok(Connecting { server: server.clone(), opened, calls })
 }
 
-/// One session. Dropping it never blocks: the client is closed on the session's own thread.
+/// A handle to one database session. Dropping the handle never blocks, because the client is closed on the session's
+/// own thread.
 pub(crate) struct DatabaseSession {
-    /// `None` once a call took too long.
+    /// The channel that sends calls to the session's thread. It becomes `None` after a call has timed out.
     calls: Option<Sender<Call>>,
     begin: Arc<str>,
-    /// The name that it was opened with.
+    /// The `application_name` that the session was opened with.
     pub(crate) application_name: String,
+    /// The round-trip time to the server, measured by the session's first query.
     pub(crate) round_trip: Duration,
 }
 
@@ -196,15 +203,15 @@ impl DatabaseSession {
         Self { calls: Some(calls), begin: begin.into(), application_name, round_trip: facts.round_trip }
     }
 
-    /// The SQL that opens a transaction with time limits, for [`within_limits`].
+    /// Returns the SQL that begins a transaction and sets its timeouts, for use with [`within_limits`].
     pub(crate) fn begin(&self) -> Arc<str> {
         Arc::clone(&self.begin)
     }
 
-    /// Does `work` with the client, and waits for it.
+    /// Runs `work` on the session's thread, and waits for its result.
     ///
     /// # Errors
-    /// The error of `work`, or a timeout after [`CALL_MAX`]. A timeout makes the session unusable.
+    /// `work` failed, or did not finish within [`CALL_MAX`]. After a timeout, the session is unusable.
     pub(crate) fn call<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -213,7 +220,7 @@ impl DatabaseSession {
         self.call_for(CALL_MAX, what, work)
     }
 
-    /// Like [`DatabaseSession::call`], with another deadline.
+    /// Runs `work` like [`DatabaseSession::call`], but waits for at most `limit`.
     pub(crate) fn call_for<T: Send + 'static>(
         &mut self,
         limit: Duration,
@@ -227,14 +234,16 @@ impl DatabaseSession {
         })
     }
 
-    /// Starts `work` without waiting for it. One further call may queue behind it.
+    /// Starts `work` on the session's thread without waiting for the result. One further call may be queued behind this
+    /// one.
     pub(crate) fn start<T: Send + 'static>(
         &mut self,
         what: &str,
         work: impl FnOnce(&mut Client) -> Result<T> + Send + 'static,
     ) -> Pending<T> {
         let (reply, answer) = bounded(1);
-        // A call that cannot be sent drops `reply`, which the waiter sees. A reply fails if the waiter has timed out.
+        // Both send errors can be ignored. If the call cannot be queued, `reply` is dropped and the caller sees a
+        // closed channel. If the reply cannot be sent, the caller has already stopped waiting.
         match &self.calls {
             Some(calls) => drop(calls.try_send(Box::new(move |client| drop(reply.send(work(client)))))),
             None => drop(reply.send(Err(unavailable(format!("{what} failed: the session was given up"))))),
@@ -242,7 +251,8 @@ impl DatabaseSession {
         Pending { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }
 
-    /// Like [`DatabaseSession::within_limits`], and may write even if the role is read-only by default.
+    /// Runs `work` like [`DatabaseSession::within_limits`], in a transaction that may write even if the role is
+    /// read-only by default.
     pub(crate) fn write_within_limits<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -253,7 +263,8 @@ impl DatabaseSession {
         })
     }
 
-    /// Like [`DatabaseSession::write_within_limits`], for work that needs a [`Transaction`] and returns our errors.
+    /// Runs `work` like [`DatabaseSession::write_within_limits`], for work that needs a [`Transaction`] and returns
+    /// this crate's errors.
     pub(crate) fn transact<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -264,7 +275,7 @@ impl DatabaseSession {
             let failed = |error: postgres::Error| failure(&name, &error);
             let begun = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
             let mut transaction = begun.read_only(false).start().map_err(failed)?;
-            // The transaction is open already, so skip the BEGIN.
+            // The transaction is already open, so skip the BEGIN and run only the statements that set the timeouts.
             let limits = begin.split_once(';').map_or("", |(_, limits)| limits);
             transaction.batch_execute(limits).map_err(failed)?;
             let done = work(&mut transaction)?;
@@ -273,10 +284,11 @@ impl DatabaseSession {
         })
     }
 
-    /// Does `work` in a transaction of its own, within time limits.
+    /// Runs `work` in a transaction of its own, with the server-side timeouts set.
     ///
     /// # Errors
-    /// Why `what` failed. Drop the session then: its transaction may still be open.
+    /// A statement failed, or the call timed out. Drop the session after an error, because its transaction may still be
+    /// open.
     pub(crate) fn within_limits<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -295,10 +307,11 @@ pub(crate) struct Pending<T> {
 }
 
 impl<T> Pending<T> {
-    /// The result, or `None` if it has not come by `until`. It is returned only once.
+    /// Waits for the call's result, and returns `None` if the result has not arrived by `until`. The result is returned
+    /// only once.
     ///
     /// # Errors
-    /// As [`DatabaseSession::call`]. Drop the session after an error.
+    /// The errors are those of [`DatabaseSession::call`]. Drop the session after an error.
     pub(crate) fn wait(&self, until: Instant) -> Option<Result<T>> {
         match self.answer.recv_deadline(until.min(self.deadline)) {
             Ok(result) => Some(result),
@@ -317,7 +330,7 @@ fn unanswered(what: &str, limit: Duration, why: RecvTimeoutError) -> Error {
     }
 }
 
-/// [`DatabaseSession::within_limits`] for code that already runs on the session's thread.
+/// Runs `work` like [`DatabaseSession::within_limits`], for code that is already on the session's thread.
 pub(crate) fn within_limits<T>(
     client: &mut Client,
     begin: &str,

@@ -1,7 +1,7 @@
-//! Which server of a list gets the session: libpq's `target_session_attrs`.
+//! Decides which of several servers gets the session, according to libpq's `target_session_attrs`.
 //!
-//! The client's own check takes `default_transaction_read_only` for a standby. Our transactions ask for READ WRITE, so
-//! such a server can still be used when there is no better one.
+//! The `postgres` client's own check is not used, because it mistakes a primary with `default_transaction_read_only`
+//! for a standby. Our transactions ask for READ WRITE, so such a primary is still usable if there is no better server.
 
 use std::time::{Duration, Instant};
 
@@ -10,18 +10,19 @@ use postgres::Client;
 use crate::config::url::database::SessionAttrs;
 use crate::outbox::sql::{self, Run, values};
 
-/// Whether a server takes writes.
+/// Whether a server accepts writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Writable,
-    /// A primary with `default_transaction_read_only` on for this role, database or session.
+    /// The server is a primary, and `default_transaction_read_only` is on for this role, database or session.
     ReadOnlyByDefault,
-    /// A primary with that setting on for the whole server. Another server may have taken its place.
+    /// The server is a primary, and `default_transaction_read_only` is on for the whole server. Another server may have
+    /// replaced it in a failover.
     Fenced,
     Standby,
 }
 
-/// What a new session learns about its server.
+/// The facts about its server that a new session queries right after the login.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ServerFacts {
     pub(super) access: Access,
@@ -38,7 +39,8 @@ impl ServerFacts {
         let access = match (row.try_get("is_standby")?, row.try_get("is_read_only")?) {
             (true, _) => Access::Standby,
             (false, false) => Access::Writable,
-            // Some roles may not read pg_settings.
+            // Some roles are not allowed to read `pg_settings`. If the query fails, assume that the setting is
+            // server-wide.
             (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
             (false, true) => Access::ReadOnlyByDefault,
         };
@@ -46,7 +48,7 @@ impl ServerFacts {
     }
 }
 
-/// Why such a server is skipped; `None` if it is taken at once.
+/// Returns the reason to skip a server with this access, or `None` if the server can be used at once.
 pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'static str> {
     match (wanted, access) {
         (SessionAttrs::ReadOnly, Access::Writable) => {
@@ -56,12 +58,13 @@ pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'stat
         (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
         (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
             "default_transaction_read_only is on for the whole server, and another host may have taken over: \
-                 to use it anyway, set target_session_attrs=primary",
+             to use it anyway, set target_session_attrs=primary",
         ),
     }
 }
 
-/// Whether a server that was skipped will do, now that no better one was found.
+/// Returns whether a skipped server may be used after all, because no better server was found. `all_answered` says that
+/// every listed server accepted a session.
 pub(super) fn is_usable_as_fallback(wanted: SessionAttrs, access: Access, all_answered: bool) -> bool {
     match access {
         Access::ReadOnlyByDefault => true,

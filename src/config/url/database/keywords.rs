@@ -1,23 +1,25 @@
-//! What a connection string's parameters mean: libpq's keywords, and other drivers' words for them. Pure.
+//! Translates the parameter names and values of other drivers (JDBC, Npgsql, Prisma and others) into libpq's keywords.
 //!
-//! An unknown parameter is refused, because what it asks for would not be done.
+//! An unknown parameter is rejected, because ignoring it would silently drop a behaviour that the user asked for.
 
 use std::collections::BTreeMap;
 
 use crate::config::url::{describe_parameter, is_among, names_password};
 use crate::text::quoted;
 
-/// Each keyword's value. The last one given counts, except for the servers that a URL's query lists.
+/// The value of each libpq keyword. If a keyword is repeated, its last value counts, except that repeated servers in a
+/// URL's query form a list.
 pub(crate) type Parameters = BTreeMap<&'static str, String>;
 
-/// The keywords, each with its other names. All are libpq's but for the last three.
+/// The supported keywords, each followed by its aliases after `|`. All are libpq's keywords, except the last three.
 const KEYWORDS: &str = "host|server hostaddr port dbname|database|db user|username|user_id|uid password|pwd|psw \
     passfile connect_timeout|timeout|login_timeout application_name options sslmode sslrootcert|root_certificate \
     sslcert|ssl_certificate sslkey sslsni sslnegotiation channel_binding load_balance_hosts tcp_user_timeout \
     target_session_attrs|target_session_attributes|target_server_type keepalives keepalives_idle \
     keepalives_interval keepalives_retries|keepalives_count ssl search_path|current_schema";
 
-/// These tune the application's own driver or pool. None decides on server, schema, login or TLS.
+/// These parameters tune an application's own driver or pool, and are ignored. None of them affects the server, the
+/// schema, the login or TLS.
 const IGNORED: &str = "charset client_encoding encoding server_version fallback_application_name \
     pgbouncer pool pooling pool_size pool_timeout connection_limit min_pool_size max_pool_size minimum_pool_size \
     maximum_pool_size connection_lifetime connection_idle_lifetime no_reset_on_close multiplexing enlist \
@@ -25,25 +27,27 @@ const IGNORED: &str = "charset client_encoding encoding server_version fallback_
     socket_timeout command_timeout keepalive tcp_keepalive rewrite_batched_inserts default_row_fetch_size \
     stringtype include_error_detail persist_security_info";
 
-/// These are accepted with a value that says what we do anyway.
+/// These parameters are accepted only with the listed values, which describe how outboxd behaves anyway.
 const ACCEPTED_DEFAULTS: &str = "gssencmode=disable gssencmode=prefer sslcompression=0 sslcertmode=allow \
     trust_server_certificate=true integrated_security=false";
 
-/// Unsupported parameters that concern TLS.
+/// These TLS parameters are not supported. Their error explains how to configure TLS instead.
 const UNSUPPORTED_TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl sslcrldir \
     sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version requiressl \
     trust_server_certificate check_certificate_revocation gssencmode";
 
-/// Other unsupported parameters, which errors may name wherever they stand.
+/// These parameters are not supported either. They are well-known names and not pieces of a password, so an error may
+/// always quote them.
 const UNSUPPORTED_OTHER: &str =
     "service require_auth requirepeer krbsrvname replication integrated_security timezone";
 
-/// The keyword for a name in any driver's spelling.
+/// Returns the keyword for a parameter name in any driver's spelling, or `None` if the name is not supported.
 pub(super) fn keyword(name: &str) -> Option<&'static str> {
     KEYWORDS.split(' ').find(|names| is_among(name, names))?.split('|').next()
 }
 
-/// Adds parameters under their keywords. With `may_be_password`, their names may be pieces of a password.
+/// Adds the pairs to `found` under their libpq keywords. If `may_be_password` is true, a name may be a piece of a
+/// password, so an error gives its position instead. The same holds for every name after a password.
 pub(super) fn add(
     found: &mut Parameters,
     pairs: Vec<(&str, String)>,
@@ -53,7 +57,7 @@ pub(super) fn add(
         may_be_password |= keyword(name) == Some("password") || names_password(&value);
         let (keyword, value) = match keyword(name) {
             Some(keyword) => (keyword, as_libpq(keyword, value)),
-            // Prisma's is one name, which keeps its case.
+            // Prisma's `schema` is a single case-sensitive name and not a list, so it may need quotes in a search path.
             None if is_among(name, "schema") => ("search_path", as_identifier(value)),
             None if is_among(name, IGNORED) || is_among(&format!("{name}={value}"), ACCEPTED_DEFAULTS) => {
                 continue;
@@ -67,6 +71,7 @@ pub(super) fn add(
     Ok(())
 }
 
+/// Translates another driver's spelling of a value into libpq's, such as `VerifyFull` into `verify-full`.
 fn as_libpq(keyword: &str, value: String) -> String {
     if !is_among(
         keyword,
@@ -96,7 +101,8 @@ fn unsupported(name: &str, index: usize, may_be_password: bool) -> String {
     format!("{} is not supported: remove it{instead}", describe_parameter(name, index, may_be_password))
 }
 
-/// Turns `ssl` into `sslmode`. `ssl=true` verifies the server for JDBC and Node.js, and does not for libpq.
+/// Replaces the parameter `ssl` with `sslmode`. `ssl=true` verifies the server in JDBC and Node.js but not in libpq, so
+/// without an `sslmode` it is accepted only in a JDBC URL.
 pub(super) fn resolve_ssl(found: &mut Parameters, is_jdbc: bool) -> Result<(), String> {
     let Some(ssl) = found.remove("ssl") else { return Ok(()) };
     let mode = match (ssl.as_str(), found.get("sslmode").map(String::as_str)) {

@@ -1,4 +1,5 @@
-//! The database's address: built from the URL and the `PG*` variables.
+//! Parses the database's URL and the `PG*` variables into a [`DatabaseAddress`]. Connecting is the job of
+//! `outbox/connect`. Errors from this module must never quote a value from the URL.
 
 mod keywords;
 mod parameters;
@@ -21,41 +22,43 @@ use parameters::FORM;
 use socket::SocketOptions;
 use tls::{TlsMode, TlsOptions};
 
-/// This applies unless the URL says otherwise.
+/// The connection parameters that apply unless the URL overrides them.
 const DEFAULTS: &str = "application_name=outboxd";
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// Everything that sessions are opened with.
+/// The parsed URL of the database, with everything that is needed to open a session.
 #[derive(Clone)]
 pub(crate) struct DatabaseAddress {
-    /// The places to try, in this order.
+    /// The servers to try, in this order.
     pub(crate) servers: Vec<DatabaseServer>,
-    /// The time limit for one place, if the URL sets one.
+    /// The time limit for connecting to one server, if the URL sets `connect_timeout`.
     pub(crate) connect_timeout: Option<Duration>,
     pub(crate) target: SessionAttrs,
-    /// The client's options, without place and password.
+    /// The options for the `postgres` client. The host, the port and the password are added for each attempt to
+    /// connect.
     pub(crate) options: postgres::Config,
     pub(crate) tls: TlsOptions,
-    /// From a parameter such as `schema`.
+    /// The session's search path, from a URL parameter such as `schema` or `currentSchema`.
     pub(crate) search_path: Option<String>,
     pub(crate) password: Option<String>,
-    /// The variable that the password is from, when the address has none.
+    /// The environment variable that supplied the password, if the URL has no password.
     pub(crate) password_variable: Option<&'static str>,
     pub(crate) password_file: Option<PathBuf>,
 }
 
-/// One server of a list.
+/// One of the servers that the URL lists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DatabaseServer {
-    /// A name, an address, or the folder of a socket.
+    /// A host name, an IP address, or the directory of a Unix socket.
     pub(crate) host: String,
-    /// `hostaddr`: where to connect. The host is then only the name that TLS verifies.
+    /// The IP address from `hostaddr`. If it is set, the client connects to it, and does not resolve `host`. TLS still
+    /// verifies `host`.
     pub(crate) address: Option<IpAddr>,
     pub(crate) port: u16,
 }
 
-/// The kind of server that the address asks for.
+/// The kind of server that the URL asks for with `target_session_attrs`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SessionAttrs {
     Any,
@@ -65,7 +68,8 @@ pub(crate) enum SessionAttrs {
 }
 
 impl SessionAttrs {
-    /// Several servers mean `read-write` by default, because events cannot be settled on a standby.
+    /// Parses `target_session_attrs`. With several servers the default is `read-write`, because events cannot be
+    /// settled on a standby.
     pub(crate) fn parse(text: Option<&str>, servers: usize) -> std::result::Result<Self, String> {
         match text {
             None if servers > 1 => Ok(Self::ReadWrite),
@@ -86,7 +90,7 @@ impl std::fmt::Display for DatabaseServer {
 }
 
 impl std::fmt::Display for DatabaseAddress {
-    /// The servers as an operator knows them: hosts, ports and database, and no credentials.
+    /// Writes the hosts, the ports and the database's name, and never the password.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let servers: Vec<_> = self.servers.iter().map(DatabaseServer::to_string).collect();
         write!(f, "{}/{}", servers.join(","), self.database())
@@ -94,16 +98,16 @@ impl std::fmt::Display for DatabaseAddress {
 }
 
 impl DatabaseAddress {
-    /// The address in a configuration.
+    /// Parses the current URL of a configuration, with its `PG*` variables.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The URL is invalid.
     pub(crate) fn of(database: &Database) -> Result<Self> {
         Self::parse(&database.url.current(), &database.fallbacks)
             .map_err(|reason| Error::new(Kind::Configuration, format!("database_url: {reason}")))
     }
 
-    /// The address for one session.
+    /// Parses the URL for one login. The output of a password command replaces the URL's password.
     pub(crate) fn for_login(login: &Login, fallbacks: &[Fallback]) -> Result<Self> {
         let address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
         Ok(match login.password.clone() {
@@ -112,15 +116,15 @@ impl DatabaseAddress {
         })
     }
 
-    /// Whether the URL itself has a password.
+    /// Returns whether the URL itself contains a password.
     pub(crate) fn has_password(url: &str) -> bool {
         parameters::parse(url).is_ok_and(|it| it.contains_key("password"))
     }
 
-    /// Reads a database URL, or the `keyword=value` form; the fallbacks stand for what it leaves out.
+    /// Parses a database URL or a `keyword=value` string. The fallbacks supply the parameters that the text omits.
     ///
     /// # Errors
-    /// What is wrong with it, without repeating any of it.
+    /// The error says what is wrong with the text, and quotes no value from it.
     pub(crate) fn parse(url: &str, fallbacks: &[Fallback]) -> std::result::Result<Self, String> {
         let mut parameters = parameters::parse(url)?;
         let mut used = Vec::new();
@@ -131,7 +135,8 @@ impl DatabaseAddress {
             }
         }
         let mut address = Self::read(parameters).map_err(|reason| {
-            // A password and its file never make an address invalid.
+            // Name the variables that may have caused the error. PGPASSWORD and PGPASSFILE never make an address
+            // invalid, so they are left out.
             let suspects = used.iter().filter(|(keyword, _)| !matches!(*keyword, "password" | "passfile"));
             match suspects.map(|(_, variable)| *variable).collect::<Vec<_>>().as_slice() {
                 [] => reason,
@@ -148,7 +153,7 @@ impl DatabaseAddress {
         let servers = take_servers(&mut parameters)?;
         let search_path = parameters.remove("search_path");
         let mut tls = TlsOptions::take(&mut parameters)?;
-        // PostgreSQL has no TLS on unix sockets.
+        // PostgreSQL does not support TLS on Unix sockets.
         if servers.iter().all(DatabaseServer::is_socket) {
             tls.mode = TlsMode::Disable;
         }
@@ -161,7 +166,7 @@ impl DatabaseAddress {
             SessionAttrs::parse(parameters.remove("target_session_attrs").as_deref(), servers.len())?;
         let socket = SocketOptions::take(&mut parameters)?;
         let mut options = postgres::Config::from_str(&client_text(&parameters)).map_err(|error| {
-            // The source names the parameter, and never its value.
+            // The client's underlying error is safe to show: it names the parameter, and never its value.
             error.source().map_or_else(|| FORM.into(), ToString::to_string)
         })?;
         options.ssl_mode(match tls.mode {
@@ -169,7 +174,7 @@ impl DatabaseAddress {
             TlsMode::Prefer => SslMode::Prefer,
             TlsMode::Require | TlsMode::VerifyCa | TlsMode::VerifyFull => SslMode::Require,
         });
-        // A trigger's RAISE NOTICE may hold a payload, and the client would log it.
+        // Discard the server's notices. The client would log them, and a trigger's RAISE NOTICE may contain a payload.
         options.notice_callback(drop);
         socket.apply(&mut options);
         Ok(Self {
@@ -185,7 +190,8 @@ impl DatabaseAddress {
         })
     }
 
-    /// Adds a session option that a pooler refuses or drops; see `sql::session::DIRECT`.
+    /// Adds a startup option that a pooler either rejects or drops. The query `sql::session::DIRECT` later looks for
+    /// the option, to find out whether the session goes through a pooler.
     pub(crate) fn with_pooler_marker(mut self) -> Self {
         let options = self.options.get_options().unwrap_or_default();
         let options = format!("{options} -c outboxd.direct=on");
@@ -197,6 +203,7 @@ impl DatabaseAddress {
         self.options.get_application_name().unwrap_or_default()
     }
 
+    /// Returns the database's name. As in libpq, the name defaults to the user's name.
     pub(crate) fn database(&self) -> &str {
         self.options.get_dbname().or(self.options.get_user()).unwrap_or_default()
     }
@@ -213,7 +220,7 @@ pub(crate) fn describe(database: &Database) -> String {
     DatabaseAddress::of(database).map(|address| address.to_string()).unwrap_or_default()
 }
 
-/// Takes the places out of the parameters.
+/// Removes `host`, `hostaddr` and `port` from the parameters, and combines them into the list of servers.
 fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<DatabaseServer>, String> {
     let mut list = |name: &str| {
         let text = parameters.remove(name);
@@ -222,11 +229,12 @@ fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<Database
     };
     let (hosts, addresses, ports) = (list("host"), list("hostaddr"), list("port"));
     let count = hosts.len().max(addresses.len());
-    // libpq would guess the local server. We do not.
+    // Without a host, libpq would connect to the local server. outboxd does not guess, and requires a host.
     if count == 0 {
         return Err(format!("names no host: {FORM}"));
     }
-    // Such a name is more likely a login, or several parameters, and would be shown.
+    // A host with these characters is probably credentials or several parameters. Reject it, because host names appear
+    // in logs.
     let is_no_name = |it: &String| it.contains(['@', '=', ';', ' ']) || it.matches(':').count() == 1;
     if hosts.iter().any(|it| !it.starts_with('/') && is_no_name(it)) {
         return Err("host: write only a name, an IP address or a socket's folder".into());
@@ -256,7 +264,8 @@ fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<Database
         .collect()
 }
 
-/// The parameters as the crate reads them: a later one replaces an earlier one.
+/// Formats the parameters as a `keyword='value'` string for the `postgres` client. The defaults come first, because a
+/// later value overrides an earlier one.
 fn client_text(parameters: &Parameters) -> String {
     let pair = |(name, value): (&&str, &String)| {
         format!("{name}='{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
@@ -381,7 +390,7 @@ mod tests {
         let reason = DatabaseAddress::parse("postgres://h/d", &wrong).map(|_| ()).unwrap_err();
         assert!(reason.contains("PGSSLMODE") && !reason.contains("secret"), "{reason}");
         assert!(DatabaseAddress::parse("postgres://h/d?sslmode=disable", &wrong).is_ok());
-        // What has nothing to do with it is not blamed.
+        // The error does not blame a variable that cannot have caused it.
         let file = [fallback("PGPASSFILE", "/x")];
         let reason = DatabaseAddress::parse("postgres://h/d?sslmode=no", &file).map(|_| ()).unwrap_err();
         assert!(reason.contains("sslmode") && !reason.contains("PGPASSFILE"), "{reason}");

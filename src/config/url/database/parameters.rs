@@ -1,6 +1,8 @@
-//! Splits a database's connection string into parameters: a URL, libpq's `keyword=value` text, or pairs between
-//! semicolons. Knows the form only; `keywords.rs` has the names, and `address.rs` the values. Errors never repeat a
-//! value, nor a name that may be one.
+//! Splits a database connection string into parameters. The string is a URL, libpq's `keyword=value` text, or pairs
+//! separated by semicolons.
+//!
+//! This file handles only the syntax: `keywords.rs` knows the names, and `mod.rs` interprets the values. Errors must
+//! never quote a value, or a name that may be a piece of a password.
 
 use std::borrow::Borrow;
 
@@ -10,7 +12,7 @@ use super::keywords::{self, Parameters, keyword};
 use crate::config::url::{has_login, has_stray_password, is_among, names_password};
 use crate::text::{unescaped, unquoted};
 
-/// The form that errors show.
+/// The error text for a string that has none of the accepted forms.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
 
 const HINT_ENCODE: &str =
@@ -19,29 +21,31 @@ const HINT_ENCODE: &str =
 const HINT_SEPARATORS: &str =
     "write parameters as ?a=1&b=2 in a URL, and otherwise with only spaces or only semicolons between them";
 
-/// Reads any of the forms.
+/// Splits a connection string in any of the accepted forms into its parameters.
 ///
 /// # Errors
-/// What is wrong with it, without repeating any of it.
+/// The error says what is wrong with the text, and quotes no value from it.
 pub(crate) fn parse(text: &str) -> Result<Parameters, String> {
     let text = text.trim();
     let (is_jdbc, text) = text.strip_prefix("jdbc:").map_or((false, text), |rest| (true, rest));
     let mut found = match text.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) {
         Some((scheme, rest)) if is_postgres(scheme) => parse_url(rest, is_jdbc)?,
         Some(_) => return Err(FORM.into()),
-        // PHP's PDO puts the driver's name first.
+        // A connection string for PHP's PDO begins with the driver's name.
         None => parse_pairs(text.strip_prefix("pgsql:").unwrap_or(text))?,
     };
     keywords::resolve_ssl(&mut found, is_jdbc)?;
     Ok(found)
 }
 
-/// Refuses a password within another parameter's value, where a wrong separator puts it: those values are shown.
+/// Rejects a password inside another parameter's value, where it ends up if the user wrote a wrong separator. The
+/// values of other parameters appear in logs and errors.
 pub(super) fn reject_misplaced_password(parameters: &Parameters) -> Result<(), String> {
     let may_be_password = |(keyword, value): &(&&str, &String)| match **keyword {
         "password" => false,
         "application_name" => names_password(value),
-        // `-c app.password=...` is the application's own setting.
+        // An option with a dot in its name, such as `-c app.password=...`, is the application's own setting and is
+        // allowed.
         "options" => value
             .split(" -")
             .any(|it| names_password(it) && !it.split('=').next().unwrap_or(it).contains('.')),
@@ -52,7 +56,8 @@ pub(super) fn reject_misplaced_password(parameters: &Parameters) -> Result<(), S
         .map_or(Ok(()), |(keyword, _)| Err(format!("{keyword} seems to hold a password: {HINT_SEPARATORS}")))
 }
 
-/// SQLAlchemy names its driver after a `+`.
+/// Returns whether a URL scheme means PostgreSQL. SQLAlchemy appends its driver after a `+`, as in
+/// `postgresql+asyncpg`.
 fn is_postgres(scheme: &str) -> bool {
     let (server, driver) = scheme.split_once('+').unwrap_or((scheme, ""));
     is_among(server, "postgres postgresql pgsql pdo_pgsql postgis ecto") && !is_among(driver, "ssl tls")
@@ -63,7 +68,8 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
     if has_stray_password(before_query) {
         return Err(HINT_SEPARATORS.into());
     }
-    // With two `@`, the rest of the password would be shown as a host.
+    // A second `@` means that the password is not percent-encoded. Errors would show the rest of the password as a
+    // host.
     if before_query.matches('@').count() > 1 {
         return Err(HINT_ENCODE.into());
     }
@@ -81,7 +87,8 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
     }
     insert(&mut found, "dbname", database.unwrap_or_default())?;
     insert_hosts(&mut found, hosts)?;
-    // Before an `@`, the `?` may have been a password's.
+    // If the query contains an `@`, the `?` may belong to a password, and the parameter names may be pieces of that
+    // password.
     let may_be_password = query.contains('@');
     let mut pairs = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -95,18 +102,19 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
     Ok(found)
 }
 
-/// Every value that a keyword is given, in order.
+/// Returns all non-empty values that are given for a keyword, in order.
 fn values_of(wanted: &str, pairs: &[(&str, String)]) -> Vec<String> {
     let given = pairs.iter().filter(|(name, value)| keyword(name) == Some(wanted) && !value.is_empty());
     given.map(|(_, value)| value.clone()).collect()
 }
 
-/// Reads `?host=a:1&host=b:2` as a list of servers, as SQLAlchemy does. libpq would silently keep only the last host.
+/// Treats `?host=a:1&host=b:2` as a list of servers, as SQLAlchemy does. libpq would silently keep only the last host.
 fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String], ports: &[String]) {
     if !hosts.is_empty() {
         found.insert("host", hosts.join(","));
     }
-    // A single server has one address and one port, so there the last value counts, as for any other parameter.
+    // With a single server, a repeated `hostaddr` or `port` is not a list: its last value counts, as for any other
+    // parameter.
     let has_several =
         found.get("host").map_or_else(|| addresses.join(",").contains(','), |it| it.contains(','));
     for (keyword, values) in [("hostaddr", addresses), ("port", ports)] {
@@ -114,18 +122,18 @@ fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String
             found.insert(keyword, values.join(","));
         }
     }
-    // For libpq, a colon in the path of a socket's folder is a part of its name.
+    // For libpq, a colon in the path of a socket directory is part of the path and does not begin a port.
     if matches!(hosts, [only] if only.starts_with('/')) {
         return;
     }
     let listed = hosts.iter().flat_map(|list| list.split(','));
-    // Text that is not `host:port` may be an IPv6 address, so it is checked as a host.
+    // Text that is not `host:port` may be an IPv6 address, so it is passed on as a host and validated later.
     let (names, own_ports): (Vec<_>, Vec<_>) =
         listed.map(|host| host_and_port(host).unwrap_or((host, ""))).unzip();
     insert_servers(found, &names, &own_ports);
 }
 
-/// Reads `host:port,host:port`.
+/// Parses `host:port,host:port` into the parameters `host` and `port`.
 fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
     let (mut names, mut ports) = (Vec::new(), Vec::new());
     for host in hosts.split(',').filter(|_| !hosts.is_empty()) {
@@ -133,7 +141,8 @@ fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
         names.push(decoded(name)?);
         ports.push(port);
     }
-    // A comma would be taken for the next host.
+    // Reject a decoded `@`, which suggests credentials, and a decoded comma, which would later split the name into two
+    // hosts.
     if names.iter().any(|name| name.contains(['@', ','])) {
         return Err(HINT_ENCODE.into());
     }
@@ -141,7 +150,7 @@ fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Sets `host` and `port`. A host with an empty port gets the one that was found before.
+/// Sets the parameters `host` and `port`. A host without its own port gets the existing value of `port`, or 5432.
 fn insert_servers(found: &mut Parameters, names: &[impl Borrow<str>], ports: &[&str]) {
     if !names.is_empty() {
         found.insert("host", names.join(","));
@@ -153,7 +162,7 @@ fn insert_servers(found: &mut Parameters, names: &[impl Borrow<str>], ports: &[&
     }
 }
 
-/// The parts of `host`, `host:port` or `[address]:port`.
+/// Splits `host`, `host:port` or `[address]:port` into the host and the port. The port is empty if the text has none.
 fn host_and_port(text: &str) -> Result<(&str, &str), String> {
     let (name, rest) = match text.strip_prefix('[') {
         Some(address) => address.split_once(']').ok_or(FORM)?,
@@ -178,9 +187,10 @@ fn decoded(text: &str) -> Result<String, String> {
     Ok(decoded.into_owned())
 }
 
-/// Reads `keyword=value` pairs: between spaces as libpq has them, or between semicolons as Npgsql and PDO do.
+/// Parses `keyword=value` pairs that are separated by spaces, as in libpq, or by semicolons, as in Npgsql and PDO.
 fn parse_pairs(text: &str) -> Result<Parameters, String> {
-    // For libpq a semicolon is a letter, as in a password. But no host has one beside it.
+    // For libpq a semicolon is an ordinary character, which a password may contain. So semicolons count as separators
+    // only if splitting at them gives a `host=...` pair of its own.
     let is_host = |(name, value): (&str, &str)| keyword(name.trim()) == Some("host") && !value.contains('=');
     let has_semicolons =
         text.contains(';') && text.split(';').filter_map(|it| it.split_once('=')).any(is_host);
@@ -192,7 +202,7 @@ fn parse_pairs(text: &str) -> Result<Parameters, String> {
         pairs.push((name.trim(), value));
         rest = after.trim_start_matches(|c: char| c.is_whitespace() || c == ';');
     }
-    // A single pair may be a bare password in Base64.
+    // A single pair may really be a Base64 password that ends with `=`, so an error must not quote its name.
     let (mut found, may_be_password) = (Parameters::new(), pairs.len() == 1 || has_login(text));
     keywords::add(&mut found, pairs, may_be_password)?;
     let has_port =
@@ -203,7 +213,8 @@ fn parse_pairs(text: &str) -> Result<Parameters, String> {
     Ok(found)
 }
 
-/// A value up to a semicolon, and what follows it. Within quotes of either kind, a quote is doubled.
+/// Parses a value that ends at a semicolon, and returns it with the remaining text. The value may be in single or
+/// double quotes; inside them, a doubled quote stands for one quote.
 fn semicolon_value(text: &str) -> Result<(String, &str), String> {
     let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
         let (value, after) = text.split_once(';').unwrap_or((text, ""));
@@ -212,7 +223,8 @@ fn semicolon_value(text: &str) -> Result<(String, &str), String> {
     unquoted(text, quote).ok_or_else(|| "has a value without its closing quote".into())
 }
 
-/// A value up to a space or in single quotes, and what follows it. A backslash escapes the next character.
+/// Parses a value that ends at a space or is in single quotes, and returns it with the remaining text. A backslash
+/// escapes the next character.
 fn libpq_value(text: &str) -> Result<(String, &str), String> {
     let Some(inside) = text.strip_prefix('\'') else { return Ok(unescaped(text, char::is_whitespace)) };
     let (value, rest) = unescaped(inside, |c| c == '\'');

@@ -1,19 +1,21 @@
-//! The time limits of a session's socket, in libpq's units. Pure.
+//! Parses the connect timeout, the TCP keepalive parameters and the TCP user timeout of a database URL, in libpq's
+//! units.
 //!
-//! The client gets them through its typed setters and never as text, because its releases read the text in different units.
+//! The values are passed to the `postgres` client through its typed setters and never as text, because different
+//! releases of the client read the text in different units.
 
 use std::time::Duration;
 
 use super::keywords::Parameters;
 
-// These apply unless the URL says otherwise. A vanished server is noticed by keepalives while we wait for an answer, and by
-// the user timeout while we send.
+// These defaults apply unless the URL overrides them. Keepalives detect a vanished server while the client waits for a
+// response. The user timeout detects it while the client sends.
 const KEEPALIVE_IDLE_S: u32 = 10;
 const KEEPALIVE_INTERVAL_S: u32 = 5;
 const KEEPALIVE_RETRIES: u32 = 3;
 const USER_TIMEOUT_MS: u32 = 10_000;
 
-/// Each limit is `None` where the system's default applies, for which libpq has the value 0.
+/// The timeouts of a session's socket. A field is `None` if the system's default applies, which libpq writes as 0.
 pub(super) struct SocketOptions {
     pub(super) connect_timeout: Option<Duration>,
     keepalive_idle: Option<Duration>,
@@ -23,15 +25,15 @@ pub(super) struct SocketOptions {
 }
 
 impl SocketOptions {
-    /// Takes the limits out of the parameters.
+    /// Removes the socket's parameters from `parameters`, and parses them.
     ///
     /// # Errors
-    /// Names the parameter, and never its value.
+    /// A value is not a whole number. The error names the parameter, and never its value.
     pub(super) fn take(parameters: &mut Parameters) -> Result<Self, String> {
         let mut number = |keyword: &str, unit: &str, default: u32| {
             let number = match parameters.remove(keyword).map(|text| text.trim().parse::<i32>()) {
                 None => default,
-                // libpq reads a negative number as 0.
+                // libpq treats a negative number as 0.
                 Some(Ok(number)) => u32::try_from(number).unwrap_or(0),
                 Some(Err(_)) => return Err(format!("{keyword}: expected a whole number of {unit}")),
             };
@@ -48,9 +50,9 @@ impl SocketOptions {
         })
     }
 
-    /// Sets all but `connect_timeout`, which each attempt to connect sets for itself.
+    /// Applies all options except `connect_timeout`, which is set separately for each attempt to connect.
     pub(super) fn apply(&self, options: &mut postgres::Config) {
-        // Without a value, the client sets two hours, which is also Linux's default.
+        // If no idle time is set, the client uses two hours, which is also Linux's default.
         if let Some(idle) = self.keepalive_idle {
             options.keepalives_idle(idle);
         }

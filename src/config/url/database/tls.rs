@@ -1,51 +1,53 @@
-//! TLS to the database: what libpq's `sslmode` and its files ask for.
+//! Parses and validates the TLS parameters of a database URL, such as `sslmode`. This file reads no certificates;
+//! `outbox/connect/tls.rs` builds the connector.
 
 use super::keywords::Parameters;
 
-/// How much is asked of the server.
+/// The value of `sslmode`. The variants are ordered from the weakest protection to the strongest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum TlsMode {
-    /// In the clear.
+    /// The connection is not encrypted.
     Disable,
-    /// Encrypted if the server can; not verified.
+    /// The connection is encrypted if the server supports TLS. The server's certificate is not verified.
     Prefer,
-    /// Encrypted; not verified.
+    /// The connection must be encrypted. The server's certificate is not verified.
     Require,
-    /// Its certificate is signed by the root.
+    /// The server's certificate must be signed by a trusted CA.
     VerifyCa,
-    /// The certificate also names the host.
+    /// The server's certificate must be signed by a trusted CA, and must also match the host name.
     VerifyFull,
 }
 
-/// The authorities that are trusted.
+/// The CAs that are trusted to sign the server's certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RootCertificates {
-    /// Those of the system.
+    /// The CAs in the operating system's trust store are trusted.
     System,
-    /// Those in a PEM file.
+    /// Only the CAs in the PEM file at this path are trusted.
     File(String),
 }
 
-/// What was asked for.
+/// The TLS parameters of a database URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TlsOptions {
     pub(crate) mode: TlsMode,
     pub(crate) root: RootCertificates,
-    /// Our certificate and its key, PEM files.
+    /// The paths of the client certificate (`sslcert`) and of its private key (`sslkey`).
     pub(crate) identity: Option<(String, String)>,
     pub(crate) sni: bool,
 }
 
 impl TlsOptions {
-    /// Takes out the TLS parameters.
+    /// Removes the TLS parameters from `parameters`, and parses them.
     ///
     /// # Errors
-    /// What does not go together; names parameters, never values.
+    /// A value is invalid, or two parameters contradict each other. The error names parameters, and never their values.
     pub(crate) fn take(parameters: &mut Parameters) -> Result<Self, String> {
         let asked = match parameters.remove("sslmode").as_deref() {
             None => None,
             Some("disable") => Some(TlsMode::Disable),
-            // libpq tries in the clear first; encrypting first keeps the promise of `allow` too.
+            // With `allow`, libpq tries an unencrypted connection first. Trying TLS first also satisfies `allow`, which
+            // accepts either.
             Some("allow" | "prefer") => Some(TlsMode::Prefer),
             Some("require") => Some(TlsMode::Require),
             Some("verify-ca") => Some(TlsMode::VerifyCa),
@@ -67,9 +69,10 @@ impl TlsOptions {
                     "sslrootcert asks for a verified server: add sslmode=verify-full or verify-ca".into()
                 );
             }
-            // As libpq has it, for those who believe that `require` verifies.
+            // As in libpq, `require` with a root certificate verifies the server's certificate.
             (Some(TlsMode::Require), Some(_)) => TlsMode::VerifyCa,
-            // With the system's authorities, any public certificate would pass.
+            // `verify-ca` does not check the host name, so with the system's CAs any publicly issued certificate would
+            // pass.
             (Some(TlsMode::VerifyCa), None) => return Err("sslmode=verify-ca needs sslrootcert".into()),
             (asked, _) => asked.unwrap_or(TlsMode::Prefer),
         };
@@ -97,7 +100,7 @@ impl TlsOptions {
         Ok(Self { mode, root, identity, sni })
     }
 
-    /// Whether we show a certificate of ours.
+    /// Returns whether the client presents a certificate to the server.
     pub(crate) fn has_client_certificate(&self) -> bool {
         self.identity.is_some()
     }
