@@ -82,16 +82,15 @@
 
 // The main path, from claim to PUBLISHED, in reading order. `docs/design.md` has the layers around it.
 //
-//   relay/drain.rs         broker first; claim, send, hear, settle, until nothing is due
-//   relay/leases.rs        the open claims, and what happens when one is lost
-//   outbox/claim/steps.rs  lock and fetch due rows: sql/claim.sql
-//   relay/flight.rs        one claim's events: ready, sent, decided
-//   message/mod.rs         an event becomes a message
-//   publisher/session.rs   messages go to the workers, outcomes come back
-//   publisher/worker.rs    a worker publishes, and receives acks, nacks and returns
-//   confirm.rs             only an ack makes a receipt
-//   policy/mod.rs          what an outcome makes of a row
-//   outbox/settle/mod.rs   update and commit: sql/settle.sql
+//   relay/drain.rs         checks the broker, and then claims, publishes and settles until nothing is due
+//   relay/open_claim.rs    holds the state of a claim, and of each of its events
+//   outbox/claim/steps.rs  locks and fetches due rows, with sql/claim.sql
+//   message/mod.rs         turns an event into a message
+//   publisher/session.rs   hands messages to the channel workers, and returns their outcomes
+//   publisher/worker.rs    publishes on one channel, and receives acks, nacks and returns
+//   confirm.rs             makes a receipt from an ack, and from nothing else
+//   policy/mod.rs          decides from an outcome what is written to the row
+//   outbox/settle/mod.rs   updates the rows and commits, with sql/settle.sql
 //
 // The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
 // `docs/development.md` says how to add a setting, a statement or a column.

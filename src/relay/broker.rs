@@ -9,7 +9,7 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::publisher::{ConnectedNode, Job, JobResult, NodeOrder, Session, State, TokenExpiry};
 
-pub(super) trait Broker {
+pub(super) trait Connector {
     type Connection: Connection;
 
     fn open_in(&self, config: &Settings, order: NodeOrder) -> Result<Self::Connection>;
@@ -28,7 +28,7 @@ pub(super) trait Connection: Sized {
     fn state(&mut self) -> &State;
     fn publish(&mut self, jobs: Vec<Job>);
     fn receive(&mut self, deadline: Instant) -> Option<JobResult>;
-    fn answers(&mut self) -> Vec<Duration>;
+    fn confirm_times(&mut self) -> Vec<Duration>;
     fn cancel_unsent(&mut self);
     fn abandon(&mut self, reason: &str);
     fn awaits_late(&self) -> bool;
@@ -37,7 +37,7 @@ pub(super) trait Connection: Sized {
         0
     }
 
-    fn site(&self) -> Option<&ConnectedNode> {
+    fn node(&self) -> Option<&ConnectedNode> {
         None
     }
 
@@ -55,9 +55,9 @@ pub(super) trait Connection: Sized {
 
 /// RabbitMQ, as `publisher` speaks to it.
 #[derive(Debug)]
-pub(super) struct Rabbit;
+pub(super) struct RabbitMq;
 
-impl Broker for Rabbit {
+impl Connector for RabbitMq {
     type Connection = Session;
 
     fn open_in(&self, config: &Settings, order: NodeOrder) -> Result<Session> {
@@ -86,7 +86,7 @@ impl Connection for Session {
         Self::receive(self, deadline)
     }
 
-    fn answers(&mut self) -> Vec<Duration> {
+    fn confirm_times(&mut self) -> Vec<Duration> {
         Self::answers(self)
     }
 
@@ -106,7 +106,7 @@ impl Connection for Session {
         Self::windows(self)
     }
 
-    fn site(&self) -> Option<&ConnectedNode> {
+    fn node(&self) -> Option<&ConnectedNode> {
         Some(&self.site)
     }
 

@@ -1,170 +1,478 @@
-//! The main path: broker first; then claim, send, hear, settle, until nothing is due.
+//! The main path. A drain makes sure of the broker, and then claims, publishes and settles until nothing is due.
 //!
-//! Several claims are in flight at once, each on its own database session. While one is settled and the next is taken, the
-//! workers publish another. When to stop, and what to do about a lost server, is in `phase.rs`.
-//! `lib.rs` lists the other files of this path.
+//! Several claims are open at once, each on its own database session, so that the channel workers publish one claim while
+//! the previous one commits and the next one is being taken. `open_claim.rs` has the states of a claim, and `lib.rs` lists
+//! the other files of this path. This file orders the effects; `policy` decides what becomes of an event.
 
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::config::Settings;
-use crate::error::Result;
-use crate::outbox::{ClaimRequest, ClaimResult, Lease, Store};
-use crate::publisher::JobResult;
+use crate::diagnosis::split;
+use crate::error::{Error, Result};
+use crate::event::Tally;
+use crate::outbox::{Batch, ClaimRequest, ClaimScope, Lease, Settled, Store};
+use crate::publisher::{JobResult, State, blocked, lost};
 
 use super::Stop;
-use super::broker::{Broker, Connection};
-use super::budget::FIRST_ROWS;
+use super::broker::{Connection, Connector};
+use super::claim_size::{ClaimSize, FIRST_ROWS};
+use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, should_wait_for_session};
 use super::cursor::Cursor;
-use super::engine::Engine;
-use super::flight::Flight;
-use super::leases::Leases;
-use super::phase::{End, Phase};
+use super::engine::{Engine, receive_late_confirms};
+use super::limits::RunLimits;
+use super::open_claim::{ClaimedRows, OpenClaim};
+use super::pending::PendingWrites;
+use super::phase::{DrainEnd, DrainPhase};
 use super::report::Report;
 
-/// How long a stop waits for a claim that is being taken, in order to hand its rows back.
-const STOP_MAX: Duration = Duration::from_millis(250);
+/// The drain wakes up at least this often, to keep its claims alive and to notice a request to stop.
+const WAKE_UP: Duration = Duration::from_millis(100);
 
-/// If the process dies in here, the server rolls back the open claims. Their events are due again, and those that the
-/// broker had taken arrive twice.
-pub(super) fn drain<T: Store, B: Broker>(
+/// The drain wakes up this often while it expects answers from both servers, because it can block on only one of them.
+const WAKE_UP_FOR_BOTH: Duration = Duration::from_millis(4);
+
+/// A drain begins by waiting this long for late confirms, so that their events are not sent again. Such confirms come all
+/// at once when a resource alarm of the broker ends.
+const LATE_CONFIRMS_MAX: Duration = Duration::from_secs(2);
+
+/// A stop abandons a claim whose rows have not arrived this long after their request. Rows that arrive in time are
+/// released at once, instead of staying locked until PostgreSQL notices the closed session.
+const CLAIM_AT_STOP_MAX: Duration = Duration::from_millis(250);
+
+/// Events that still wait for their key after this time are left to a later claim. A long run of one key then holds up
+/// neither the settle of the claim's other events nor PostgreSQL's vacuum.
+const KEY_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A drain takes new claims for one poll interval, kept within these limits. Even a busy drain has to end, because an
+/// event that failed in one drain is tried again only in the next.
+const DRAIN_MIN: Duration = Duration::from_secs(1);
+const DRAIN_MAX: Duration = Duration::from_secs(60);
+
+/// Publishes the events that `cursor` leads to, and returns once every claim has ended.
+///
+/// If the process dies in here, PostgreSQL rolls back the open claims. Their events are due again, and those that the
+/// broker had already accepted arrive twice.
+pub(super) fn drain<T: Store, B: Connector>(
     engine: &mut Engine<T, B>,
     cursor: &mut dyn Cursor,
+    mode: DrainMode,
     stop: &Stop,
-) -> Result<End> {
-    // Broker first: nothing is claimed that could not be sent, so an outage costs no attempt.
-    let mut drain = engine.connect(cursor, stop)?;
-    while drain.watch(stop).is_continue() {
-        while drain.claim(stop) && drain.watch(stop).is_continue() {
-            drain.settle(); // frees a session for the next claim
+) -> Result<DrainEnd> {
+    // The broker comes first: nothing is claimed that could not be sent, so an outage costs no attempt.
+    let mut drain = Drain::begin(engine, cursor, mode, stop)?;
+    while drain.supervise(stop).is_continue() {
+        while drain.take_claim(stop) && drain.supervise(stop).is_continue() {
+            drain.settle();
         }
-        drain.send();
-        drain.receive(drain.next_patrol(!drain.settling.is_empty()));
+        drain.publish();
+        drain.receive_outcomes(drain.wake_up_deadline());
         drain.settle();
     }
     drain.end(stop)
 }
 
+/// The state of one drain. The borrowed fields belong to the [`Engine`], and outlive the drain.
 pub(super) struct Drain<'a, T: Store, C> {
-    pub(super) config: &'a Settings,
-    pub(super) leases: &'a mut Leases<T>,
-    pub(super) broker: &'a mut C,
-    /// Says where to claim next: along the table, or what stage 1 was asked for.
-    pub(super) cursor: &'a mut dyn Cursor,
-    pub(super) report: &'a mut Report,
-    pub(super) flights: Vec<Flight>,
-    /// Flights whose commit is under way. Their keys stay busy until its result is known.
-    pub(super) settling: Vec<Flight>,
-    pub(super) phase: Phase,
-    pub(super) began: Instant,
+    config: &'a Settings,
+    table: &'a mut T,
+    broker: &'a mut C,
+    pending: &'a mut PendingWrites,
+    limits: &'a mut RunLimits,
+    claim_size: &'a mut ClaimSize,
+    last_claim_number: &'a mut u64,
+    report: &'a mut Report,
+    /// The cursor says where to claim next: along the table, or among the events that stage 1 was asked for.
+    cursor: &'a mut dyn Cursor,
+    mode: DrainMode,
+    /// All open claims, in the order in which they last advanced. At most one of them is being claimed.
+    claims: Vec<OpenClaim<T>>,
+    phase: DrainPhase,
+    began: Instant,
 }
 
-impl<T: Store, C: Connection> Drain<'_, T, C> {
-    /// Takes one more claim, if there is room for it and something is due.
-    fn claim(&mut self, stop: &Stop) -> bool {
-        let Some(rows_max) = self.room() else { return false };
-        let busy_keys =
-            self.flights.iter().chain(&self.settling).flat_map(|it| it.key_queues.keys()).collect();
-        let next = self.cursor.next(self.config.interval, rows_max, self.open_claims() > 0, busy_keys);
-        let Some(scope) = next else { return false };
-        let began = clock::now();
-        match self.take(ClaimRequest::new(scope.clone(), rows_max, self.began), stop) {
-            Ok(Some(taken)) => {
-                let (claim, batch) = self.leases.hold(taken, &scope, began);
-                self.cursor.claimed(&scope, &batch, clock::since(began));
-                self.report.claimed(batch.events.len(), began);
-                let is_small = batch.events.len() <= FIRST_ROWS;
-                self.flights.extend(claim.map(|claim| Flight::new(claim, batch)));
-                if is_small {
-                    self.send();
-                }
-                return claim.is_some();
-            }
-            Ok(None) => self.cursor.claim_failed(scope),
-            Err(error) => self.claim_failed(scope, error),
+// These are the steps of the loop in `drain`, in their order.
+impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
+    /// Connects to the broker if necessary, and writes the confirms that earlier drains left pending.
+    pub(super) fn begin<B: Connector<Connection = C>>(
+        engine: &'a mut Engine<T, B>,
+        cursor: &'a mut dyn Cursor,
+        mode: DrainMode,
+        stop: &Stop,
+    ) -> Result<Self> {
+        engine.maintain_broker();
+        let Engine { config, table, link, pending, limits, claim_size, last_claim_number, report, id } =
+            engine;
+        // A lost connection may still hold confirms, which must be read before it is replaced.
+        if let Some(connection) = &mut link.connection {
+            receive_late_confirms(connection, pending, Duration::ZERO);
         }
-        false
+        let broker = link.usable(config)?;
+        report.session_is_at(broker.node());
+        table.show_to_peers(broker.node().map(|node| split::facts(node, id)).unwrap_or_default());
+        report.broker_is(broker.state());
+        receive_late_confirms(broker, pending, LATE_CONFIRMS_MAX);
+        pending.write(table, report, stop)?;
+        cursor.begin();
+        Ok(Self {
+            config,
+            table,
+            broker,
+            pending,
+            limits,
+            claim_size,
+            last_claim_number,
+            report,
+            cursor,
+            mode,
+            claims: Vec::new(),
+            phase: DrainPhase::Running { claims_max: CLAIMS_MAX },
+            began: clock::now(),
+        })
     }
 
-    /// Waits for a claim, unless a stop is requested. The open claims go on to their commit meanwhile, because this one
-    /// may be waiting for them: behind a migration, or for a pooler's connection. Their results are taken in after it.
-    fn take(&mut self, request: ClaimRequest, stop: &Stop) -> Result<Option<ClaimResult<T::Claim>>> {
-        let (mut claiming, stop_at) = (self.leases.begin_claim(request)?, clock::after(STOP_MAX));
-        // A large claim is sent only now: its messages are made while this one waits for the database.
-        self.send();
-        loop {
-            let until = self.next_patrol(true);
-            let taken = self.leases.table.claimed(&mut claiming, until);
-            if taken.is_some() || (stop.requested() && clock::now() >= stop_at) {
-                return taken.transpose();
-            }
-            let _ = self.watch(stop);
-            self.receive(clock::now());
-            self.begin_settles();
+    /// Checks the request to stop, the leases and the broker. Breaks when no claim is open and none will follow.
+    fn supervise(&mut self, stop: &Stop) -> ControlFlow<()> {
+        // Confirms get only a part of the grace period, because settling and closing need the rest.
+        let grace = self.config.grace;
+        if stop.requested() {
+            self.wind_down(grace / 2, None);
         }
-    }
-
-    /// Hands every event whose turn it is to the workers, and reports the new outcomes.
-    fn send(&mut self) {
+        if self.limits.is_overdue_by(grace / 2) {
+            self.wind_down(grace / 4, None);
+        }
         self.keep_claims_alive();
-        let may_send = matches!(self.phase, Phase::Claiming { .. });
-        for flight in self.flights.iter_mut().filter(|it| !may_send || it.hold == Lease::Held) {
-            let jobs = flight.jobs(may_send, self.config);
+        self.check_broker();
+        for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {
+            if clock::since(claim.rows.locked_at) > KEY_WAIT_MAX {
+                claim.key_queues.release();
+            }
+        }
+        let has_work =
+            !self.claims.is_empty() || (self.rows_for_next_claim().is_some() && !self.cursor.is_over());
+        if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+
+    /// Takes one more claim, and returns whether it has events. The open claims go on to their commit meanwhile.
+    fn take_claim(&mut self, stop: &Stop) -> bool {
+        let number_before = *self.last_claim_number;
+        self.begin_claim();
+        if self.is_claiming() {
+            self.publish();
+            self.receive_claim(stop);
+        }
+        while self.is_claiming() {
+            let _ = self.supervise(stop);
+            self.receive_outcomes(clock::now());
+            self.begin_settles();
+            self.receive_claim(stop);
+        }
+        *self.last_claim_number > number_before
+    }
+
+    /// Requests another claim on a second thread, if there is room for one and the cursor knows where to look.
+    fn begin_claim(&mut self) {
+        let Some(rows_max) = self.rows_for_next_claim() else { return };
+        // A key stays busy until the result of its claim's commit is known.
+        let busy_keys = self.claims.iter().flat_map(|claim| claim.key_queues.keys()).collect();
+        let has_open_claims = !self.claims.is_empty();
+        let Some(scope) = self.cursor.next(self.config.interval, rows_max, has_open_claims, busy_keys) else {
+            return;
+        };
+        if let Err(error) = self.pending.check_limits() {
+            return self.claim_failed(scope, error);
+        }
+        let mut request = ClaimRequest::new(scope.clone(), rows_max, self.began);
+        request.write_probe = self.pending.write_probe();
+        request.excluded = self.pending.excluded();
+        // An open claim may have lost its locks without the drain knowing yet. Its rows must not be sent twice.
+        request.excluded.rows.extend(self.claims.iter().flat_map(|claim| claim.rows.within(&scope)));
+        let task = self.table.begin_claim(request);
+        self.claims.push(OpenClaim::new(*self.last_claim_number + 1, scope, task));
+    }
+
+    /// Hands every ready event to the channel workers.
+    fn publish(&mut self) {
+        self.keep_claims_alive();
+        for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {
+            let jobs = claim.take_jobs(self.phase.is_running(), self.config);
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
             }
-            for (event, settlement, reason) in flight.decided.drain(..) {
-                self.cursor.decided(&event, &settlement);
-                self.report.decided(&event, &settlement, reason);
+        }
+        self.report_outcomes();
+    }
+
+    /// Waits briefly for the rows of the claim that is being taken, if there is such a claim.
+    fn receive_claim(&mut self, stop: &Stop) {
+        let deadline = self.wake_up_deadline();
+        let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
+        let mut claim = self.claims.remove(place);
+        match claim.wait_for_rows(self.table, deadline) {
+            Some(Ok((transaction, batch))) => self.claim_succeeded(claim, transaction, batch),
+            Some(Err(error)) => self.claim_failed(claim.scope, error),
+            None if stop.requested() && clock::since(claim.requested_at) >= CLAIM_AT_STOP_MAX => {
+                self.cursor.claim_failed(claim.scope);
             }
+            None => self.claims.push(claim),
         }
     }
 
-    /// Takes in outcomes until a flight is complete. A confirm frees the next event of its key, which is sent at once.
-    fn receive(&mut self, deadline: Instant) {
-        while !self.flights.is_empty() && !self.flights.iter().any(Flight::is_complete) {
+    /// Takes the publisher's outcomes until a claim has all of its own. A confirm frees the next event of its key.
+    fn receive_outcomes(&mut self, deadline: Instant) {
+        while self.is_publishing() && !self.claims.iter().any(OpenClaim::has_all_outcomes) {
             let first = self.broker.receive(deadline);
             let is_last = first.is_none() || clock::now() >= deadline;
-            for heard in std::iter::successors(first, |_| self.broker.receive(clock::now())) {
-                match heard {
-                    JobResult::Attempt(job, attempt) => {
-                        if let Some(flight) = self.flights.iter_mut().find(|it| it.claim == job.claim) {
-                            flight.receive(job.row, attempt, self.config);
-                        }
-                    }
-                    JobResult::Late(job, receipt) => self.leases.confirmed_late(job, receipt),
-                }
+            let mut next = first;
+            while let Some(result) = next {
+                self.apply(result);
+                next = self.broker.receive(clock::now());
             }
-            self.send();
+            self.publish();
             if is_last {
                 return;
             }
         }
     }
 
-    /// Begins to settle each flight whose events all have an outcome.
+    fn settle(&mut self) {
+        let deadline = if self.is_publishing() { clock::now() } else { self.wake_up_deadline() };
+        self.begin_settles();
+        self.finish_settles(deadline);
+    }
+
+    /// Begins to settle each claim whose events all have an outcome. A lost claim has nothing to commit, and ends here.
     fn begin_settles(&mut self) {
-        while let Some(place) = self.flights.iter().position(Flight::is_complete) {
-            let mut flight = self.flights.remove(place);
-            let settlements = std::mem::take(&mut flight.settlements);
-            self.report.completed(settlements.len(), flight.departed);
-            self.leases.begin_settle(flight.claim, settlements);
-            self.settling.push(flight);
+        while let Some(place) = self.claims.iter().position(OpenClaim::has_all_outcomes) {
+            let mut claim = self.claims.remove(place);
+            self.report.completed(claim.settlements.len(), claim.rows.locked_at);
+            claim.rows.remember_outcomes(&claim.settlements);
+            self.pending.confirms.expect_late(claim.number, &claim.rows, &claim.settlements);
+            match claim.lost().cloned() {
+                Some(error) => self.end_claim(claim, Err(error)),
+                None => self.claims.push(claim.begin_settle()),
+            }
         }
     }
 
-    /// Begins to settle what is complete, and takes in the commits that have ended.
-    fn settle(&mut self) {
-        // A commit is waited for only when there is nothing else to do.
-        let mut until = if self.flights.is_empty() { self.next_patrol(true) } else { clock::now() };
-        self.begin_settles();
-        for flight in std::mem::take(&mut self.settling) {
-            match self.leases.settled(flight.claim, until, self.report) {
-                Some(Ok(tally)) => self.cursor.settled(flight.key_queues.left(), &tally),
-                Some(Err(error)) => self.fail(error),
-                None => self.settling.push(flight),
+    /// Ends each claim whose commit has a result.
+    fn finish_settles(&mut self, mut deadline: Instant) {
+        let mut place = 0;
+        while let Some(claim) = self.claims.get_mut(place) {
+            if !claim.is_committing() {
+                place += 1;
+                continue;
             }
-            until = clock::now();
+            match claim.wait_for_commit(self.table, deadline) {
+                Some(result) => {
+                    let claim = self.claims.remove(place);
+                    self.end_claim(claim, result);
+                }
+                None => place += 1,
+            }
+            // Only the oldest commit is waited for, so that its session can serve the next claim at once.
+            deadline = clock::now();
         }
+    }
+
+    fn end(&mut self, stop: &Stop) -> Result<DrainEnd> {
+        debug_assert!(self.claims.is_empty(), "a drain ends after all of its claims");
+        if let Some(error) = self.phase.error() {
+            return Err(error.clone());
+        }
+        let is_over = self.cursor.is_over();
+        match self.broker.state() {
+            _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
+            // An alarm that was too short to end the drain is still the reason why events are left.
+            State::Blocked { reason, .. } if self.report.left_unfinished() => Err(blocked(reason)),
+            _ if is_over => Ok(DrainEnd::NothingDue),
+            _ => Ok(DrainEnd::LimitReached),
+        }
+    }
+}
+
+// These methods apply the answers of both servers.
+impl<T: Store, C: Connection> Drain<'_, T, C> {
+    /// Takes the database's answer to a claim. There is no transaction if no event was due.
+    fn claim_succeeded(&mut self, mut claim: OpenClaim<T>, transaction: Option<T::Claim>, mut batch: Batch) {
+        self.pending.forget(&batch.stale);
+        let rows = ClaimedRows::of(&batch);
+        if matches!(claim.scope, ClaimScope::Events(_)) {
+            let is_open = |row| self.claims.iter().any(|other| other.rows.versions.contains_key(&row));
+            self.pending.leave_out_sent(&mut batch, is_open);
+        }
+        self.cursor.claimed(&claim.scope, &batch, clock::since(claim.requested_at));
+        self.report.claimed(batch.events.len(), claim.requested_at);
+        let Some(transaction) = transaction else { return };
+        *self.last_claim_number = claim.number;
+        self.limits.claimed(rows.versions.len());
+        let is_small = batch.events.len() <= FIRST_ROWS;
+        claim.begin_publishing(transaction, rows, batch);
+        self.claims.push(claim);
+        // A small claim is sent at once, for a low latency. A large claim is sent after the next one has been requested,
+        // so that its messages are built while the database works.
+        if is_small {
+            self.publish();
+        }
+    }
+
+    fn claim_failed(&mut self, scope: ClaimScope, error: Error) {
+        self.keep_claims_alive();
+        // While another claim is alive, the server may only lack room for a second session. The drain goes on with one.
+        if self.phase.is_running() && error.is_transient() && !self.claims.is_empty() {
+            self.phase = DrainPhase::Running { claims_max: 1 };
+            self.report.narrowed(&error);
+            self.cursor.claim_failed(scope);
+        } else {
+            self.fail(error);
+        }
+    }
+
+    /// Gives a result of the publisher to the claim that it belongs to.
+    fn apply(&mut self, result: JobResult) {
+        match result {
+            JobResult::Attempt(job, attempt) => {
+                if let Some(claim) = self.claims.iter_mut().find(|claim| claim.number == job.claim) {
+                    claim.receive_outcome(job.row, attempt, self.config);
+                }
+            }
+            // The event's outcome was already given as unknown. Its confirm is written outside the claim.
+            JobResult::Late(job, receipt) => {
+                let claim = self.claims.iter().find(|claim| claim.number == job.claim);
+                self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
+            }
+        }
+    }
+
+    /// Reports new outcomes before they are written, so that a caller of stage 1 does not wait for the commit.
+    fn report_outcomes(&mut self) {
+        for (row, settlement, reason) in self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..)) {
+            self.cursor.decided(&row, &settlement);
+            self.report.decided(&row, &settlement, reason);
+        }
+    }
+
+    /// Accounts for a claim that is committed or lost. Confirms that the table does not hold now become pending writes.
+    fn end_claim(&mut self, claim: OpenClaim<T>, result: Result<(Settled, Duration)>) {
+        debug_assert!(
+            claim.is_committing() || claim.lost().is_some(),
+            "a claim ends by its commit or its loss"
+        );
+        let rows = &claim.rows;
+        self.limits.refund(rows.versions.len().saturating_sub(rows.decided) as u64);
+        let (settled, took) = match result {
+            Ok(committed) => committed,
+            Err(error) => {
+                self.pending.confirms.keep_all_of(rows);
+                return self.fail(error);
+            }
+        };
+        let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
+        self.claim_size.adapt(&tally, claim.timing, took, self.broker.windows());
+        self.report.settled(&tally, &settled.refused, took);
+        match self.pending.keep_unwritten(rows, settled) {
+            Ok(()) => self.cursor.settled(claim.key_queues.into_keys_left(), &tally),
+            Err(error) => self.fail(error),
+        }
+    }
+}
+
+// These methods decide whether to take another claim, and how long to wait.
+impl<T: Store, C: Connection> Drain<'_, T, C> {
+    /// Returns the number of rows that the next claim may take, or `None` if there is no room for a claim now.
+    fn rows_for_next_claim(&mut self) -> Option<usize> {
+        let DrainPhase::Running { claims_max } = self.phase else { return None };
+        let has_enough_claims = self.claims.len() >= claims_max.min(self.mode.claims_max());
+        let waits_for_session = should_wait_for_session(&self.claims, self.mode, self.table);
+        let waits_for_new_connection = self.broker.needs_renewal();
+        let configured_windows = self.config.window.saturating_mul(self.config.workers);
+        let workers_are_busy = are_workers_busy(&self.claims, self.broker.windows() > configured_windows);
+        let time_is_up = clock::since(self.began) > self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
+        if has_enough_claims
+            || waits_for_session
+            || waits_for_new_connection
+            || workers_are_busy
+            || time_is_up
+        {
+            return None;
+        }
+        let rows_open = self.claims.iter().map(|claim| claim.rows.versions.len()).sum();
+        let size = match self.mode {
+            DrainMode::OnRequest => self.claim_size.rows_max,
+            DrainMode::Poll | DrainMode::PollWhileMoving => self.claim_size.next(rows_open),
+        };
+        Some(size.min(self.limits.claimable())).filter(|rows| *rows > 0)
+    }
+
+    /// Returns the moment until which the drain may block on a server.
+    fn wake_up_deadline(&self) -> Instant {
+        let awaits_database = self.claims.iter().any(|claim| claim.is_claiming() || claim.is_committing());
+        let wait = match (awaits_database, self.is_publishing()) {
+            (true, true) => WAKE_UP_FOR_BOTH,
+            (true, false) | (false, true) => WAKE_UP,
+            (false, false) => Duration::ZERO,
+        };
+        clock::after(wait)
+    }
+
+    fn is_claiming(&self) -> bool {
+        self.claims.iter().any(OpenClaim::is_claiming)
+    }
+
+    fn is_publishing(&self) -> bool {
+        self.claims.iter().any(OpenClaim::is_publishing)
+    }
+}
+
+// These methods notice faults, and wind the drain down.
+impl<T: Store, C: Connection> Drain<'_, T, C> {
+    /// Renews the leases. A lost claim ends the drain, because other relays may now send that claim's events.
+    fn keep_claims_alive(&mut self) {
+        if let Err(error) = self.claims.iter_mut().try_for_each(OpenClaim::keep_alive) {
+            self.fail(error);
+        }
+        // The application's writers queue behind a waiting migration, so the drain stops waiting for confirms at once.
+        if self.claims.iter().any(|claim| claim.lease() == Some(Lease::BlocksMigration)) {
+            self.wind_down(Duration::ZERO, None);
+        }
+    }
+
+    /// Stops waiting for confirms if the connection is lost, has been blocked for too long, or the drain has to end.
+    ///
+    /// `abandon` gives every unconfirmed event the outcome "unknown", so that its claim can be settled. On a connection
+    /// that is open but silent, the publisher does the same by itself after `publish_timeout`.
+    fn check_broker(&mut self) {
+        self.report.alive(self.broker.confirm_times());
+        let state = self.broker.state();
+        self.report.broker_is(state);
+        let error = match state {
+            State::Lost(reason) => Some(lost(reason)),
+            State::Blocked { since, reason } if clock::since(*since) > self.config.publish_timeout => {
+                Some(blocked(reason))
+            }
+            State::Open | State::Blocked { .. } => None,
+        };
+        if let Some(error) = error {
+            self.broker.abandon(&error.to_string());
+            self.fail(error);
+        }
+        if self.phase.is_overdue() {
+            self.broker.abandon("no confirm before the relay had to go on");
+        }
+    }
+
+    /// Winds down because of an error. Events that are already sent get the usual `publish_timeout` for their confirms.
+    fn fail(&mut self, error: Error) {
+        self.wind_down(self.config.publish_timeout, Some(error));
+    }
+
+    /// Cancels the events that are not sent yet, and waits at most `limit` for the confirms of the others.
+    fn wind_down(&mut self, limit: Duration, error: Option<Error>) {
+        if self.phase.is_running() {
+            self.claims.iter_mut().for_each(|claim| claim.key_queues.release());
+            self.broker.cancel_unsent();
+        }
+        self.phase.wind_down(clock::after(limit.min(self.config.publish_timeout)), error);
     }
 }

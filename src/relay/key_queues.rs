@@ -8,19 +8,20 @@ use crate::outbox::Chain;
 use crate::policy::{self, Settlement};
 
 /// Boxed, so that each is freed at its outcome.
-pub(super) type Events = VecDeque<Box<Row>>;
+pub(super) type EventQueue = VecDeque<Box<Row>>;
 
+#[derive(Default)]
 pub(super) struct KeyQueues {
-    keys: Vec<Key>,
+    keys: Vec<KeyQueue>,
     /// Each keyed row's place in `keys`.
     places: HashMap<i64, usize>,
     /// Whether the claim has locked rows that it may not send.
     withheld: bool,
 }
 
-struct Key {
+struct KeyQueue {
     name: String,
-    waiting: Events,
+    waiting: EventQueue,
     rest: KeyState,
 }
 
@@ -43,14 +44,14 @@ pub(super) struct KeysLeft {
 
 impl KeyQueues {
     /// Parts the events that may be sent at once from their followers.
-    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: bool) -> (Events, Self) {
+    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: bool) -> (EventQueue, Self) {
         let (mut keys, mut places) = (Vec::new(), HashMap::new());
         for Chain { key, ids, more } in chains {
             places.extend(ids.into_iter().map(|id| (id, keys.len())));
             let rest = if more { KeyState::Next } else { KeyState::Nothing };
-            keys.push(Key { name: key, waiting: Events::new(), rest });
+            keys.push(KeyQueue { name: key, waiting: EventQueue::new(), rest });
         }
-        let mut ready = Events::with_capacity(events.len());
+        let mut ready = EventQueue::with_capacity(events.len());
         for event in events {
             let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));
             key.map_or(&mut ready, |key| &mut key.waiting).push_back(Box::new(event));
@@ -60,10 +61,15 @@ impl KeyQueues {
     }
 
     /// The event that may be sent now that this row is decided.
-    pub(super) fn after(&mut self, row: i64, settlement: &Settlement, on_dead: OnDead) -> Option<Box<Row>> {
+    pub(super) fn next_after(
+        &mut self,
+        row: i64,
+        settlement: &Settlement,
+        on_dead: OnDead,
+    ) -> Option<Box<Row>> {
         let key = self.keys.get_mut(*self.places.get(&row)?)?;
         if !policy::frees_key(settlement) {
-            key.hand_back();
+            key.release();
         }
         if !policy::frees_key_when_written(settlement, on_dead) {
             key.rest = KeyState::Held;
@@ -72,19 +78,19 @@ impl KeyQueues {
     }
 
     /// Leaves all waiting events as they are in the table.
-    pub(super) fn hand_back(&mut self) {
-        self.keys.iter_mut().for_each(Key::hand_back);
+    pub(super) fn release(&mut self) {
+        self.keys.iter_mut().for_each(KeyQueue::release);
     }
 
-    pub(super) fn any_waits(&self) -> bool {
-        self.keys.iter().any(|key| !key.waiting.is_empty())
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.iter().all(|key| key.waiting.is_empty())
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = String> {
         self.keys.iter().map(|key| key.name.clone())
     }
 
-    pub(super) fn left(self) -> KeysLeft {
+    pub(super) fn into_keys_left(self) -> KeysLeft {
         KeysLeft {
             keys: self.keys.into_iter().map(|key| (key.name, key.rest)).collect(),
             withheld: self.withheld,
@@ -92,8 +98,8 @@ impl KeyQueues {
     }
 }
 
-impl Key {
-    fn hand_back(&mut self) {
+impl KeyQueue {
+    fn release(&mut self) {
         if !self.waiting.is_empty() {
             self.waiting.clear();
             self.rest = KeyState::Next;
@@ -119,9 +125,9 @@ mod tests {
     #[test]
     fn events_come_one_by_one() {
         let mut all = key_queues();
-        let next = [4, 1, 2, 3].map(|row| all.after(row, &THROUGH, OnDead::Block).map(|event| event.id));
+        let next = [4, 1, 2, 3].map(|row| all.next_after(row, &THROUGH, OnDead::Block).map(|event| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);
-        assert_eq!(all.left().keys, [("k".into(), KeyState::Nothing)]);
+        assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::Nothing)]);
     }
 
     #[test]
@@ -129,16 +135,16 @@ mod tests {
         let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
         for (on_dead, rest) in [(OnDead::Block, KeyState::Held), (OnDead::Skip, KeyState::Next)] {
             let mut stopped = key_queues();
-            assert!(stopped.after(1, &dead, on_dead).is_none() && !stopped.any_waits());
-            assert_eq!(stopped.left().keys, [("k".into(), rest)]);
+            assert!(stopped.next_after(1, &dead, on_dead).is_none() && stopped.is_empty());
+            assert_eq!(stopped.into_keys_left().keys, [("k".into(), rest)]);
         }
     }
 
     #[test]
     fn what_is_handed_back_is_claimed_again() {
         let mut all = key_queues();
-        all.hand_back();
-        assert!(all.after(1, &THROUGH, OnDead::Block).is_none());
-        assert_eq!(all.left().keys, [("k".into(), KeyState::Next)]);
+        all.release();
+        assert!(all.next_after(1, &THROUGH, OnDead::Block).is_none());
+        assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::Next)]);
     }
 }

@@ -28,22 +28,25 @@
 //! A panic of the [observer](Relay::observed_by) is the caller's in these two and in `run`; a caller that catches it may
 //! go on with the relay. On a thread of ours it ends the relay, and is told.
 
-// The main path, in reading order: drain, leases, flight.
+// These two files are the main path. Read them first.
 mod drain;
-mod flight;
-mod leases;
+mod open_claim;
 
-// Beside it: where and how much to claim, order per key, faults, and who is told.
+// These modules serve the main path: they say where and how much to claim, keep the order per key, survive faults, and
+// report to the log and the observers.
 mod broker;
-mod budget;
-mod claimed;
+mod claim_size;
+mod concurrency;
 mod cursor;
 mod engine;
 mod key_queues;
-mod owed;
+mod limits;
+mod link;
+mod pending;
 mod phase;
 mod report;
 mod sources;
+mod tick;
 mod walk;
 
 // Other ways in, and the way out.
@@ -72,6 +75,7 @@ pub use stop::Stop;
 
 use engine::Engine;
 use host::retention::Retention;
+use limits::RunLimits;
 use report::Logs;
 use sources::Sources;
 use walk::Walk;
@@ -138,7 +142,7 @@ impl Relay {
 
     /// The table, for looking at it, and for what an operator does by hand.
     pub fn outbox(&mut self) -> &mut Outbox {
-        &mut self.engine.leases.table
+        &mut self.engine.table
     }
 
     /// What it knows of its sources; none if it has none.
@@ -193,7 +197,7 @@ impl Relay {
         let mut total = Tally::default();
         let mut beat = Instant::now();
         self.engine.report.logs = Logs::Summaries;
-        self.engine.leases.budget.bound(None, None);
+        self.engine.limits = RunLimits::default();
         while !stop.requested() {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
@@ -240,7 +244,7 @@ impl Relay {
             self.rest(stop, earliest, |until| stop.wait_until(until));
         } else if let Some(retention) = self.engine.config.retention {
             let alive = || self.engine.report.emit(Happening::Alive);
-            self.retention.purge(&mut self.engine.leases.table, retention, stop, next, alive);
+            self.retention.purge(&mut self.engine.table, retention, stop, next, alive);
         }
         if self.rest(stop, next, |until| stop.wait_for_nudge(until)) {
             self.engine.report.emit(Happening::Woken);
@@ -251,7 +255,7 @@ impl Relay {
     /// that the next tick opens another.
     fn rest(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
         loop {
-            let is_lost = self.engine.tend_broker();
+            let is_lost = self.engine.maintain_broker();
             self.engine.report.idle();
             if is_lost {
                 return false;
@@ -286,8 +290,8 @@ impl Relay {
     /// An event that is claimed a second time, because its connection was lost before it was sent, counts once.
     pub fn tick_within(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
         self.engine.report.logs = Logs::Events;
-        self.engine.leases.budget.bound(time.map(clock::after), events);
-        self.tick_while(stop, |tick, engine| tick.more && !engine.leases.budget.is_spent())
+        self.engine.limits = RunLimits::new(time.map(clock::after), events);
+        self.tick_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
     /// Ticks until nothing is due, also over trouble that passes; claims nothing after `limit`, or once `stop` is
@@ -297,7 +301,7 @@ impl Relay {
     pub fn drain(&mut self, stop: &Stop, limit: Duration) -> Tick {
         let until = clock::after(limit);
         self.engine.report.logs = Logs::Trouble;
-        self.engine.leases.budget.bound(Some(until), None);
+        self.engine.limits = RunLimits::new(Some(until), None);
         self.tick_while(stop, |tick, engine| {
             let left = until.saturating_duration_since(Instant::now());
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
@@ -307,13 +311,13 @@ impl Relay {
 
     /// Ticks as long as `again` says so. Returns the last tick, with the tally of all.
     fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &Engine) -> bool) -> Tick {
-        self.engine.leases.owed.confirms.begin_run();
+        self.engine.pending.confirms.begin_run();
         let mut total = Tally::default();
         loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
             if !again(&tick, &self.engine) {
-                return Tick { tally: self.engine.leases.owed.confirms.end_run(total), ..tick };
+                return Tick { tally: self.engine.pending.confirms.end_run(total), ..tick };
             }
         }
     }

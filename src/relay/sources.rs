@@ -9,10 +9,11 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
+use super::concurrency::DrainMode;
 use super::cursor::Cursor;
-use super::drain::drain;
+use super::drain::{Drain, drain};
 use super::engine::Engine;
-use super::phase::End;
+use super::phase::DrainEnd;
 use super::report::line::Line;
 use super::walk::Walk;
 use super::{Happening, Stop, Tick};
@@ -43,24 +44,30 @@ pub(super) struct Sources {
 impl Sources {
     pub(super) fn tick(&mut self, engine: &mut Engine, walk: &mut Walk, stop: &Stop) -> Tick {
         if engine.config.sources.is_empty() {
-            return engine.tick(walk, stop);
+            return engine.tick(walk, DrainMode::Poll, stop);
         }
-        let mut tick = engine.tick_with(walk, stop, |engine, walk| self.move_and_drain(engine, walk, stop));
+        let mut tick = engine
+            .tick_with(walk, DrainMode::Poll, stop, |engine, walk| self.move_and_drain(engine, walk, stop));
         self.ahead = if tick.more { self.ahead.saturating_sub(tick.tally.claimed) } else { 0 };
         if tick.trouble.is_none() && !tick.more && self.mover.has_more() {
             (tick.stopped, tick.more) = (stop.requested(), !stop.requested());
-            engine.leases.budget.drained();
+            engine.limits.outbox_is_drained();
         }
         tick
     }
 
-    fn move_and_drain(&mut self, engine: &mut Engine, walk: &mut dyn Cursor, stop: &Stop) -> Result<End> {
-        let rows = self.rows().min(engine.leases.budget.movable());
+    fn move_and_drain(
+        &mut self,
+        engine: &mut Engine,
+        walk: &mut dyn Cursor,
+        stop: &Stop,
+    ) -> Result<DrainEnd> {
+        let rows = self.rows().min(engine.limits.movable());
         if self.ahead > 0 || rows == 0 {
-            return drain(engine, walk, stop);
+            return drain(engine, walk, DrainMode::Poll, stop);
         }
         // Broker first, as for a claim.
-        engine.connect(walk, stop)?;
+        Drain::begin(engine, walk, DrainMode::Poll, stop)?;
         let (began, mut mover) = (Instant::now(), std::mem::take(&mut self.mover));
         let (progress, halt) = (Arc::new(AtomicUsize::new(0)), Stop::new());
         let (shared, halts) = (Arc::clone(&progress), [stop.clone(), halt.clone()]);
@@ -68,35 +75,33 @@ impl Sources {
             shared.store(moved, Ordering::Relaxed);
             !halts.iter().any(Stop::requested)
         };
-        let mut aside = if rows > ROWS_FIRST { engine.leases.table.split_off() } else { None };
-        let task = aside.as_mut().unwrap_or(&mut engine.leases.table).start(move |outbox| {
+        let mut aside = if rows > ROWS_FIRST { engine.table.split_off() } else { None };
+        let task = aside.as_mut().unwrap_or(&mut engine.table).start(move |outbox| {
             let moved = mover.move_rows(outbox, rows, &goes_on);
             Ok((mover, moved))
         });
         let mut drained = None;
         let finished = loop {
-            let outbox = aside.as_mut().unwrap_or(&mut engine.leases.table);
+            let outbox = aside.as_mut().unwrap_or(&mut engine.table);
             if let Some(finished) = outbox.finished(&task, Instant::now() + PATROL) {
                 break finished;
             }
             engine.report.emit(Happening::Alive);
             if aside.is_some() && drained.is_none() && progress.load(Ordering::Relaxed) >= ROWS_FIRST {
-                engine.leases.budget.lends_session = true;
-                drained = Some(drain(engine, walk, stop));
-                engine.leases.budget.lends_session = false;
+                drained = Some(drain(engine, walk, DrainMode::PollWhileMoving, stop));
             } else if stop.requested() {
-                return Ok(End::Stopped);
+                return Ok(DrainEnd::Stopped);
             }
-            if engine.leases.budget.is_spent() || matches!(drained, Some(Err(_))) {
+            if engine.limits.are_reached() || matches!(drained, Some(Err(_))) {
                 halt.request();
             }
         };
-        aside.into_iter().for_each(|it| engine.leases.table.rejoin(it));
+        aside.into_iter().for_each(|it| engine.table.rejoin(it));
         let (mover, moved) = finished?;
         self.mover = mover;
         self.record(engine, began, moved?);
         match drained {
-            None | Some(Ok(End::NothingDue)) => drain(engine, walk, stop),
+            None | Some(Ok(DrainEnd::NothingDue)) => drain(engine, walk, DrainMode::Poll, stop),
             Some(end) => end,
         }
     }
@@ -114,7 +119,7 @@ impl Sources {
             line.with("count", moved.repeats.len() as u64).with("event_id", event_id.as_str()).log();
         }
         self.ahead = moved.rows as u64;
-        engine.leases.budget.moved(self.ahead);
+        engine.limits.moved(self.ahead);
         self.last = self.mover.has_more().then_some((began, moved));
     }
 

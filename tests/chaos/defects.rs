@@ -63,7 +63,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "relay/drain.rs",
-        "let _ = self.watch(stop);",
+        "let _ = self.supervise(stop);",
         r#"if crate::defect("claim-blocks-settle") { continue; }"#,
     ),
     (
@@ -76,18 +76,18 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (
-        "relay/leases.rs",
-        "rows.settling(",
-        "crate::UNSETTLED.lock().unwrap().push((number, settlements.clone()));",
+        "relay/drain.rs",
+        "claim.rows.remember_outcomes(",
+        "crate::UNSETTLED.lock().unwrap().push((claim.number, claim.settlements.clone()));",
     ),
     (
-        "relay/leases.rs",
-        "self.budget.ended(rows.versions.len(), rows.decided);",
+        "relay/drain.rs",
+        "let rows = &claim.rows;",
         r#"crate::UNSETTLED.lock().unwrap().retain(|(number, settlements)| {
-            if *number == claim && result.is_err() && crate::defect("refusals-without-claim") {
+            if *number == claim.number && result.is_err() && crate::defect("refusals-without-claim") {
                 self.table.write_unclaimed(settlements);
             }
-            *number != claim
+            *number != claim.number
         });"#,
     ),
     (

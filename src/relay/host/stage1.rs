@@ -18,6 +18,7 @@ use crate::error::Result;
 use super::requests::{Request, Requests};
 use super::thread::Thread;
 use crate::relay::Stop;
+use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
 use crate::relay::report::Logs;
 
@@ -171,7 +172,6 @@ impl Drop for Shared {
 fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     let mut engine = Engine::new(config);
     engine.report.logs = Logs::Trouble;
-    engine.leases.budget.on_request = true;
     // A server in trouble is not tried again for each caller.
     let next_try =
         |it: &Engine| clock::after(it.report.health.retry_after(it.config.interval).unwrap_or_default());
@@ -179,19 +179,19 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     while !stop.requested() {
         if !requests.wait(PATROL) {
             // Or the relay would send again what is confirmed.
-            if engine.owes_confirms() && Instant::now() >= write_at.max(try_at) {
+            if engine.has_pending_confirms() && Instant::now() >= write_at.max(try_at) {
                 write_at = clock::after(LATE_AGAIN);
-                if let Err(error) = engine.write_owed(stop) {
+                if let Err(error) = engine.write_pending(stop) {
                     engine.report.tried(Some(error));
                     try_at = next_try(&engine);
                 }
             }
-            engine.tend_broker();
+            engine.maintain_broker();
             engine.report.idle();
             continue;
         }
         if Instant::now() >= try_at {
-            if engine.tick(&mut requests, stop).more {
+            if engine.tick(&mut requests, DrainMode::OnRequest, stop).more {
                 continue;
             }
             try_at = next_try(&engine);
@@ -201,7 +201,7 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
             None => Answer::HeldBack,
         });
     }
-    if let Err(error) = engine.write_owed(stop) {
+    if let Err(error) = engine.write_pending(stop) {
         engine.report.tried(Some(error));
     }
     engine.close();

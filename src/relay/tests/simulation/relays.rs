@@ -19,7 +19,8 @@ use crate::policy::Settlement;
 use crate::publisher::tests::session::{Door, Hub, Session};
 use crate::publisher::{Job, JobResult, NodeOrder, State};
 use crate::relay::Stop;
-use crate::relay::broker::{Broker, Connection};
+use crate::relay::broker::{Connection, Connector};
+use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
 use crate::relay::walk::Walk;
 use crate::testing::simulated::{Pause, Wish};
@@ -51,7 +52,7 @@ fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pa
     let mut engine = Engine::on(table, door, config);
     let mut walk = Walk::new();
     while !stop.requested() {
-        let tick = engine.tick(&mut walk, stop);
+        let tick = engine.tick(&mut walk, DrainMode::Poll, stop);
         let rest = match engine.report.health.retry_after(interval) {
             _ if tick.more => continue,
             Some(rest) => rest,
@@ -59,7 +60,7 @@ fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pa
         };
         if !tick.stopped {
             pause(Wish::Time(rest / 2));
-            engine.look_at_broker();
+            engine.report_broker_state();
             pause(Wish::Time(rest / 2));
         }
     }
@@ -109,7 +110,7 @@ impl<'y> Store for ModelledTable<'y> {
     }
 }
 
-impl<'y> Broker for Door<'y> {
+impl<'y> Connector for Door<'y> {
     type Connection = Session<'y>;
 
     fn open_in(&self, config: &Settings, _: NodeOrder) -> Result<Session<'y>> {
@@ -130,7 +131,7 @@ impl Connection for Session<'_> {
         Self::receive(self, deadline)
     }
 
-    fn answers(&mut self) -> Vec<Duration> {
+    fn confirm_times(&mut self) -> Vec<Duration> {
         Vec::new()
     }
 

@@ -6,9 +6,10 @@ use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
 use crate::publisher::{CLOSE_MAX, NodeOrder, State, TokenExpiry, blocked};
-use crate::relay::broker::{Broker, Connection};
 
-pub(super) struct Link<B: Broker> {
+use super::broker::{Connection, Connector};
+
+pub(super) struct BrokerLink<B: Connector> {
     broker: B,
     pub(super) connection: Option<B::Connection>,
     /// Opened on a thread of its own, so that a slow password command delays neither events nor a stop.
@@ -16,8 +17,8 @@ pub(super) struct Link<B: Broker> {
     order: NodeOrder,
 }
 
-impl<B: Broker> Link<B> {
-    pub(super) fn to(broker: B) -> Self {
+impl<B: Connector> BrokerLink<B> {
+    pub(super) fn new(broker: B) -> Self {
         Self { broker, connection: None, successor: None, order: NodeOrder::Random }
     }
 
@@ -31,7 +32,7 @@ impl<B: Broker> Link<B> {
             let is_valid = old.token_expiry().is_some_and(|token_expiry| clock::now() < token_expiry.ends);
             if !old.awaits_late() {
                 if is_valid && self.successor.is_none() {
-                    let order = old.site().map_or(NodeOrder::Random, |it| NodeOrder::First(it.node.clone()));
+                    let order = old.node().map_or(NodeOrder::Random, |it| NodeOrder::First(it.node.clone()));
                     self.successor = self.broker.open_aside(config, order);
                 }
                 self.connection = self.take_successor();
@@ -64,7 +65,7 @@ impl<B: Broker> Link<B> {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
             Some(State::Lost(reason)) => {
                 log::debug!("the broker's connection was lost: {reason}");
-                let node = self.connection.take().and_then(|it| Some(it.site()?.node.clone()));
+                let node = self.connection.take().and_then(|it| Some(it.node()?.node.clone()));
                 self.order = node.map_or(NodeOrder::Random, NodeOrder::Last);
                 self.successor = None;
             }

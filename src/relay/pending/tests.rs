@@ -28,7 +28,7 @@ fn batch(row: i64, identity: Identity, last_error: Option<&str>) -> Batch {
 
 /// A claim of one row, whose identity is its id.
 fn claim(row: i64) -> ClaimedRows {
-    ClaimedRows::of(&batch(row, row, None), clock::now())
+    ClaimedRows::of(&batch(row, row, None))
 }
 
 fn error() -> Error {
@@ -36,24 +36,24 @@ fn error() -> Error {
 }
 
 /// The confirms of so many lost claims, from row 0 on. The clock stands still.
-fn owing(count: i64) -> Owed {
+fn owing(count: i64) -> PendingWrites {
     set_clock(Some(Instant::now()));
     let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
     (config.backoff_base, config.backoff_max, config.batch_rows) = (2 * SECOND, 5 * SECOND, 250);
-    let mut owed = Owed::new(&config);
+    let mut owed = PendingWrites::new(&config);
     for row in 0..count {
         lose(&mut owed, &batch(row, row, None));
     }
     owed
 }
 
-fn lose(owed: &mut Owed, batch: &Batch) {
-    let mut rows = ClaimedRows::of(batch, clock::now());
-    rows.settling(&[(batch.events[0].id, Settlement::Published(receipt()))]);
+fn lose(owed: &mut PendingWrites, batch: &Batch) {
+    let mut rows = ClaimedRows::of(batch);
+    rows.remember_outcomes(&[(batch.events[0].id, Settlement::Published(receipt()))]);
     owed.confirms.keep_all_of(&rows);
 }
 
-fn due(owed: &Owed, refused: bool) -> Vec<Identity> {
+fn due(owed: &PendingWrites, refused: bool) -> Vec<Identity> {
     owed.due(refused).iter().map(|it| it.version.identity).collect()
 }
 
@@ -69,11 +69,11 @@ fn dead(row: i64) -> Unsettled {
     Unsettled { settlement: Settlement::Dead { fail_count: 3, reason: "why".into() }, ..confirm(row) }
 }
 
-fn refuse(owed: &mut Owed, it: Unsettled) -> Result<()> {
-    owed.settled(&claim(it.row), Settled { refused: vec![it], ..Settled::default() })
+fn refuse(owed: &mut PendingWrites, it: Unsettled) -> Result<()> {
+    owed.keep_unwritten(&claim(it.row), Settled { refused: vec![it], ..Settled::default() })
 }
 
-fn try_all(owed: &mut Owed, written: &[i64], refused: &[i64], open: &[i64]) -> (u64, u64, u64) {
+fn try_all(owed: &mut PendingWrites, written: &[i64], refused: &[i64], open: &[i64]) -> (u64, u64, u64) {
     let late = Late {
         written: written.into(),
         refused: refused.iter().copied().map(confirm).collect(),
@@ -85,10 +85,10 @@ fn try_all(owed: &mut Owed, written: &[i64], refused: &[i64], open: &[i64]) -> (
 
 #[test]
 fn too_many_confirms_are_trouble_with_a_reason() {
-    assert_eq!(owing(MOST).within_bounds(), Ok(()));
+    assert_eq!(owing(MOST).check_limits(), Ok(()));
     let mut owed = owing(MOST + 1);
     let words = "1001 events are confirmed and cannot be marked";
-    assert_eq!(owed.within_bounds().unwrap_err().to_string(), format!("{words}: others hold their rows"));
+    assert_eq!(owed.check_limits().unwrap_err().to_string(), format!("{words}: others hold their rows"));
     let known = refuse(&mut owed, confirm(5)).unwrap_err();
     assert_eq!(
         (known.kind(), known.to_string()),
@@ -101,7 +101,7 @@ fn what_was_refused_before_is_tried_apart_and_in_its_turn() {
     let mut owed = owing(4);
     refuse(&mut owed, confirm(1)).unwrap();
     refuse(&mut owed, Unsettled { alone: false, ..confirm(2) }).unwrap();
-    assert_eq!(owed.refused(), (2, Some(&error())));
+    assert_eq!(owed.rejected(), (2, Some(&error())));
     owed.retries.ran(SECOND / REST);
     assert_eq!((due(&owed, false), due(&owed, true)), (vec![0, 3], vec![]));
     wait(SECOND);
@@ -145,12 +145,8 @@ fn a_confirm_is_good_for_one_event_and_one_retry() {
 fn a_late_confirm_is_of_the_event_that_its_own_claim_had() {
     let mut owed = owing(0);
     let unconfirmed = [(1, Settlement::Unconfirmed { backoff: None, reason: String::new() })];
-    owed.confirms.expect_late(
-        1,
-        &ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED)), clock::now()),
-        &unconfirmed,
-    );
-    owed.confirms.expect_late(2, &ClaimedRows::of(&batch(1, 8, None), clock::now()), &unconfirmed);
+    owed.confirms.expect_late(1, &ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED))), &unconfirmed);
+    owed.confirms.expect_late(2, &ClaimedRows::of(&batch(1, 8, None)), &unconfirmed);
     owed.confirms.keep_late(JobId { claim: 1, row: 1 }, receipt(), None);
     assert_eq!(due(&owed, false), [7]);
     assert_eq!(owed.due(false)[0].version.retried.as_deref(), Some(last_error::RETRIED));
@@ -175,7 +171,7 @@ fn a_row_is_put_off_for_longer_each_time_that_it_is_refused_alone_until_it_is_se
             wait(SECOND);
             assert_eq!(owed.excluded(), ExcludedRows::default());
         }
-        owed.settled(&claim(9), Settled::default()).unwrap();
+        owed.keep_unwritten(&claim(9), Settled::default()).unwrap();
     }
 }
 

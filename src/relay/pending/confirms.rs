@@ -9,14 +9,14 @@ use crate::event::Version;
 use crate::outbox::{Late, LateConfirm};
 use crate::policy::Settlement;
 use crate::publisher::JobId;
-use crate::relay::claimed::ClaimedRows;
+use crate::relay::open_claim::ClaimedRows;
 
 #[derive(Default)]
 pub(in crate::relay) struct Confirms {
     /// By row.
     pub(super) kept: BTreeMap<i64, (LateConfirm, Debt)>,
     /// Events that were settled as unconfirmed. Their confirm may still come.
-    pub(crate) expected: BTreeMap<JobId, Version>,
+    expected: BTreeMap<JobId, Version>,
     /// Confirms that this run first counted as unwritten, and then wrote.
     pub(super) recovered: u64,
 }
@@ -50,6 +50,11 @@ impl Confirms {
         }
     }
 
+    /// Forgets the expected confirms, once the connection can deliver none of them.
+    pub(crate) fn expect_no_more(&mut self) {
+        self.expected.clear();
+    }
+
     /// Keeps a confirm that came late. `open` are the rows of its claim, if that is not settled yet.
     pub(crate) fn keep_late(&mut self, job: JobId, receipt: Receipt, open: Option<&ClaimedRows>) {
         if let Some(version) = self.expected.remove(&job).or_else(|| open?.versions.get(&job.row).cloned()) {
@@ -67,7 +72,7 @@ impl Confirms {
     pub(super) fn keep_of(&mut self, rows: &ClaimedRows, row: i64, receipt: Receipt, debt: Debt) {
         let Some(version) = rows.versions.get(&row).cloned() else { return };
         // A refused row was locked by us until just now.
-        let since = if debt >= Debt::Refused { clock::now() } else { rows.at };
+        let since = if debt >= Debt::Refused { clock::now() } else { rows.locked_at };
         self.keep(LateConfirm { row, receipt, version, since }, debt);
     }
 

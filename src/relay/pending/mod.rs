@@ -17,9 +17,9 @@ use crate::outbox::{Batch, ExcludedRows, LateConfirm, Left, Settled, Store, Unse
 use crate::policy::{self, Settlement};
 
 use super::Stop;
-use super::budget::FIRST_ROWS;
-use super::claimed::ClaimedRows;
-use super::phase::FLIGHTS_MAX;
+use super::claim_size::FIRST_ROWS;
+use super::concurrency::CLAIMS_MAX;
+use super::open_claim::ClaimedRows;
 use super::report::Report;
 use confirms::{Confirms, Debt};
 
@@ -30,7 +30,7 @@ const OWED_MAX: usize = 1000;
 /// Refused confirms are tried again only after this multiple of the time that the last try took.
 const REST: u32 = 10;
 
-pub(super) struct Owed {
+pub(super) struct PendingWrites {
     config: Settings,
     pub(super) confirms: Confirms,
     put_off: BTreeMap<i64, PutOff>,
@@ -47,7 +47,7 @@ struct PutOff {
     until: Instant,
 }
 
-impl Owed {
+impl PendingWrites {
     pub(super) fn new(config: &Settings) -> Self {
         let (confirms, put_off, last_refusal) = Default::default();
         let retries = Throttle::new(REST, Duration::ZERO);
@@ -56,7 +56,7 @@ impl Owed {
 
     /// Until the table has taken a confirm, claims make sure that it can. Or each new process would send the whole backlog.
     pub(super) fn write_probe(&self) -> WriteProbe {
-        match self.refused() {
+        match self.rejected() {
             _ if self.has_published => WriteProbe::None,
             (count, _) if count >= FIRST_ROWS as u64 / 2 => WriteProbe::Strict,
             _ => WriteProbe::Probe,
@@ -108,7 +108,7 @@ impl Owed {
     ///
     /// # Errors
     /// Too much is owed to claim more.
-    pub(super) fn settled(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
+    pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
         let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
         self.put_off.retain(|row, _| refused.contains(row) || !rows.versions.contains_key(row));
@@ -124,7 +124,7 @@ impl Owed {
             }
             self.last_refusal = Some(error);
         }
-        self.within_bounds()
+        self.check_limits()
     }
 
     /// The row backs off as if its outcome had been written. The back-off grows only if the row was refused `alone`.
@@ -149,7 +149,7 @@ impl Owed {
                 continue;
             }
             let began = clock::now();
-            let late = table.write_late(due.clone(), &gives_up).ok_or_else(given_up)??;
+            let late = table.write_late(due.clone(), &gives_up).ok_or_else(abandoned_at_stop)??;
             report.settled(&self.confirms.tried(&due, &late), &late.refused, clock::since(began));
             self.last_refusal = late.refused.last().map(|it| it.error.clone()).or(self.last_refusal.take());
             if were_refused {
@@ -165,17 +165,17 @@ impl Owed {
     }
 
     /// How many confirms the table refuses, and its last reason.
-    pub(super) fn refused(&self) -> (u64, Option<&Error>) {
+    pub(super) fn rejected(&self) -> (u64, Option<&Error>) {
         let count = self.confirms.those(true).count();
         (count as u64, self.last_refusal.as_ref().filter(|_| count > 0))
     }
 
     /// Fails if too much is owed to claim more.
-    pub(super) fn within_bounds(&self) -> Result<()> {
+    pub(super) fn check_limits(&self) -> Result<()> {
         // Claims that are lost together may leave so many confirms, whose rows stay locked until the server notices.
-        let confirms_max = self.config.batch_rows.saturating_mul(FLIGHTS_MAX).max(OWED_MAX);
+        let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(OWED_MAX);
         let what = match (self.confirms.len(), self.backing_off().count()) {
-            (confirms, _) if confirms > confirms_max || self.refused().0 > OWED_MAX as u64 => {
+            (confirms, _) if confirms > confirms_max || self.rejected().0 > OWED_MAX as u64 => {
                 format!("{confirms} events are confirmed and cannot be marked")
             }
             (_, put_off) if put_off > OWED_MAX => {
@@ -193,7 +193,7 @@ fn is_good_for(confirm: &LateConfirm, row: &Row) -> bool {
     now.identity == then.identity && (now.retried.is_none() || now.retried == then.retried)
 }
 
-pub(super) fn given_up() -> Error {
+pub(super) fn abandoned_at_stop() -> Error {
     let what = "writing late confirms took too long for a stop: their events may be sent again";
     Error::new(Kind::Unavailable(Server::Database), what)
 }

@@ -1,0 +1,156 @@
+//! The size of the next claim: small at first, and then large enough to outweigh the round trips to the database. No I/O.
+
+use std::time::Duration;
+
+use crate::config::Settings;
+use crate::event::Tally;
+
+/// At most this many rows are claimed before the table has accepted a first outcome. If the database's disk is full, no
+/// outcome can be written, and every new process sends these events again.
+pub(super) const FIRST_ROWS: usize = 64;
+
+/// Each written outcome allows this many claimed rows. The limit rises in steps, because a full disk may still have room
+/// for a few updates.
+const ROWS_PER_WRITTEN_OUTCOME: usize = 16;
+
+/// A claim does not shrink below this size, nor below the size that fills the windows of all channels.
+const ROWS_MIN: usize = 500;
+
+/// A claim should be published within this time, because its rows stay locked and are sent again if the relay dies.
+const PUBLISHING_MAX: Duration = Duration::from_millis(250);
+
+/// A settle should end within this time, far below its timeout of 5 s, even if the table has slow triggers.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+/// The measurements of one claim, from which the size of later claims is derived.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ClaimTiming {
+    /// True if the claim stopped at its limit on rows or bytes, so that more events were probably due.
+    pub(super) was_full: bool,
+    /// The time that locking and fetching the rows took.
+    pub(super) claiming: Duration,
+    /// The time from the locks to the last outcome.
+    pub(super) publishing: Duration,
+}
+
+/// Adapts the number of rows in a claim to the speed of both servers.
+#[derive(Debug)]
+pub(super) struct ClaimSize {
+    rows: usize,
+    rows_min: usize,
+    pub(super) rows_max: usize,
+    /// The number of outcomes that this relay has written to the table.
+    outcomes_written: usize,
+}
+
+impl ClaimSize {
+    pub(super) fn new(config: &Settings) -> Self {
+        let rows_max = config.batch_rows.max(1);
+        let rows_min = config.window.saturating_mul(config.workers).max(ROWS_MIN).min(rows_max);
+        Self { rows: rows_min, rows_min, rows_max, outcomes_written: 0 }
+    }
+
+    /// Returns the number of rows for the next claim, while the open claims have locked `rows_open` rows.
+    pub(super) fn next(&self, rows_open: usize) -> usize {
+        let rows_open_max = self.outcomes_written.saturating_mul(ROWS_PER_WRITTEN_OUTCOME).max(FIRST_ROWS);
+        self.rows.min(rows_open_max.saturating_sub(rows_open))
+    }
+
+    /// Learns from a committed claim. Claims grow while they are full and the database takes over a tenth of their time.
+    /// They shrink when publishing or settling takes too long.
+    ///
+    /// `windows` is the number of messages that fill the windows of all channels, which grow when the broker is far away.
+    pub(super) fn adapt(&mut self, tally: &Tally, timing: ClaimTiming, settling: Duration, windows: usize) {
+        let written = tally.published + tally.failed + tally.dead + tally.expired + tally.unconfirmed;
+        let written = usize::try_from(written).unwrap_or(usize::MAX);
+        self.outcomes_written = self.outcomes_written.saturating_add(written);
+        if !timing.was_full {
+            return;
+        }
+        let rows_within = |limit: Duration, took: Duration| {
+            let rows = u128::from(tally.claimed) * limit.as_micros() / took.as_micros().max(1);
+            usize::try_from(rows).unwrap_or(usize::MAX)
+        };
+        let database = timing.claiming + settling;
+        let grown = if database * 9 > timing.publishing { self.rows.saturating_mul(4) } else { self.rows };
+        // Publishing may last as long as the database's round trips. A shorter claim would leave the broker idle.
+        let publishable = rows_within(PUBLISHING_MAX.max(database), timing.publishing);
+        let for_broker = grown.min(publishable).max(windows);
+        self.rows = for_broker.min(rows_within(SETTLE_MAX, settling)).clamp(self.rows_min, self.rows_max);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The conditions under which a test's claims run.
+    #[derive(Clone, Copy)]
+    struct Load {
+        was_full: bool,
+        /// A claim and a settle each spend this time on round trips to the database.
+        round_trips_ms: u64,
+        broker_us_per_row: u64,
+        trigger_us_per_row: u64,
+        windows: usize,
+    }
+
+    const NEAR: Load =
+        Load { was_full: true, round_trips_ms: 0, broker_us_per_row: 100, trigger_us_per_row: 0, windows: 0 };
+    const FAR_DATABASE: Load = Load { round_trips_ms: 40, ..NEAR };
+    const FAR_BROKER: Load = Load { broker_us_per_row: 500, windows: 1500, ..NEAR };
+
+    fn up_to(batch_rows: usize) -> ClaimSize {
+        let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
+        config.batch_rows = batch_rows;
+        ClaimSize::new(&config)
+    }
+
+    /// Returns the sizes of four claims in a row.
+    fn sizes(size: &mut ClaimSize, load: Load) -> [u64; 4] {
+        [(); 4].map(|()| {
+            let rows = size.next(0) as u64;
+            let claiming = Duration::from_millis(load.round_trips_ms);
+            let publishing = Duration::from_micros(rows * load.broker_us_per_row);
+            let settling = claiming + Duration::from_micros(rows * load.trigger_us_per_row);
+            let tally = Tally { claimed: rows, published: rows, ..Tally::default() };
+            let timing = ClaimTiming { was_full: load.was_full, claiming, publishing };
+            size.adapt(&tally, timing, settling, load.windows);
+            rows
+        })
+    }
+
+    #[test]
+    fn claims_grow_only_where_a_server_is_far_and_a_backlog_is_settled_quickly() {
+        for (name, batch_rows, load, expected) in [
+            ("near", 2000, NEAR, [64, 512, 512, 512]),
+            ("no backlog", 2000, Load { was_full: false, ..FAR_DATABASE }, [64, 512, 512, 512]),
+            ("a small batch_rows", 100, FAR_DATABASE, [64, 100, 100, 100]),
+            ("a slow trigger", 2000, Load { trigger_us_per_row: 5000, ..FAR_DATABASE }, [64, 512, 512, 512]),
+            ("a far broker", 2000, FAR_BROKER, [64, 1024, 1500, 1500]),
+            (
+                "and a slow trigger",
+                2000,
+                Load { trigger_us_per_row: 5000, ..FAR_BROKER },
+                [64, 512, 512, 512],
+            ),
+        ] {
+            assert_eq!(sizes(&mut up_to(batch_rows), load), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn claims_for_a_far_database_shrink_when_the_broker_slows_down() {
+        let mut size = up_to(2000);
+        assert_eq!(sizes(&mut size, FAR_DATABASE), [64, 1024, 2000, 2000]);
+        assert_eq!(
+            sizes(&mut size, Load { broker_us_per_row: 250, ..FAR_DATABASE }),
+            [2000, 1000, 1000, 1000]
+        );
+    }
+
+    #[test]
+    fn few_rows_are_claimed_until_the_table_has_accepted_an_outcome() {
+        assert_eq!([0, 60, 64].map(|rows_open| up_to(2000).next(rows_open)), [64, 4, 0]);
+    }
+}

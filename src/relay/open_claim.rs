@@ -1,0 +1,279 @@
+//! An open claim: one database transaction, the rows that it has locked, and the progress of their events.
+//!
+//! ```text
+//! Claiming ──rows locked──► Publishing ──every event has an outcome──► Committing ──commit ended──► (end)
+//!    │                          │
+//!    │                          └──database session lost──► Lost ──every event has an outcome──► (end)
+//!    └──nothing due, an error, or a stop──► (end)
+//! ```
+//!
+//! Within a claim, each event moves from `ready` to `sent` to `settlements`. The publisher gives every sent event exactly
+//! one outcome within a deadline, so a claim always ends. If a confirm never comes, that outcome is "unknown":
+//! `policy::decide` then leaves the row unfinished, and a later drain sends the event again.
+//!
+//! When a claim is lost, PostgreSQL has freed its rows for other relays, so nothing more of the claim is sent. Its
+//! confirms become pending writes (`pending/`), which are written on a new session before the next claim. Its other
+//! outcomes are dropped, because without the row lock a failure could be counted twice.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::config::Settings;
+use crate::confirm::Receipt;
+use crate::error::{Error, Result};
+use crate::event::{Attempt, Reason, Row, Version};
+use crate::message::Message;
+use crate::outbox::{Batch, ClaimResult, ClaimScope, Lease, Settled, Store, confirms};
+use crate::policy::{self, Settlement};
+use crate::publisher::Job;
+
+use super::claim_size::ClaimTiming;
+use super::key_queues::{EventQueue, KeyQueues};
+
+/// A claim from the moment that it is requested until the result of its commit is known.
+///
+/// Dropping an open claim closes its database session, and PostgreSQL then frees its rows.
+pub(super) struct OpenClaim<T: Store> {
+    /// This number tells the claim's jobs from those of the relay's other claims.
+    pub(super) number: u64,
+    state: ClaimState<T>,
+    /// The part of the table in which the claim looks for due events.
+    pub(super) scope: ClaimScope,
+    pub(super) requested_at: Instant,
+    pub(super) timing: ClaimTiming,
+    pub(super) rows: ClaimedRows,
+    /// These events wait for the confirm of an earlier event with the same ordering key.
+    pub(super) key_queues: KeyQueues,
+    /// These events may be sent now.
+    ready: EventQueue,
+    /// The publisher has these events, and has not given their outcomes yet. The key is the row's id.
+    sent: HashMap<i64, Box<Row>>,
+    /// These events have their outcome, and the drain has yet to report it to the cursor and the observers.
+    pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
+    /// The settle writes these decisions, each to the row with the given id.
+    pub(super) settlements: Vec<(i64, Settlement)>,
+}
+
+enum ClaimState<T: Store> {
+    /// Another thread is locking and fetching the rows.
+    Claiming(T::Claiming),
+    /// The transaction holds the row locks while the events are published.
+    Publishing { transaction: T::Claim, lease: Lease },
+    /// The session's thread is writing the settlements and committing.
+    Committing(T::Settling),
+    /// The database session ended with this error. The claim only waits for the outcomes of the events already sent.
+    Lost(Error),
+}
+
+/// The facts about a claim's rows that are needed to write its confirms later, if the claim's own settle does not.
+pub(super) struct ClaimedRows {
+    /// Identifies the event in each locked row, by the row's id. Ids can be given out again after a restore.
+    pub(super) versions: HashMap<i64, Version>,
+    pub(super) locked_at: Instant,
+    /// The number of events that got an outcome. The claim's other rows stay as they are in the table.
+    pub(super) decided: usize,
+    pub(super) confirms: Vec<(i64, Receipt)>,
+}
+
+// These methods move a claim from state to state, in the order of its life.
+impl<T: Store> OpenClaim<T> {
+    /// Starts in the state `Claiming`, with no rows.
+    pub(super) fn new(number: u64, scope: ClaimScope, task: T::Claiming) -> Self {
+        Self {
+            number,
+            state: ClaimState::Claiming(task),
+            scope,
+            requested_at: clock::now(),
+            timing: ClaimTiming::default(),
+            rows: ClaimedRows::of(&Batch::default()),
+            key_queues: KeyQueues::default(),
+            ready: EventQueue::new(),
+            sent: HashMap::new(),
+            unreported: Vec::new(),
+            settlements: Vec::new(),
+        }
+    }
+
+    /// Returns the database's answer to the claim, if that comes by `deadline`.
+    pub(super) fn wait_for_rows(
+        &mut self,
+        table: &mut T,
+        deadline: Instant,
+    ) -> Option<Result<ClaimResult<T::Claim>>> {
+        let ClaimState::Claiming(task) = &mut self.state else { return None };
+        table.claimed(task, deadline)
+    }
+
+    /// Moves from `Claiming` to `Publishing`.
+    pub(super) fn begin_publishing(&mut self, transaction: T::Claim, rows: ClaimedRows, batch: Batch) {
+        debug_assert!(self.is_claiming(), "a claim gets its rows once");
+        self.state = ClaimState::Publishing { transaction, lease: Lease::Held };
+        self.timing.was_full = batch.more_after.is_some();
+        self.timing.claiming = rows.locked_at.saturating_duration_since(self.requested_at);
+        self.rows = rows;
+        self.sent.reserve(batch.events.len());
+        self.settlements.reserve(batch.events.len());
+        (self.ready, self.key_queues) =
+            KeyQueues::split(batch.events, batch.chains, batch.withheld.is_some());
+    }
+
+    /// Keeps PostgreSQL from ending the idle transaction. Moves from `Publishing` to `Lost` if the session has ended.
+    ///
+    /// # Errors
+    /// This call found the claim lost.
+    pub(super) fn keep_alive(&mut self) -> Result<()> {
+        let ClaimState::Publishing { transaction, lease } = &mut self.state else { return Ok(()) };
+        match T::keep_alive(transaction) {
+            Ok(renewed) => {
+                *lease = renewed;
+                Ok(())
+            }
+            Err(error) => {
+                self.state = ClaimState::Lost(error.clone());
+                Err(error)
+            }
+        }
+    }
+
+    /// Moves from `Publishing` to `Committing`, and does not wait for the commit.
+    pub(super) fn begin_settle(mut self) -> Self {
+        debug_assert!(matches!(self.state, ClaimState::Publishing { .. }), "a settle needs the row locks");
+        debug_assert!(self.has_all_outcomes(), "a settle waits for the outcome of every sent event");
+        debug_assert!(self.unreported.is_empty(), "outcomes are reported before they are written");
+        if let ClaimState::Publishing { transaction, .. } = self.state {
+            let settlements = std::mem::take(&mut self.settlements);
+            self.timing.publishing = clock::since(self.rows.locked_at);
+            self.state = ClaimState::Committing(T::begin_settle(transaction, settlements));
+        }
+        self
+    }
+
+    /// Returns the result and the duration of the settle, if the settle ends by `deadline`.
+    pub(super) fn wait_for_commit(
+        &mut self,
+        table: &mut T,
+        deadline: Instant,
+    ) -> Option<Result<(Settled, Duration)>> {
+        let ClaimState::Committing(task) = &mut self.state else { return None };
+        table.settled(task, deadline)
+    }
+}
+
+// These methods move the claim's events from `ready` to `sent` to `settlements`.
+impl<T: Store> OpenClaim<T> {
+    /// Turns the ready events into jobs for the publisher. An event that has expired or is invalid gets its outcome here.
+    ///
+    /// With `may_send` false the drain is winding down, and the ready events are released unsent instead.
+    pub(super) fn take_jobs(&mut self, may_send: bool, config: &Settings) -> Vec<Job> {
+        // Without a lease that is known to be held, another relay may be sending the same events.
+        if may_send && self.lease() != Some(Lease::Held) {
+            return Vec::new();
+        }
+        let mut jobs = Vec::with_capacity(self.ready.len());
+        while let Some(mut row) = self.ready.pop_front() {
+            let waited = clock::since(self.rows.locked_at);
+            row.event.expires_in = row.expires_in.map(|left| left.saturating_sub(waited));
+            if let Some(settlement) = policy::end_unsent(&row, config) {
+                let reason = Reason::of(&settlement);
+                self.record(row, settlement, reason, config);
+                continue;
+            }
+            if !may_send {
+                self.decide(row, Attempt::UNSENT, config);
+                continue;
+            }
+            let payload = row.take_payload();
+            match Message::of(&row, payload, &config.routing) {
+                Ok(message) => {
+                    jobs.push(Job::of(self.number, &row, message));
+                    self.sent.insert(row.id, row);
+                }
+                Err(attempt) => self.decide(row, attempt, config),
+            }
+        }
+        jobs
+    }
+
+    /// Takes the publisher's outcome for the sent event in this row.
+    pub(super) fn receive_outcome(&mut self, row_id: i64, attempt: Attempt, config: &Settings) {
+        if let Some(row) = self.sent.remove(&row_id) {
+            self.decide(row, attempt, config);
+        }
+    }
+
+    fn decide(&mut self, row: Box<Row>, attempt: Attempt, config: &Settings) {
+        let reason = attempt.reason;
+        let settlement = policy::decide(&row, attempt, config);
+        self.record(row, settlement, reason, config);
+    }
+
+    /// Keeps an event's settlement, and makes the next event of the same key ready if the settlement allows that.
+    fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
+        debug_assert!(self.is_publishing(), "an outcome comes before the claim's settle");
+        self.ready.extend(self.key_queues.next_after(row.id, &settlement, config.on_dead));
+        self.settlements.push((row.id, settlement.clone()));
+        self.unreported.push((row, settlement, reason));
+    }
+}
+
+// These methods answer the drain's questions about a claim.
+impl<T: Store> OpenClaim<T> {
+    pub(super) fn is_claiming(&self) -> bool {
+        matches!(self.state, ClaimState::Claiming(_))
+    }
+
+    /// Returns true for a lost claim too, because a lost claim still waits for the broker.
+    pub(super) fn is_publishing(&self) -> bool {
+        matches!(self.state, ClaimState::Publishing { .. } | ClaimState::Lost(_))
+    }
+
+    pub(super) fn is_committing(&self) -> bool {
+        matches!(self.state, ClaimState::Committing(_))
+    }
+
+    /// Returns the error that ended the claim's session, if the claim is lost.
+    pub(super) fn lost(&self) -> Option<&Error> {
+        let ClaimState::Lost(error) = &self.state else { return None };
+        Some(error)
+    }
+
+    /// Returns the result of the last keep-alive, while the claim is in the state `Publishing`.
+    pub(super) fn lease(&self) -> Option<Lease> {
+        let ClaimState::Publishing { lease, .. } = self.state else { return None };
+        Some(lease)
+    }
+
+    /// Returns the number of events that are sent or ready to be sent, and have no outcome yet.
+    pub(super) fn in_flight(&self) -> usize {
+        self.ready.len() + self.sent.len()
+    }
+
+    /// Returns whether the claim has finished publishing, so that its settle can begin.
+    pub(super) fn has_all_outcomes(&self) -> bool {
+        self.is_publishing() && self.in_flight() == 0
+    }
+}
+
+impl ClaimedRows {
+    pub(super) fn of(batch: &Batch) -> Self {
+        let versions = batch.events.iter().map(|row| (row.id, row.version())).collect();
+        Self { versions, locked_at: clock::now(), decided: 0, confirms: Vec::new() }
+    }
+
+    /// Copies the confirms out of the settlements, so that a settle which fails does not lose them.
+    pub(super) fn remember_outcomes(&mut self, settlements: &[(i64, Settlement)]) {
+        self.decided = settlements.len();
+        self.confirms = confirms(settlements);
+    }
+
+    /// Returns the ids of the rows that a new claim with this scope could lock, if this claim has lost its locks.
+    pub(super) fn within(&self, scope: &ClaimScope) -> impl Iterator<Item = i64> {
+        self.versions.keys().copied().filter(move |row| match scope {
+            ClaimScope::Walk { after, .. } => row >= after,
+            // The cursor never names a key that an open claim has.
+            ClaimScope::Keys(_) => false,
+            ClaimScope::Newest { .. } | ClaimScope::Events(_) => true,
+        })
+    }
+}

@@ -1,0 +1,76 @@
+//! A tick: one drain, and further drains on new connections if the broker's connection is lost during it.
+
+use crate::clock;
+use crate::error::Result;
+use crate::outbox::Store;
+use crate::publisher::State;
+
+use super::broker::{Connection, Connector};
+use super::concurrency::DrainMode;
+use super::cursor::Cursor;
+use super::drain::drain;
+use super::engine::Engine;
+use super::pending::abandoned_at_stop;
+use super::phase::DrainEnd;
+use super::{Stop, Tick};
+
+/// A tick replaces a lost connection at most this often. The search for a message that ends connections at least halves
+/// the suspects before that message with each connection, so this number is enough for the largest windows.
+const RECONNECTS_MAX: u32 = 16;
+
+/// A tick stops reconnecting after this many new connections in a row were lost before they published anything.
+const FRUITLESS_RECONNECTS_MAX: u32 = 3;
+
+impl<T: Store, B: Connector> Engine<T, B> {
+    pub(super) fn tick(&mut self, cursor: &mut dyn Cursor, mode: DrainMode, stop: &Stop) -> Tick {
+        self.tick_with(cursor, mode, stop, |engine, cursor| drain(engine, cursor, mode, stop))
+    }
+
+    /// Runs a tick with `first_drain` in place of its first drain. Sources use this to move their rows meanwhile.
+    pub(super) fn tick_with(
+        &mut self,
+        cursor: &mut dyn Cursor,
+        mode: DrainMode,
+        stop: &Stop,
+        first_drain: impl FnOnce(&mut Self, &mut dyn Cursor) -> Result<DrainEnd>,
+    ) -> Tick {
+        let began = clock::now();
+        let mut end = first_drain(self, cursor);
+        let (mut published, mut fruitless) = (0, 0);
+        for _ in 0..RECONNECTS_MAX {
+            fruitless = if self.report.published() > published { 0 } else { fruitless + 1 };
+            published = self.report.published();
+            let may_reconnect = end.is_err() && fruitless <= FRUITLESS_RECONNECTS_MAX && !stop.requested();
+            match self.link.connection.as_mut().map(Connection::state) {
+                Some(State::Lost(reason)) if may_reconnect => {
+                    self.limits.refund(self.report.reconnecting(reason))
+                }
+                _ => break,
+            }
+            end = drain(self, cursor, mode, stop);
+        }
+        let end = self.write_pending_after(end, stop);
+        self.report_broker_state();
+        if let Some(peers) = self.table.peers() {
+            self.report.saw_peers(&peers);
+        }
+        let stopped = end == Ok(DrainEnd::Stopped);
+        let more = end == Ok(DrainEnd::LimitReached);
+        let has_connection = self.link.connection.is_some();
+        let tally = self.report.ticked(end.err(), has_connection, self.pending.rejected(), began);
+        Tick { tally, stopped, more, trouble: self.report.health.trouble().cloned() }
+    }
+
+    /// Tries once more to write the pending confirms, because the process may exit after this tick. Returns the result of
+    /// the tick, in which the drain's own error goes before an error of this write.
+    fn write_pending_after(&mut self, end: Result<DrainEnd>, stop: &Stop) -> Result<DrainEnd> {
+        if end == Err(abandoned_at_stop()) {
+            return end;
+        }
+        match self.write_pending(stop) {
+            // An abandoned write is always reported, because its events may be sent again.
+            Err(error) if end.is_ok() || error == abandoned_at_stop() => Err(error),
+            Ok(()) | Err(_) => end,
+        }
+    }
+}
