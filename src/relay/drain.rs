@@ -63,12 +63,13 @@ pub(super) fn drain<T: Store, B: Connector>(
     // The broker comes first: nothing is claimed that could not be sent, so an outage costs no attempt.
     let mut drain = Drain::begin(engine, cursor, mode, stop)?;
     while drain.supervise(stop).is_continue() {
-        while drain.take_claim(stop) && drain.supervise(stop).is_continue() {
-            drain.settle();
-        }
+        drain.begin_claim();
         drain.publish();
-        drain.receive_outcomes(drain.wake_up_deadline());
-        drain.settle();
+        // Of the three steps that wait for a server, at most one blocks in each round.
+        drain.receive_claim(stop);
+        drain.receive_outcomes();
+        drain.begin_settles();
+        drain.finish_settles();
     }
     drain.end(stop)
 }
@@ -90,6 +91,9 @@ pub(super) struct Drain<'a, T: Store, C> {
     claims: Vec<OpenClaim<T>>,
     phase: DrainPhase,
     began: Instant,
+    /// No claim is requested before this moment, and a wait for outcomes or commits ends at it. It is put off when a claim
+    /// finds no room or no events, and brought forward when any claim advances, because that may make room.
+    next_claim_at: Instant,
 }
 
 // These are the steps of the loop in `drain`, in their order.
@@ -129,6 +133,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             claims: Vec::new(),
             phase: DrainPhase::Running { claims_max: CLAIMS_MAX },
             began: clock::now(),
+            next_claim_at: clock::now(),
         })
     }
 
@@ -154,25 +159,12 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
-    /// Takes one more claim, and returns whether it has events. The open claims go on to their commit meanwhile.
-    fn take_claim(&mut self, stop: &Stop) -> bool {
-        let number_before = *self.last_claim_number;
-        self.begin_claim();
-        if self.is_claiming() {
-            self.publish();
-            self.receive_claim(stop);
-        }
-        while self.is_claiming() {
-            let _ = self.supervise(stop);
-            self.receive_outcomes(clock::now());
-            self.begin_settles();
-            self.receive_claim(stop);
-        }
-        *self.last_claim_number > number_before
-    }
-
     /// Requests another claim on a second thread, if there is room for one and the cursor knows where to look.
     fn begin_claim(&mut self) {
+        if self.is_claiming() || clock::now() < self.next_claim_at {
+            return;
+        }
+        self.next_claim_at = self.wake_up_deadline();
         let Some(rows_max) = self.rows_for_next_claim() else { return };
         // A key stays busy until the result of its claim's commit is known.
         let busy_keys = self.claims.iter().flat_map(|claim| claim.key_queues.keys()).collect();
@@ -205,6 +197,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
     }
 
     /// Waits briefly for the rows of the claim that is being taken, if there is such a claim.
+    ///
+    /// The wait is brief so that the other claims go on to their commits. The new claim may be waiting for just that:
+    /// behind a migration, or for a connection of a pooler.
     fn receive_claim(&mut self, stop: &Stop) {
         let deadline = self.wake_up_deadline();
         let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
@@ -219,33 +214,25 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
     }
 
-    /// Takes the publisher's outcomes until a claim has all of its own. A confirm frees the next event of its key.
-    fn receive_outcomes(&mut self, deadline: Instant) {
-        while self.is_publishing() && !self.claims.iter().any(OpenClaim::has_all_outcomes) {
-            let first = self.broker.receive(deadline);
-            let is_last = first.is_none() || clock::now() >= deadline;
-            let mut next = first;
-            while let Some(result) = next {
-                self.apply(result);
-                next = self.broker.receive(clock::now());
-            }
-            self.publish();
-            if is_last {
-                return;
-            }
+    /// Takes all outcomes that the publisher has. Waits for the first one only if there is nothing else to do.
+    fn receive_outcomes(&mut self) {
+        if !self.is_publishing() {
+            return;
         }
-    }
-
-    fn settle(&mut self) {
-        let deadline = if self.is_publishing() { clock::now() } else { self.wake_up_deadline() };
-        self.begin_settles();
-        self.finish_settles(deadline);
+        let has_other_work = self.is_claiming() || self.claims.iter().any(OpenClaim::has_all_outcomes);
+        let mut next = self.broker.receive(if has_other_work { clock::now() } else { self.next_claim_at });
+        while let Some(result) = next {
+            self.apply(result);
+            next = self.broker.receive(clock::now());
+        }
+        self.report_outcomes();
     }
 
     /// Begins to settle each claim whose events all have an outcome. A lost claim has nothing to commit, and ends here.
     fn begin_settles(&mut self) {
         while let Some(place) = self.claims.iter().position(OpenClaim::has_all_outcomes) {
             let mut claim = self.claims.remove(place);
+            self.next_claim_at = clock::now();
             self.report.completed(claim.settlements.len(), claim.rows.locked_at);
             claim.rows.remember_outcomes(&claim.settlements);
             self.pending.confirms.expect_late(claim.number, &claim.rows, &claim.settlements);
@@ -256,8 +243,14 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
     }
 
-    /// Ends each claim whose commit has a result.
-    fn finish_settles(&mut self, mut deadline: Instant) {
+    /// Ends each claim whose commit has a result. Waits for a commit only if no claim is publishing.
+    fn finish_settles(&mut self) {
+        // The thread that takes a claim has borrowed the pool, to which a committed claim returns its session. That claim
+        // also relies on the busy keys and excluded rows staying as they were when it was requested.
+        if self.is_claiming() {
+            return;
+        }
+        let mut deadline = if self.is_publishing() { clock::now() } else { self.next_claim_at };
         let mut place = 0;
         while let Some(claim) = self.claims.get_mut(place) {
             if !claim.is_committing() {
@@ -267,6 +260,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             match claim.wait_for_commit(self.table, deadline) {
                 Some(result) => {
                     let claim = self.claims.remove(place);
+                    self.next_claim_at = clock::now();
                     self.end_claim(claim, result);
                 }
                 None => place += 1,
@@ -304,7 +298,11 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
         self.cursor.claimed(&claim.scope, &batch, clock::since(claim.requested_at));
         self.report.claimed(batch.events.len(), claim.requested_at);
-        let Some(transaction) = transaction else { return };
+        let Some(transaction) = transaction else {
+            self.next_claim_at = self.wake_up_deadline();
+            return;
+        };
+        self.next_claim_at = clock::now();
         *self.last_claim_number = claim.number;
         self.limits.claimed(rows.versions.len());
         let is_small = batch.events.len() <= FIRST_ROWS;
@@ -318,6 +316,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     }
 
     fn claim_failed(&mut self, scope: ClaimScope, error: Error) {
+        self.next_claim_at = self.wake_up_deadline();
         self.keep_claims_alive();
         // While another claim is alive, the server may only lack room for a second session. The drain goes on with one.
         if self.phase.is_running() && error.is_transient() && !self.claims.is_empty() {

@@ -63,8 +63,8 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "relay/drain.rs",
-        "let _ = self.supervise(stop);",
-        r#"if crate::defect("claim-blocks-settle") { continue; }"#,
+        "drain.receive_outcomes();",
+        r#"if crate::defect("claim-blocks-settle") && drain.is_claiming() { continue; }"#,
     ),
     (
         "outbox/settle/mod.rs",
