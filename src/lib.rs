@@ -92,7 +92,12 @@
 //   policy/mod.rs          decides from an outcome what is written to the row
 //   outbox/settle/mod.rs   updates the rows and commits, with sql/settle.sql
 //
-// The broker's `Verdict` (ack, nack, return) becomes the event's `Outcome`, a fact, and that a `Settlement`, the decision.
+// The broker's answer to a message is a `Verdict`: ack, nack or return. The publisher turns the verdict into the event's
+// `Outcome`, and `policy` turns the outcome into a `Settlement`, which says what is written to the row.
+//
+// If a confirm never comes, `publisher/recover.rs` or `relay/drain.rs` ends the wait with the outcome "unknown",
+// `relay/open_claim.rs` collects that outcome, and `policy/mod.rs` leaves the row to be sent again.
+//
 // `docs/development.md` says how to add a setting, a statement or a column.
 //
 // Hidden modules are public only for programs that use them already.

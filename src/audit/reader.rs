@@ -9,7 +9,7 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
-use crate::outbox::connect::session::{DatabaseSession, Opening};
+use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::operate::query::Fields;
 use crate::outbox::sql::{self, Run, values};
@@ -39,7 +39,7 @@ impl<'a> InboxReader<'a> {
     pub(super) fn open(audit: &'a Audit, outbox: &mut Outbox) -> Result<Self> {
         check_name("consumer", &audit.consumer)?;
         let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
-        let session = Opening::default().open(database)?;
+        let session = SessionOpener::default().open(database)?;
         let (place, after) = (describe(database), String::new());
         let mut reader = Self { session, audit, place, skew: 0.0, records_purges: false, after };
         let state = Fields(reader.ask(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);

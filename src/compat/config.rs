@@ -1,7 +1,7 @@
 //! Holds the constructors of [`Config`] and its parts, and converts these released structs to [`Settings`] and back.
 //! Parsing and validation are in `config/read`.
 
-use crate::config::read::{Builder, Input, Reading};
+use crate::config::read::{Builder, Input, ParsedSettings};
 use crate::config::settings::{Given, GivenRoute, Origin, Problem, Problems, Settings, part};
 use crate::config::{Broker, Claim, Config, Database, LogFormat, Metrics, Operator, Parts, Retry, TableName};
 use crate::route::{RouteEntry, RouteTable};
@@ -42,7 +42,7 @@ released!(Broker {
 released!(Retry { max_failures: max_failures, backoff_base: backoff_base, backoff_max: backoff_max });
 released!(Metrics { addr: metrics_addr, file: metrics_file });
 
-fn read(given: &[Given], routes: &[GivenRoute]) -> Reading {
+fn read(given: &[Given], routes: &[GivenRoute]) -> ParsedSettings {
     Input::new(given, routes).read()
 }
 
@@ -164,7 +164,7 @@ impl Parts {
         Self { routing: None, is_table_known: Input::new(given, &[]).has("table"), ..self }
     }
 
-    fn of(reading: &Reading) -> Self {
+    fn of(reading: &ParsedSettings) -> Self {
         let config = Config::of(reading.settings.clone());
         Self {
             database: reading.is_valid(part::DATABASE).then_some(config.database),
@@ -185,6 +185,6 @@ impl Parts {
 
 impl From<Config> for Parts {
     fn from(config: Config) -> Self {
-        Self::of(&Reading::of(config.into()))
+        Self::of(&ParsedSettings::of(config.into()))
     }
 }

@@ -36,7 +36,7 @@ use crate::message::SHORT_STRING_MAX;
 use super::bisect::Bisect;
 use super::connect::cause::is_vetoed;
 use super::connect::failure::failure;
-use super::connect::session::Opening;
+use super::connect::session::SessionOpener;
 use super::sql::{self, Run, bigint, schema, values};
 use super::table::Queried;
 
@@ -59,7 +59,7 @@ pub fn schema_sql() -> &'static str {
 /// # Errors
 /// The database cannot be reached, or refuses.
 pub fn init(database: &Database) -> Result<()> {
-    let mut session = Opening::default().open(database)?;
+    let mut session = SessionOpener::default().open(database)?;
     session.write_within_limits("creating the inbox", |client| {
         client.rows(sql::inbox::LOCK, values![])?;
         client.batch_execute(schema_sql())

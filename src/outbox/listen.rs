@@ -9,7 +9,7 @@ use crate::config::{Database, Secret, TableName};
 use crate::error::{Error, Kind, Result, Server};
 
 use super::connect::failure::failure;
-use super::connect::session::{DatabaseSession, Opening};
+use super::connect::session::{DatabaseSession, SessionOpener};
 use super::sql::{self, Run, filled, quoted, quoted_table, values};
 use super::table::function::Function;
 use super::table::{Queried, missing};
@@ -32,8 +32,8 @@ pub struct Listener {
     has_own_url: bool,
     session: Option<DatabaseSession>,
     channel: String,
-    opening: Opening,
-    testing: Opening,
+    opening: SessionOpener,
+    testing: SessionOpener,
 }
 
 impl Listener {
@@ -51,8 +51,8 @@ impl Listener {
             has_own_url: listen_url.is_some(),
             session: None,
             channel: String::new(),
-            opening: Opening::default(),
-            testing: Opening::default(),
+            opening: SessionOpener::default(),
+            testing: SessionOpener::default(),
         }
     }
 

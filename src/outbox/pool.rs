@@ -14,7 +14,7 @@ use crate::error::{Error, Kind, Result};
 
 use super::claim::queries::Hints;
 use super::connect::failure::{failure, met_moved_row};
-use super::connect::session::{DatabaseSession, Opening};
+use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
 use super::sql::Statements;
 use super::{Outbox, table};
@@ -40,7 +40,7 @@ const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Pool {
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
-    opening: Opening,
+    opening: SessionOpener,
     /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
     /// The last time at which pre-opening a session failed. The pool does not try again for [`SESSION_LIFE`].
@@ -192,7 +192,7 @@ impl Outbox {
             let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
             let (member, facts) = (Arc::downgrade(&pool.members), pool.facts.clone());
             let open = move || {
-                let mut pooled = PooledSession::open(&database, Some(&claim), &mut Opening::default())?;
+                let mut pooled = PooledSession::open(&database, Some(&claim), &mut SessionOpener::default())?;
                 pooled.meet_peers(&database, &facts).map(|()| PooledSession { _member: member, ..pooled })
             };
             // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.
@@ -255,7 +255,11 @@ impl PooledSession {
 
     /// Opens a session, checks the table, and fits the statements to it. `claim` has the relay's settings; a session
     /// that is opened without them must not be used for claims.
-    pub(crate) fn open(database: &Database, claim: Option<&Settings>, opening: &mut Opening) -> Result<Self> {
+    pub(crate) fn open(
+        database: &Database,
+        claim: Option<&Settings>,
+        opening: &mut SessionOpener,
+    ) -> Result<Self> {
         let mut session = opening.open(database)?;
         let table = database.table.clone();
         let begin = session.begin();

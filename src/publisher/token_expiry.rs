@@ -26,7 +26,7 @@ impl TokenExpiry {
     }
 
     /// Schedules another check soon, because the replacement connection is still being opened.
-    pub(crate) fn look_again(&mut self, now: Instant) {
+    pub(crate) fn check_again(&mut self, now: Instant) {
         self.renew_at = self.ends.min(now + CHECK_INTERVAL);
     }
 

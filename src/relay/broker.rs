@@ -1,5 +1,4 @@
-//! What the relay needs of the broker, as traits, so that the simulation can put a model in its place. The real one is the
-//! publisher's [`Session`], where each method is documented.
+//! The relay uses the broker only through these traits, so that the simulation can put a model in its place.
 
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -9,13 +8,14 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::publisher::{ConnectedNode, Job, JobResult, NodeOrder, Session, State, TokenExpiry};
 
+/// Opens connections to the broker.
 pub(super) trait Connector {
     type Connection: Connection;
 
     fn open_in(&self, config: &Settings, order: NodeOrder) -> Result<Self::Connection>;
 
-    /// Opens on another thread, if there is one to be had.
-    fn open_aside(
+    /// Opens a connection on another thread. Returns `None` if no thread can be started.
+    fn open_in_background(
         &self,
         _config: &Settings,
         _order: NodeOrder,
@@ -24,15 +24,29 @@ pub(super) trait Connector {
     }
 }
 
+/// One connection to the broker. The real implementation is the publisher's [`Session`].
 pub(super) trait Connection: Sized {
     fn state(&mut self) -> &State;
+
+    /// Hands messages to the channel workers. Each job later comes out of `receive` with exactly one outcome.
     fn publish(&mut self, jobs: Vec<Job>);
+
+    /// Returns the next outcome or late confirm, or `None` once `deadline` passes or the state changes.
     fn receive(&mut self, deadline: Instant) -> Option<JobResult>;
+
+    /// Returns the time from publish to confirm of each message since the last call.
     fn confirm_times(&mut self) -> Vec<Duration>;
+
+    /// Takes back the jobs that no worker has sent yet, and gives them their outcome.
     fn cancel_unsent(&mut self);
+
+    /// Stops waiting for confirms: every message that is sent and unconfirmed gets the outcome "unknown".
     fn abandon(&mut self, reason: &str);
+
+    /// Returns whether the broker may still confirm a message that was abandoned.
     fn awaits_late(&self) -> bool;
 
+    /// Returns the number of unconfirmed messages that fill the windows of all channels.
     fn windows(&self) -> usize {
         0
     }
@@ -45,7 +59,8 @@ pub(super) trait Connection: Sized {
         None
     }
 
-    /// Whether its token ends soon. The drain then takes no more claims, so that the connection can be replaced.
+    /// Returns whether the token expires soon. The drain then takes no more claims, so that the connection can be
+    /// replaced.
     fn needs_renewal(&mut self) -> bool {
         self.token_expiry().is_some_and(|token_expiry| clock::now() >= token_expiry.renew_at)
     }
@@ -53,7 +68,7 @@ pub(super) trait Connection: Sized {
     fn close(self, _limit: Duration) {}
 }
 
-/// RabbitMQ, as `publisher` speaks to it.
+/// Connects to the real RabbitMQ, through the `publisher` module.
 #[derive(Debug)]
 pub(super) struct RabbitMq;
 
@@ -64,7 +79,7 @@ impl Connector for RabbitMq {
         Session::open_in(config, order)
     }
 
-    fn open_aside(&self, config: &Settings, order: NodeOrder) -> Option<JoinHandle<Result<Session>>> {
+    fn open_in_background(&self, config: &Settings, order: NodeOrder) -> Option<JoinHandle<Result<Session>>> {
         let config = config.clone();
         thread::Builder::new()
             .name("outboxd-broker-open".into())

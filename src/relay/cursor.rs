@@ -1,4 +1,5 @@
-//! Where a drain claims next. The relay's cursor is the walk along the table; stage 1's is its callers' requests.
+//! A cursor tells a drain where to claim next. The relay's cursor walks along the table (`walk`), and the cursor of stage
+//! 1 follows its callers' requests (`host/requests.rs`).
 
 use std::time::Duration;
 
@@ -9,30 +10,31 @@ use crate::policy::Settlement;
 use super::key_queues::KeysLeft;
 
 pub(super) trait Cursor {
-    /// A drain begins.
+    /// Prepares the cursor for a new drain.
     fn begin(&mut self);
 
-    /// Where to claim up to `rows_max` events; none if there is no such place now. `busy` are the keys in flight.
+    /// Returns the scope for a claim of up to `rows_max` events, or `None` if there is nowhere to look now. `busy_keys`
+    /// are the ordering keys of the open claims.
     fn next(
         &mut self,
-        beat: Duration,
+        interval: Duration,
         rows_max: usize,
-        in_flight: bool,
-        busy: Vec<String>,
+        has_open_claims: bool,
+        busy_keys: Vec<String>,
     ) -> Option<ClaimScope>;
 
-    /// What the claim there brought.
+    /// Takes the result of the claim in `scope`, and the time that the claim took.
     fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration);
 
-    /// The claim there failed, and is to be tried again.
+    /// Takes back a scope whose claim failed or was abandoned, so that the scope is offered again.
     fn claim_failed(&mut self, scope: ClaimScope);
 
-    /// What becomes of an event. It is not written yet.
+    /// Takes the decision on one event, before that decision is written to the table.
     fn decided(&mut self, _event: &Event, _settlement: &Settlement) {}
 
-    /// A claim is committed.
+    /// Takes the keys and the counts of a claim that has been committed.
     fn settled(&mut self, left: KeysLeft, tally: &Tally);
 
-    /// Whether nothing is left to claim. Only meaningful while nothing is in flight.
+    /// Returns whether nothing is left to claim. The answer is only reliable while no claim is open.
     fn is_over(&self) -> bool;
 }

@@ -25,7 +25,7 @@ use super::limits::RunLimits;
 use super::open_claim::{ClaimedRows, OpenClaim};
 use super::pending::PendingWrites;
 use super::phase::{DrainEnd, DrainPhase};
-use super::report::Report;
+use super::report::Reporter;
 
 /// The drain wakes up at least this often, to keep its claims alive and to notice a request to stop.
 const WAKE_UP: Duration = Duration::from_millis(100);
@@ -83,7 +83,7 @@ pub(super) struct Drain<'a, T: Store, C> {
     limits: &'a mut RunLimits,
     claim_size: &'a mut ClaimSize,
     last_claim_number: &'a mut u64,
-    report: &'a mut Report,
+    report: &'a mut Reporter,
     /// The cursor says where to claim next: along the table, or among the events that stage 1 was asked for.
     cursor: &'a mut dyn Cursor,
     mode: DrainMode,
@@ -113,7 +113,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             receive_late_confirms(connection, pending, Duration::ZERO);
         }
         let broker = link.usable(config)?;
-        report.session_is_at(broker.node());
+        report.connected_to(broker.node());
         table.show_to_peers(broker.node().map(|node| split::facts(node, id)).unwrap_or_default());
         report.broker_is(broker.state());
         receive_late_confirms(broker, pending, LATE_CONFIRMS_MAX);
@@ -321,7 +321,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         // While another claim is alive, the server may only lack room for a second session. The drain goes on with one.
         if self.phase.is_running() && error.is_transient() && !self.claims.is_empty() {
             self.phase = DrainPhase::Running { claims_max: 1 };
-            self.report.narrowed(&error);
+            self.report.no_second_session(&error);
             self.cursor.claim_failed(scope);
         } else {
             self.fail(error);

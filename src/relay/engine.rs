@@ -13,7 +13,7 @@ use super::claim_size::ClaimSize;
 use super::limits::RunLimits;
 use super::link::BrokerLink;
 use super::pending::PendingWrites;
-use super::report::Report;
+use super::report::Reporter;
 use super::{Stop, Trouble};
 
 /// The limits of the setting `interval`. They are applied here too, because a host may set that field without a check.
@@ -31,7 +31,7 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
     pub(super) claim_size: ClaimSize,
     /// Claims that found events are numbered from 1, across drains, so that a late confirm names its claim unambiguously.
     pub(super) last_claim_number: u64,
-    pub(super) report: Report,
+    pub(super) report: Reporter,
     /// This random id tells the relay's own database sessions from those of other relays.
     pub(super) id: String,
 }
@@ -48,8 +48,8 @@ impl Engine {
     /// Implements [`Relay::probe_broker`](super::Relay::probe_broker).
     pub(super) fn probe_broker(&mut self) -> Option<Trouble> {
         let probed = self.link.usable(&self.config).and_then(|connection| connection.probe());
-        self.report.tried(probed.err());
-        self.report.health.trouble().cloned()
+        self.report.record_result(probed.err());
+        self.report.health.outage().cloned()
     }
 
     /// Closes the broker's connection with AMQP's closing handshake. The database sessions close when they are dropped.
@@ -71,7 +71,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             limits: RunLimits::default(),
             claim_size: ClaimSize::new(&config),
             last_claim_number: 0,
-            report: Report::of(&config.database.table),
+            report: Reporter::new(&config.database.table),
             id: ulid::Ulid::generate().to_string(),
             config,
         }
@@ -98,7 +98,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             self.link.renew(&self.config);
         }
         let Some(connection) = &self.link.connection else { return true };
-        self.report.session_is_at(connection.node());
+        self.report.connected_to(connection.node());
         self.report_broker_state()
     }
 

@@ -1,4 +1,5 @@
-//! Order within a claim: one event of each key is on its way, and its followers wait for it. Pure.
+//! Keeps the order per key within a claim: only one event of each key is in flight, and the later ones wait for its
+//! confirm. No I/O.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -7,49 +8,51 @@ use crate::event::Row;
 use crate::outbox::Chain;
 use crate::policy::{self, Settlement};
 
-/// Boxed, so that each is freed at its outcome.
+/// The events are boxed, so that the memory of each is freed as soon as its outcome is reported.
 pub(super) type EventQueue = VecDeque<Box<Row>>;
 
+/// The events of one claim that wait for an earlier event with the same ordering key.
 #[derive(Default)]
 pub(super) struct KeyQueues {
     keys: Vec<KeyQueue>,
-    /// Each keyed row's place in `keys`.
+    /// Maps the id of each row that has an ordering key to that key's index in `keys`.
     places: HashMap<i64, usize>,
-    /// Whether the claim has locked rows that it may not send.
+    /// True if the claim has locked rows that it may not send, because an earlier event of their key is unfinished.
     withheld: bool,
 }
 
 struct KeyQueue {
     name: String,
     waiting: EventQueue,
-    rest: KeyState,
+    state: KeyState,
 }
 
-/// What is left of a key when its claim is settled.
+/// The state in which a claim leaves an ordering key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyState {
-    /// Nothing that was known at the claim.
-    Nothing,
-    /// Its next event may be claimed.
-    Next,
-    /// An event did not go through, and holds the key back.
-    Held,
+    /// All events of the key that the claim knew of are finished.
+    Finished,
+    /// The key has further events, and the next one may be claimed.
+    HasMore,
+    /// An event of the key was not published, and blocks the later ones.
+    Blocked,
 }
 
-/// What a claim leaves for later claims.
+/// The keys of a committed claim with their states, from which the cursor learns where to claim next.
 pub(super) struct KeysLeft {
     pub(super) keys: Vec<(String, KeyState)>,
+    /// True if the claim had locked rows that it was not allowed to send. Those rows are free again now.
     pub(super) withheld: bool,
 }
 
 impl KeyQueues {
-    /// Parts the events that may be sent at once from their followers.
+    /// Returns the events that may be sent at once, and the queues of the events that must wait for them.
     pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: bool) -> (EventQueue, Self) {
         let (mut keys, mut places) = (Vec::new(), HashMap::new());
         for Chain { key, ids, more } in chains {
             places.extend(ids.into_iter().map(|id| (id, keys.len())));
-            let rest = if more { KeyState::Next } else { KeyState::Nothing };
-            keys.push(KeyQueue { name: key, waiting: EventQueue::new(), rest });
+            let state = if more { KeyState::HasMore } else { KeyState::Finished };
+            keys.push(KeyQueue { name: key, waiting: EventQueue::new(), state });
         }
         let mut ready = EventQueue::with_capacity(events.len());
         for event in events {
@@ -60,7 +63,7 @@ impl KeyQueues {
         (ready, Self { keys, places, withheld })
     }
 
-    /// The event that may be sent now that this row is decided.
+    /// Takes the settlement of `row`, and returns the next event of the same key if that event may be sent now.
     pub(super) fn next_after(
         &mut self,
         row: i64,
@@ -72,12 +75,12 @@ impl KeyQueues {
             key.release();
         }
         if !policy::frees_key_when_written(settlement, on_dead) {
-            key.rest = KeyState::Held;
+            key.state = KeyState::Blocked;
         }
         key.waiting.pop_front()
     }
 
-    /// Leaves all waiting events as they are in the table.
+    /// Drops all waiting events from the claim. Their rows stay unchanged, and a later claim takes them.
     pub(super) fn release(&mut self) {
         self.keys.iter_mut().for_each(KeyQueue::release);
     }
@@ -92,7 +95,7 @@ impl KeyQueues {
 
     pub(super) fn into_keys_left(self) -> KeysLeft {
         KeysLeft {
-            keys: self.keys.into_iter().map(|key| (key.name, key.rest)).collect(),
+            keys: self.keys.into_iter().map(|key| (key.name, key.state)).collect(),
             withheld: self.withheld,
         }
     }
@@ -102,7 +105,7 @@ impl KeyQueue {
     fn release(&mut self) {
         if !self.waiting.is_empty() {
             self.waiting.clear();
-            self.rest = KeyState::Next;
+            self.state = KeyState::HasMore;
         }
     }
 }
@@ -111,9 +114,9 @@ impl KeyQueue {
 mod tests {
     use super::*;
 
-    const THROUGH: Settlement = Settlement::Expired { reason: String::new() };
+    const FINISHED: Settlement = Settlement::Expired { reason: String::new() };
 
-    /// Rows 1 to 3 of one key, and row 4 without one.
+    /// Returns the queues for rows 1 to 3, which share a key, and row 4, which has no key.
     fn key_queues() -> KeyQueues {
         let events = (1..=4).map(|id| crate::event::Event::new(id, "01", "t").into()).collect();
         let chain = Chain { key: "k".into(), ids: vec![1, 2, 3], more: false };
@@ -123,28 +126,29 @@ mod tests {
     }
 
     #[test]
-    fn events_come_one_by_one() {
+    fn the_events_of_a_key_become_ready_one_by_one() {
         let mut all = key_queues();
-        let next = [4, 1, 2, 3].map(|row| all.next_after(row, &THROUGH, OnDead::Block).map(|event| event.id));
+        let next =
+            [4, 1, 2, 3].map(|row| all.next_after(row, &FINISHED, OnDead::Block).map(|event| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);
-        assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::Nothing)]);
+        assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::Finished)]);
     }
 
     #[test]
     fn nothing_follows_a_dead_event_in_its_claim() {
         let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
-        for (on_dead, rest) in [(OnDead::Block, KeyState::Held), (OnDead::Skip, KeyState::Next)] {
+        for (on_dead, state) in [(OnDead::Block, KeyState::Blocked), (OnDead::Skip, KeyState::HasMore)] {
             let mut stopped = key_queues();
             assert!(stopped.next_after(1, &dead, on_dead).is_none() && stopped.is_empty());
-            assert_eq!(stopped.into_keys_left().keys, [("k".into(), rest)]);
+            assert_eq!(stopped.into_keys_left().keys, [("k".into(), state)]);
         }
     }
 
     #[test]
-    fn what_is_handed_back_is_claimed_again() {
+    fn a_key_whose_events_were_released_is_claimed_again() {
         let mut all = key_queues();
         all.release();
-        assert!(all.next_after(1, &THROUGH, OnDead::Block).is_none());
-        assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::Next)]);
+        assert!(all.next_after(1, &FINISHED, OnDead::Block).is_none());
+        assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::HasMore)]);
     }
 }

@@ -1,4 +1,4 @@
-//! The connection to the broker from drain to drain: when another one is opened, and where.
+//! Keeps the connection to the broker from drain to drain, and decides when another one is opened and on which node.
 
 use std::thread::JoinHandle;
 
@@ -10,36 +10,40 @@ use crate::publisher::{CLOSE_MAX, NodeOrder, State, TokenExpiry, blocked};
 use super::broker::{Connection, Connector};
 
 pub(super) struct BrokerLink<B: Connector> {
-    broker: B,
+    connector: B,
     pub(super) connection: Option<B::Connection>,
-    /// Opened on a thread of its own, so that a slow password command delays neither events nor a stop.
+    /// The next connection is opened on a thread of its own, so that a slow password command delays neither events nor a
+    /// stop.
     successor: Option<JoinHandle<Result<B::Connection>>>,
     order: NodeOrder,
 }
 
 impl<B: Connector> BrokerLink<B> {
-    pub(super) fn new(broker: B) -> Self {
-        Self { broker, connection: None, successor: None, order: NodeOrder::Random }
+    pub(super) fn new(connector: B) -> Self {
+        Self { connector, connection: None, successor: None, order: NodeOrder::Random }
     }
 
-    /// Replaces a connection whose token ends soon. It serves until its successor is open, or until that end.
+    /// Replaces a connection whose token expires soon. The old connection stays in use until its successor is open, or
+    /// until the token has expired.
     pub(super) fn renew(&mut self, config: &Settings) {
-        // A blocked one holds messages whose confirms are still to come.
-        let is_due =
-            |it: &mut B::Connection| it.needs_renewal() && !matches!(it.state(), State::Blocked { .. });
-        // A loop, because a successor can grow old while a host does not tick.
+        // A blocked connection is not replaced, because it holds messages whose confirms are still to come.
+        let is_due = |connection: &mut B::Connection| {
+            connection.needs_renewal() && !matches!(connection.state(), State::Blocked { .. })
+        };
+        // This is a loop because the successor's own token may be about to expire, if the host has not ticked for a long
+        // time.
         while let Some(mut old) = self.connection.take_if(is_due) {
             let is_valid = old.token_expiry().is_some_and(|token_expiry| clock::now() < token_expiry.ends);
             if !old.awaits_late() {
                 if is_valid && self.successor.is_none() {
                     let order = old.node().map_or(NodeOrder::Random, |it| NodeOrder::First(it.node.clone()));
-                    self.successor = self.broker.open_aside(config, order);
+                    self.successor = self.connector.open_in_background(config, order);
                 }
                 self.connection = self.take_successor();
             }
             if self.connection.is_none() && is_valid {
                 let wait =
-                    if self.successor.is_some() { TokenExpiry::look_again } else { TokenExpiry::postpone };
+                    if self.successor.is_some() { TokenExpiry::check_again } else { TokenExpiry::postpone };
                 old.token_expiry().into_iter().for_each(|token_expiry| wait(token_expiry, clock::now()));
                 self.connection = Some(old);
                 return;
@@ -59,7 +63,8 @@ impl<B: Connector> BrokerLink<B> {
             .ok()
     }
 
-    /// The live connection, or a new one. A blocked one is kept, to hear when the alarm ends.
+    /// Returns the open connection, or opens a new one. A blocked connection is an error, but is kept in order to learn
+    /// when the alarm ends.
     pub(super) fn usable(&mut self, config: &Settings) -> Result<&mut B::Connection> {
         match self.connection.as_mut().map(Connection::state) {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
@@ -73,7 +78,7 @@ impl<B: Connector> BrokerLink<B> {
         }
         match &mut self.connection {
             Some(connection) => Ok(connection),
-            slot => Ok(slot.insert(self.broker.open_in(config, self.order.clone())?)),
+            slot => Ok(slot.insert(self.connector.open_in(config, self.order.clone())?)),
         }
     }
 }

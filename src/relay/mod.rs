@@ -9,13 +9,13 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
-//! let stop = Stop::new(); // a clone of it is for whoever ends the host
+//! let stop = Stop::new(); // Give a clone to the code that shuts the host down.
 //! let mut relay = Relay::new(config);
 //! while !stop.requested() {
-//!     // The host's other work, and then:
+//!     // The host does its other work here.
 //!     let tick = relay.tick(&stop);
 //!     if let Some(trouble) = tick.trouble {
-//!         eprintln!("{}", trouble.error); // nothing is lost; the next tick tries again
+//!         eprintln!("{}", trouble.error); // No event is lost, and the next tick tries again.
 //!     }
 //!     stop.wait_until(Instant::now() + Duration::from_secs(30));
 //! }
@@ -23,10 +23,12 @@
 //! # Ok(())
 //! # }
 //! ```
-//! [`Relay::drain`] is for a host that runs, works off what is due, and ends: it also goes on over trouble that passes.
+//! [`Relay::drain`] is for a host that starts, publishes what is due, and exits. It also retries after errors that may
+//! pass.
 //!
-//! A panic of the [observer](Relay::observed_by) is the caller's in these two and in `run`; a caller that catches it may
-//! go on with the relay. On a thread of ours it ends the relay, and is told.
+//! A panic of an [observer](Relay::observed_by) reaches the caller of `tick`, `drain` or `run`, who may catch it and go
+//! on using the relay. In a relay that runs on its own thread, such a panic ends the relay, and the handle's status
+//! reports it.
 
 // These two files are the main path. Read them first.
 mod drain;
@@ -49,7 +51,7 @@ mod sources;
 mod tick;
 mod walk;
 
-// Other ways in, and the way out.
+// These modules let a host run the relay in other ways, and stop it.
 mod host;
 mod stop;
 
@@ -76,44 +78,47 @@ pub use stop::Stop;
 use engine::Engine;
 use host::retention::Retention;
 use limits::RunLimits;
-use report::Logs;
+use report::LogScope;
 use sources::Sources;
 use walk::Walk;
 
-/// How long a server in trouble is left alone, however often someone nudges.
-const NUDGED_AGAIN: Duration = Duration::from_secs(5);
+/// After an error, a nudge starts the next tick no sooner than this, so that frequent nudges do not hammer a failing
+/// server.
+const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 
-/// How often a relay that waits looks at the broker's connection, and shows that it is alive.
-const LOOK_AROUND: Duration = Duration::from_secs(1);
+/// An idle relay checks the broker's connection this often, and tells its observers that it is alive.
+const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 
-/// Looking for flaws takes a dozen round trips. It is done after so many poll intervals, within these limits.
+/// Inspecting the table takes a dozen round trips. So it is done only once in this many poll intervals, within the limits
+/// below.
 const INSPECT_POLLS: u32 = 25;
 const INSPECT_MIN: Duration = Duration::from_secs(5);
 const INSPECT_MAX: Duration = Duration::from_secs(50);
 
-/// What a tick did, or a drain.
+/// The result of [`Relay::tick`] or [`Relay::drain`].
 #[derive(Debug, Clone)]
 pub struct Tick {
-    /// How many events ended how.
+    /// The number of events with each kind of outcome.
     pub tally: Tally,
-    /// Whether it was asked to stop while more may be due.
+    /// True if a request to stop ended the tick, while more events may be due.
     pub stopped: bool,
-    /// Whether it reached its bound on time or events while more may be due.
+    /// True if the tick reached its limit on time or events, while more events may be due.
     pub more: bool,
-    /// What else ended it early. Nothing is lost by it: whatever was not settled is due again.
+    /// The error that ended the tick early, if any. No event is lost by it: every event that was not settled is due
+    /// again.
     pub trouble: Option<Trouble>,
 }
 
-/// The relay: one table, one broker, and the sessions on both, which it keeps from tick to tick.
+/// The relay for one table and one broker. It keeps its connections to both from tick to tick.
 ///
-/// Any number of them may work on one table, in one process or in many, with equal or different configurations. Nothing
-/// is shared between them.
+/// Any number of relays may work on one table, in one process or in many, with equal or different configurations. They
+/// share nothing but the table.
 pub struct Relay {
     engine: Engine,
     walk: Walk,
     sources: Sources,
     retention: Retention,
-    /// When `run` last looked for flaws of the table.
+    /// The moment at which `run` last inspected the table.
     inspected: Option<Instant>,
 }
 
@@ -124,12 +129,12 @@ impl std::fmt::Debug for Relay {
 }
 
 impl Relay {
-    /// A relay that has not spoken to any server yet, and has no thread. It opens its sessions when it first ticks.
+    /// Creates a relay, without connecting and without starting a thread. The relay connects at its first tick.
     pub fn new(config: Config) -> Self {
         Self::with(config.into())
     }
 
-    /// The same, with the options of a [`Builder`](crate::config::Builder).
+    /// Creates a relay like [`Relay::new`], from the [`Settings`] that a [`Builder`](crate::config::Builder) made.
     pub fn with(config: Settings) -> Self {
         Self {
             engine: Engine::new(config),
@@ -140,20 +145,21 @@ impl Relay {
         }
     }
 
-    /// The table, for looking at it, and for what an operator does by hand.
+    /// Returns the relay's [`Outbox`], with which an operator lists, retries, skips and purges events.
     pub fn outbox(&mut self) -> &mut Outbox {
         &mut self.engine.table
     }
 
-    /// What it knows of its sources; none if it has none.
+    /// Returns the state of the sources, or `None` if no source is configured.
     pub(crate) fn mover(&self) -> Option<&Mover> {
         Some(&self.sources.mover).filter(|_| !self.engine.config.sources.is_empty())
     }
 
-    /// Has `watch` told what happens, on the thread that the relay works on. Default: nobody.
+    /// Registers a callback for everything that happens in the relay. It runs on the relay's thread. By default there is
+    /// none, and there may be several.
     ///
-    /// It must be quick: while it is busy, no confirm is taken in and no claim is kept alive, and a claim that nobody
-    /// keeps alive is lost after `claim_max_idle`. So it should only count, or pass things on. There may be several.
+    /// The callback must be quick, so it should only count or pass things on. While it runs, no confirm is received and
+    /// no claim is kept alive, and such a claim is lost after `claim_max_idle`.
     ///
     /// ```no_run
     /// use std::sync::Arc;
@@ -172,95 +178,97 @@ impl Relay {
     ///     }
     /// });
     /// let handle = relay.spawn()?;
+    /// # drop(handle);
     /// # Ok(())
     /// # }
     /// ```
     #[must_use]
-    pub fn observed_by(mut self, watch: impl FnMut(Happening<'_>) + Send + 'static) -> Self {
-        self.engine.report.observers.push(Box::new(watch));
+    pub fn observed_by(mut self, observer: impl FnMut(Happening<'_>) + Send + 'static) -> Self {
+        self.engine.report.observers.push(Box::new(observer));
         self
     }
 
-    /// Polls until `stop` is requested: the first time at once, then at every poll interval, and when it is
-    /// nudged, as a commit does with [`Config::listen`]. Polls that a long tick missed are skipped. During an
-    /// outage it tries again before the next poll. Returns the tally of all ticks.
+    /// Polls until `stop` is requested, and returns the tally of all ticks. The first poll is at once. Later polls come
+    /// at every poll interval and at every nudge, which a commit gives with [`Config::listen`]. Polls that a long tick
+    /// missed are skipped. During an outage the relay tries again before the next poll.
     ///
-    /// It also logs what a tick did, and purges where `retention` is set. After the request it finishes or hands back
-    /// what is in flight, which takes `grace` at most, as long as the database answers.
+    /// The relay also logs a summary of each tick, and purges old events if `retention` is set. After the request to stop
+    /// it finishes or releases the events in flight, which takes `grace` at most as long as the database answers.
     pub fn run(&mut self, stop: &Stop) -> Tally {
         self.run_reporting(stop, |_| {})
     }
 
-    /// Runs, and calls `on_tick` after each tick.
+    /// Does the work of [`Relay::run`], and calls `on_tick` after each tick.
     fn run_reporting(&mut self, stop: &Stop, mut on_tick: impl FnMut(&Tick)) -> Tally {
         let _wake_up = self.wake_up(stop);
         let mut total = Tally::default();
-        let mut beat = Instant::now();
-        self.engine.report.logs = Logs::Summaries;
+        let mut next_poll = Instant::now();
+        self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
         while !stop.requested() {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
             on_tick(&tick);
             self.inspect(&tick, stop);
-            let next = self.next_tick(&tick, &mut beat);
+            let next = self.next_tick(&tick, &mut next_poll);
             self.idle(&tick, next, stop);
         }
         total
     }
 
-    /// Looks for what a migration may do to the table without causing an error, such as dropping an index.
+    /// Inspects the table now and then, because a migration can harm it without causing an error, for example by dropping
+    /// an index.
     fn inspect(&mut self, tick: &Tick, stop: &Stop) {
         let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
         let is_down = tick.trouble.as_ref().is_some_and(|it| !it.error.may_be_of_table());
         if is_down || stop.requested() || self.inspected.is_some_and(|at| at.elapsed() < pause) {
             return;
         }
-        // A failure here is the next tick's to report.
+        // An error is ignored here, because the next tick meets and reports the same error.
         if let Some(Ok(findings)) = self.outbox().interruptible(Outbox::findings, || stop.requested()) {
             self.engine.report.found("table", findings);
         }
         self.inspected = Some(Instant::now());
     }
 
-    /// When to tick again: at the next poll, or sooner where more is due or a server has an outage.
-    fn next_tick(&self, tick: &Tick, beat: &mut Instant) -> Instant {
+    /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
+    fn next_tick(&self, tick: &Tick, next_poll: &mut Instant) -> Instant {
         let (now, interval) = (Instant::now(), self.engine.config.interval);
-        while *beat <= now {
-            *beat += interval;
+        while *next_poll <= now {
+            *next_poll += interval;
         }
         match self.engine.report.health.retry_after(interval) {
             _ if tick.more => now,
-            Some(pause) => (*beat).min(now + pause),
-            None => *beat,
+            Some(pause) => (*next_poll).min(now + pause),
+            None => *next_poll,
         }
     }
 
-    /// Purges, if there is time for it, and rests until `next` or a nudge.
+    /// Purges old events if there is time for that, and then waits until `next` or until a nudge.
     fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) {
         if tick.stopped || tick.trouble.is_some() {
-            // A nudge may mean that the trouble is over. It is heeded, but not at once.
-            let earliest = next.min(Instant::now() + NUDGED_AGAIN);
-            self.rest(stop, earliest, |until| stop.wait_until(until));
+            // A nudge may mean that the outage is over, so it does start a tick, but only after a pause.
+            let earliest = next.min(Instant::now() + NUDGE_PAUSE_AFTER_ERROR);
+            self.wait_in_steps(stop, earliest, |until| stop.wait_until(until));
         } else if let Some(retention) = self.engine.config.retention {
             let alive = || self.engine.report.emit(Happening::Alive);
             self.retention.purge(&mut self.engine.table, retention, stop, next, alive);
         }
-        if self.rest(stop, next, |until| stop.wait_for_nudge(until)) {
+        if self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until)) {
             self.engine.report.emit(Happening::Woken);
         }
     }
 
-    /// Waits `until` then, in short steps. Returns true as soon as `wait` does. A lost connection ends the rest too, so
-    /// that the next tick opens another.
-    fn rest(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
+    /// Calls `wait` in short steps until the given moment, and returns true as soon as `wait` does. A lost connection
+    /// also ends the wait, so that the next tick opens a new one.
+    fn wait_in_steps(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
         loop {
             let is_lost = self.engine.maintain_broker();
             self.engine.report.idle();
             if is_lost {
                 return false;
             }
-            if wait(until.min(Instant::now() + LOOK_AROUND)) {
+            if wait(until.min(Instant::now() + IDLE_WAKE_UP)) {
                 return true;
             }
             if stop.requested() || Instant::now() >= until {
@@ -275,32 +283,34 @@ impl Relay {
         WakeUp::start_with(config, stop).inspect_err(|error| log::error!("{error}; the relay polls")).ok()
     }
 
-    /// Drains what is due, as often as it takes until nothing is, a server is in trouble, or `stop` is requested. For a
-    /// host with a loop of its own.
+    /// Publishes due events until none is left, a server fails, or `stop` is requested. This is for a host with a loop of
+    /// its own.
     ///
-    /// It has no other limit, so fast writers can keep it busy. The host waits between ticks, and logs
-    /// [trouble](Tick::trouble) itself.
+    /// A tick has no other limit, so fast writers can keep it busy. The host waits between ticks, and logs the
+    /// [error](Tick::trouble) itself.
     pub fn tick(&mut self, stop: &Stop) -> Tick {
         self.tick_within(stop, None, None)
     }
 
-    /// Like [`Relay::tick`], but claims nothing once `time` is over, and at most `events` events; what is in flight then is
-    /// finished, or handed back when half of `grace` has passed after `time`. [`Tick::more`] says that it ended for one of these.
+    /// Works like [`Relay::tick`], but claims at most `events` events, and none once `time` is over. Events in flight at
+    /// that moment are finished, or released when half of `grace` has passed after `time`. [`Tick::more`] says that one
+    /// of these limits ended the tick.
     ///
     /// An event that is claimed a second time, because its connection was lost before it was sent, counts once.
     pub fn tick_within(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
-        self.engine.report.logs = Logs::Events;
+        self.engine.report.logs = LogScope::Events;
         self.engine.limits = RunLimits::new(time.map(clock::after), events);
         self.tick_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
-    /// Ticks until nothing is due, also over trouble that passes; claims nothing after `limit`, or once `stop` is
-    /// requested, and finishes what is in flight then. For a host that works off what is due and ends.
+    /// Ticks until nothing is due, and retries after errors that may pass by themselves. Claims nothing after `limit` or
+    /// a request to stop, and then finishes the events in flight. This is for a host that publishes what is due and
+    /// exits.
     ///
-    /// Returns the tally of all ticks, and the last one's trouble.
+    /// Returns the tally of all ticks, and the error of the last tick.
     pub fn drain(&mut self, stop: &Stop, limit: Duration) -> Tick {
         let until = clock::after(limit);
-        self.engine.report.logs = Logs::Trouble;
+        self.engine.report.logs = LogScope::Outages;
         self.engine.limits = RunLimits::new(Some(until), None);
         self.tick_while(stop, |tick, engine| {
             let left = until.saturating_duration_since(Instant::now());
@@ -322,16 +332,16 @@ impl Relay {
         }
     }
 
-    /// Finds out whether the broker takes messages, after a run that had none to send. A broker tells only publishers of
-    /// an alarm, so this publishes a message to no queue, and waits two seconds for the answer. A user without that right
-    /// learns nothing.
+    /// Finds out whether the broker accepts messages, after a run that had none to send. RabbitMQ announces an alarm only
+    /// to connections that publish, so this method publishes a message to no queue and waits two seconds for the answer.
+    /// A user without the permission to do that learns nothing.
     #[doc(hidden)]
     pub fn probe_broker(&mut self) -> Option<Trouble> {
         self.engine.probe_broker()
     }
 
-    /// Ends the broker's session in order, within two seconds; the database's need no goodbye. A relay that is dropped
-    /// instead ends it by force, which the broker notes in its log.
+    /// Closes the broker's connection with AMQP's closing handshake, within two seconds. Dropping a relay instead closes
+    /// the socket abruptly, which RabbitMQ logs as a warning.
     pub fn close(self) {
         self.engine.close();
     }

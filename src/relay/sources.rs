@@ -1,7 +1,9 @@
-//! When rows of sources are moved, and how many: once the broker is usable, and only as many as are published soon.
+//! Decides when rows of sources are moved into the outbox, and how many: only while the broker is usable, and only as
+//! many as will be published soon. One such move is called a turn.
 //!
-//! Moving costs the database about as much as publishing does. So the drain of a large turn begins while the rest of that
-//! turn is still moved, on another thread and one of the drain's sessions. No open claim ever waits for it.
+//! Moving a row costs the database about as much as publishing it. So the drain of a large turn begins while the rest of
+//! the turn is still being moved, on another thread and on one of the drain's sessions. No open claim ever waits for the
+//! move.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,7 +16,7 @@ use super::cursor::Cursor;
 use super::drain::{Drain, drain};
 use super::engine::Engine;
 use super::phase::DrainEnd;
-use super::report::line::Line;
+use super::report::line::LogLine;
 use super::walk::Walk;
 use super::{Happening, Stop, Tick};
 use crate::error::Result;
@@ -24,21 +26,22 @@ use crate::source::{LISTED_MAX, Moved, Mover};
 const ROWS_FIRST: usize = 500;
 const GROWTH: usize = 16;
 
-/// New rows of other tables wait while a turn is published. It should take this long, or so many times what finding its
-/// rows took, because without an index that costs the same for few rows as for many.
+/// A turn should be published within `TURN`, because new rows of other sources wait meanwhile. It may take
+/// `TURN_LISTINGS` times as long as finding its rows took, because without an index that search costs as much for few
+/// rows as for many.
 const TURN: Duration = Duration::from_secs(2);
 const TURN_LISTINGS: u32 = 20;
 
-const PATROL: Duration = Duration::from_millis(10);
+const WAKE_UP: Duration = Duration::from_millis(10);
 const FINDINGS_MAX: usize = 100;
 
 #[derive(Default)]
 pub(super) struct Sources {
     pub(super) mover: Mover,
-    /// When the last turn began, and what it moved.
+    /// The start and the result of the last turn, if the sources had more rows after it.
     last: Option<(Instant, Moved)>,
-    /// How many more events are claimed before the next turn, if so many are due.
-    ahead: u64,
+    /// The number of moved events that are not claimed yet. The next turn waits for them.
+    unclaimed: u64,
 }
 
 impl Sources {
@@ -48,7 +51,7 @@ impl Sources {
         }
         let mut tick = engine
             .tick_with(walk, DrainMode::Poll, stop, |engine, walk| self.move_and_drain(engine, walk, stop));
-        self.ahead = if tick.more { self.ahead.saturating_sub(tick.tally.claimed) } else { 0 };
+        self.unclaimed = if tick.more { self.unclaimed.saturating_sub(tick.tally.claimed) } else { 0 };
         if tick.trouble.is_none() && !tick.more && self.mover.has_more() {
             (tick.stopped, tick.more) = (stop.requested(), !stop.requested());
             engine.limits.outbox_is_drained();
@@ -63,10 +66,10 @@ impl Sources {
         stop: &Stop,
     ) -> Result<DrainEnd> {
         let rows = self.rows().min(engine.limits.movable());
-        if self.ahead > 0 || rows == 0 {
+        if self.unclaimed > 0 || rows == 0 {
             return drain(engine, walk, DrainMode::Poll, stop);
         }
-        // Broker first, as for a claim.
+        // The broker comes first, as for a claim: no row is moved while it could not be published.
         Drain::begin(engine, walk, DrainMode::Poll, stop)?;
         let (began, mut mover) = (Instant::now(), std::mem::take(&mut self.mover));
         let (progress, halt) = (Arc::new(AtomicUsize::new(0)), Stop::new());
@@ -75,19 +78,19 @@ impl Sources {
             shared.store(moved, Ordering::Relaxed);
             !halts.iter().any(Stop::requested)
         };
-        let mut aside = if rows > ROWS_FIRST { engine.table.split_off() } else { None };
-        let task = aside.as_mut().unwrap_or(&mut engine.table).start(move |outbox| {
+        let mut borrowed = if rows > ROWS_FIRST { engine.table.split_off() } else { None };
+        let task = borrowed.as_mut().unwrap_or(&mut engine.table).start(move |outbox| {
             let moved = mover.move_rows(outbox, rows, &goes_on);
             Ok((mover, moved))
         });
         let mut drained = None;
         let finished = loop {
-            let outbox = aside.as_mut().unwrap_or(&mut engine.table);
-            if let Some(finished) = outbox.finished(&task, Instant::now() + PATROL) {
+            let outbox = borrowed.as_mut().unwrap_or(&mut engine.table);
+            if let Some(finished) = outbox.finished(&task, Instant::now() + WAKE_UP) {
                 break finished;
             }
             engine.report.emit(Happening::Alive);
-            if aside.is_some() && drained.is_none() && progress.load(Ordering::Relaxed) >= ROWS_FIRST {
+            if borrowed.is_some() && drained.is_none() && progress.load(Ordering::Relaxed) >= ROWS_FIRST {
                 drained = Some(drain(engine, walk, DrainMode::PollWhileMoving, stop));
             } else if stop.requested() {
                 return Ok(DrainEnd::Stopped);
@@ -96,7 +99,7 @@ impl Sources {
                 halt.request();
             }
         };
-        aside.into_iter().for_each(|it| engine.table.rejoin(it));
+        borrowed.into_iter().for_each(|it| engine.table.rejoin(it));
         let (mover, moved) = finished?;
         self.mover = mover;
         self.record(engine, began, moved?);
@@ -107,23 +110,23 @@ impl Sources {
     }
 
     fn record(&mut self, engine: &mut Engine, began: Instant, moved: Moved) {
-        // Stuck rows must not push an outage off the list.
+        // Errors go first, so that warnings about stuck rows cannot push an outage off the list.
         let mut findings = Vec::from_iter(self.mover.findings());
         findings.sort_by_key(|it| !it.is_error());
         engine.report.found("sources", findings.into_iter().take(FINDINGS_MAX).cloned().collect());
         if let Some(event_id) = moved.repeats.first() {
-            let line = Line::new(
+            let line = LogLine::new(
                 Level::Warn,
                 "pending rows equal earlier events, and are sent again with their ids",
             );
             line.with("count", moved.repeats.len() as u64).with("event_id", event_id.as_str()).log();
         }
-        self.ahead = moved.rows as u64;
-        engine.limits.moved(self.ahead);
+        self.unclaimed = moved.rows as u64;
+        engine.limits.moved(self.unclaimed);
         self.last = self.mover.has_more().then_some((began, moved));
     }
 
-    /// The size of the next turn, by the speed of the last one.
+    /// Returns the number of rows for the next turn, judged by the speed of the last turn.
     fn rows(&self) -> usize {
         let Some((began, last)) = &self.last else { return ROWS_FIRST };
         let fitting = last.rows as u128 * TURN.max(last.listing * TURN_LISTINGS).as_micros()

@@ -58,7 +58,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         let more = end == Ok(DrainEnd::LimitReached);
         let has_connection = self.link.connection.is_some();
         let tally = self.report.ticked(end.err(), has_connection, self.pending.rejected(), began);
-        Tick { tally, stopped, more, trouble: self.report.health.trouble().cloned() }
+        Tick { tally, stopped, more, trouble: self.report.health.outage().cloned() }
     }
 
     /// Tries once more to write the pending confirms, because the process may exit after this tick. Returns the result of

@@ -327,14 +327,14 @@ impl Cursor for Walk {
         }
         for (key, key_state) in left.keys {
             match key_state {
-                KeyState::Next if self.pass.repeat != Repeat::Never => {
+                KeyState::HasMore if self.pass.repeat != Repeat::Never => {
                     self.pass.blocked_keys.remove(&key);
                     if self.resumed_keys.len() < RESUMED_KEYS_MAX {
                         self.resumed_keys.push_back(key);
                     }
                 }
-                KeyState::Held => self.pass.block_key(key),
-                KeyState::Next | KeyState::Nothing => {}
+                KeyState::Blocked => self.pass.block_key(key),
+                KeyState::HasMore | KeyState::Finished => {}
             }
         }
     }

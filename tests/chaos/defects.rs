@@ -19,13 +19,13 @@ const PATCHES: &[(&str, &str, &str)] = &[
         static UNSETTLED: std::sync::Mutex<Vec<(u64, Vec<(i64, policy::Settlement)>)>> = std::sync::Mutex::new(Vec::new());"#,
     ),
     (
-        "publisher/lane.rs",
-        "Confirm::Nack(it) =>",
+        "publisher/worker.rs",
+        "Confirm::Nack(nack) =>",
         r#"Confirm::Nack(it) if crate::defect("nack-is-ack") => self.ledger.ack(it.delivery_tag, it.multiple),"#,
     ),
-    ("publisher/lane.rs", "returns::mark(", r#"if crate::defect("returns-ignored") { continue; }"#),
+    ("publisher/worker.rs", "returns::mark(", r#"if crate::defect("returns-ignored") { continue; }"#),
     (
-        "publisher/lane.rs",
+        "publisher/worker.rs",
         "published?;",
         r#"if crate::defect("settle-before-confirm") {
             self.confirm(Confirm::Ack(amiquip::ConfirmPayload { delivery_tag: 0, multiple: true }));
@@ -48,11 +48,11 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "outbox/claim/order.rs",
         "let locked: HashSet<i64>",
         r#"if crate::defect("hold-back-off") {
-            return Ours { ids: rows.iter().map(|row| row.id).collect(), ..Ours::default() };
+            return Sendable { ids: rows.iter().map(|row| row.id).collect(), ..Sendable::default() };
         }"#,
     ),
     (
-        "publisher/socket.rs",
+        "publisher/amiquip/socket.rs",
         "let _ = SockRef::from(&self.stream).set_linger(",
         r#"if crate::defect("kill-switch-off") { return; }"#,
     ),
@@ -109,7 +109,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
                     let (settlements, statements) = (settlements.to_vec(), Arc::clone(&pooled.statements));
                     pooled.session.call(WHAT, move |client| {
                         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
-                        settle.write(&settlements).map_err(apart::failed)
+                        settle.write(&settlements).map_err(settle_error)
                     })
                 });
             }

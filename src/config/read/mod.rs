@@ -41,7 +41,7 @@ pub(crate) struct Input {
 }
 
 /// The result of parsing an [`Input`]: the settings and the problems found. An invalid setting keeps its default.
-pub(crate) struct Reading {
+pub(crate) struct ParsedSettings {
     pub(crate) settings: Settings,
     /// The problems, each paired with the name of the setting that it concerns.
     problems: Vec<(&'static str, Problem)>,
@@ -80,12 +80,12 @@ impl Input {
         self.read().only(&[part::DATABASE, part::CLAIM, part::ROUTING, &["listen", "retention"]].concat())
     }
 
-    pub(crate) fn read(&self) -> Reading {
+    pub(crate) fn read(&self) -> ParsedSettings {
         self.read_over(Settings::defaults())
     }
 
     /// Parses the input on top of `settings`. A setting that the input does not give keeps its value from `settings`.
-    fn read_over(&self, mut settings: Settings) -> Reading {
+    fn read_over(&self, mut settings: Settings) -> ParsedSettings {
         let (mut reader, mut route_problems) = (Reader::new(&self.given), Vec::new());
         reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (NO_SETTING, it)));
         settings.database.fallbacks.extend_from_slice(&reader.fallbacks);
@@ -103,11 +103,11 @@ impl Input {
             .routes
             .extend(self.routes.iter().filter_map(|it| read_route(it, &mut route_problems)));
         reader.problems.extend(route_problems.into_iter().map(|it| ("route", it)));
-        Reading { settings, problems: reader.problems }
+        ParsedSettings { settings, problems: reader.problems }
     }
 }
 
-impl Reading {
+impl ParsedSettings {
     pub(crate) fn of(settings: Settings) -> Self {
         Self { settings, problems: Vec::new() }
     }

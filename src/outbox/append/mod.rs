@@ -15,7 +15,7 @@ use crate::shell::DEFAULT_TABLE;
 
 use super::PooledSession;
 use super::connect::failure::failure;
-use super::connect::session::Opening;
+use super::connect::session::SessionOpener;
 use super::sql::{self, Run, filled, values};
 use super::table::function::Function;
 use super::table::{init_command, widen_event_id};
@@ -245,7 +245,7 @@ fn default_writer() -> Writer {
 /// As [`append`], and when the database cannot be reached.
 pub fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
     let (writer, event) = (Writer::new(database.table.clone()), event.clone());
-    let mut pooled = PooledSession::open(database, None, &mut Opening::default())?;
+    let mut pooled = PooledSession::open(database, None, &mut SessionOpener::default())?;
     let what = format!("writing an event into {}", database.table);
     pooled.session.transact(&what, move |transaction| writer.append(transaction, &event))
 }

@@ -75,7 +75,7 @@ pub(crate) struct ExcludedRows {
     /// The ids of all excluded rows.
     pub(crate) rows: Vec<i64>,
     /// The excluded rows whose events the broker has confirmed. These rows do not block later events of their key.
-    pub(crate) free: Vec<i64>,
+    pub(crate) confirmed: Vec<i64>,
     /// The event that an excluded row held when it was excluded, by row id. A row listed here stays excluded only while
     /// it is unfinished and holds that event, because a restore or a failover can give its id to another event.
     pub(crate) identities: HashMap<i64, Identity>,
@@ -88,7 +88,7 @@ impl ExcludedRows {
         let mut stale = std::mem::take(&mut self.identities);
         stale.retain(|row, identity| unfinished.get(row) != Some(identity));
         self.rows.retain(|row| !stale.contains_key(row));
-        self.free.retain(|row| !stale.contains_key(row));
+        self.confirmed.retain(|row| !stale.contains_key(row));
         stale
     }
 }

@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::event::{Identity, Row};
 use crate::outbox::PooledSession;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::connect::session::Pending;
+use crate::outbox::connect::session::PendingCall;
 use crate::outbox::sql::{self, Run, values};
 
 /// The time between two keep-alive statements on a claim's session. The relay notices a lost claim within about this
@@ -46,7 +46,7 @@ pub struct Claim {
     /// The time of the last keep-alive, or of the claim if there has been none.
     touched: Instant,
     /// The keep-alive statement that is running, if any. Its result includes the time at which the server answered.
-    touching: Option<Pending<(Lease, Instant)>>,
+    touching: Option<PendingCall<(Lease, Instant)>>,
 }
 
 impl std::fmt::Debug for Claim {

@@ -116,7 +116,7 @@ impl ClaimQueries for PostgresQueries<'_> {
     }
 
     fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let values = values![keys, locked, confirmed = &self.request.excluded.free];
+        let values = values![keys, locked, confirmed = &self.request.excluded.confirmed];
         self.query(sql::order::UNFINISHED, values, |row| {
             let number: i64 = row.try_get("number")?;
             Ok((usize::try_from(number - 1).unwrap_or(usize::MAX), row.try_get("id")?))
@@ -158,8 +158,12 @@ impl ClaimQueries for PostgresQueries<'_> {
 
     fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
         let excluded = &self.request.excluded;
-        let values =
-            values![after = last, span = SPAN_ROWS, skipped = &excluded.rows, confirmed = &excluded.free];
+        let values = values![
+            after = last,
+            span = SPAN_ROWS,
+            skipped = &excluded.rows,
+            confirmed = &excluded.confirmed
+        ];
         let mut rows = self.query(sql::order::SKIP_AHEAD, values, |row| {
             let (head, end): (Option<i64>, Option<i64>) = (row.try_get("head")?, row.try_get("last")?);
             let is_full = row.try_get::<_, i64>("length")? >= SPAN_ROWS;

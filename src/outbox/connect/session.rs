@@ -31,7 +31,7 @@ type Call = Box<dyn FnOnce(&mut Client) + Send>;
 /// Opens database sessions. An attempt to connect that times out is kept, and the next call waits for that same attempt
 /// again. So a server that accepts connections but never responds blocks at most one thread.
 #[derive(Default)]
-pub(crate) struct Opening {
+pub(crate) struct SessionOpener {
     pending: Vec<Connecting>,
 }
 
@@ -42,7 +42,7 @@ struct Connecting {
     calls: Sender<Call>,
 }
 
-impl Opening {
+impl SessionOpener {
     /// Opens a session within `open_timeout`, on the first suitable server that the URL lists.
     ///
     /// # Errors
@@ -51,9 +51,9 @@ impl Opening {
         self.log_in(database, |address| address)
     }
 
-    /// Opens a session like [`Opening::open`], with a startup option that reveals whether the session goes through a
+    /// Opens a session like [`SessionOpener::open`], with a startup option that reveals whether the session goes through a
     /// pooler.
-    pub(crate) fn open_marked(&mut self, database: &Database) -> Result<DatabaseSession> {
+    pub(crate) fn open_with_pooler_marker(&mut self, database: &Database) -> Result<DatabaseSession> {
         self.log_in(database, DatabaseAddress::with_pooler_marker)
     }
 
@@ -240,7 +240,7 @@ impl DatabaseSession {
         &mut self,
         what: &str,
         work: impl FnOnce(&mut Client) -> Result<T> + Send + 'static,
-    ) -> Pending<T> {
+    ) -> PendingCall<T> {
         let (reply, answer) = bounded(1);
         // Both send errors can be ignored. If the call cannot be queued, `reply` is dropped and the caller sees a
         // closed channel. If the reply cannot be sent, the caller has already stopped waiting.
@@ -248,7 +248,7 @@ impl DatabaseSession {
             Some(calls) => drop(calls.try_send(Box::new(move |client| drop(reply.send(work(client)))))),
             None => drop(reply.send(Err(unavailable(format!("{what} failed: the session was given up"))))),
         }
-        Pending { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
+        PendingCall { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }
 
     /// Runs `work` like [`DatabaseSession::within_limits`], in a transaction that may write even if the role is
@@ -300,13 +300,13 @@ impl DatabaseSession {
 }
 
 /// A call that is running on a session's thread.
-pub(crate) struct Pending<T> {
+pub(crate) struct PendingCall<T> {
     what: String,
     answer: Receiver<Result<T>>,
     deadline: Instant,
 }
 
-impl<T> Pending<T> {
+impl<T> PendingCall<T> {
     /// Waits for the call's result, and returns `None` if the result has not arrived by `until`. The result is returned
     /// only once.
     ///

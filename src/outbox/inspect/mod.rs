@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::config::{Claim, Database};
 use crate::error::Result;
 
-use super::connect::session::{DatabaseSession, Opening, within_limits};
+use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
 use super::sql::Fit;
 use super::table::Queried;
 
@@ -25,7 +25,7 @@ pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 pub struct Inspector {
     database: Database,
     config: Settings,
-    opening: Opening,
+    opening: SessionOpener,
     session: Option<DatabaseSession>,
     /// Set by `payload_type`.
     fit: Fit,
@@ -43,7 +43,7 @@ impl Inspector {
         Self {
             database: settings.database.clone(),
             config: settings.clone(),
-            opening: Opening::default(),
+            opening: SessionOpener::default(),
             session: None,
             fit: Fit::default(),
             unreadable: Vec::new(),

@@ -10,7 +10,7 @@ use crate::outbox::table::Queried;
 
 use super::Inspector;
 use super::peers::{self, Peer};
-use crate::outbox::connect::session::Opening;
+use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
 use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
@@ -80,7 +80,7 @@ impl Inspector {
     pub fn is_direct(&mut self) -> Result<bool> {
         self.session()?;
         let database = Database { time_zone: None, ..self.database.clone() };
-        let mut session = match Opening::default().open_marked(&database) {
+        let mut session = match SessionOpener::default().open_with_pooler_marker(&database) {
             Ok(session) => session,
             // A plain session works, so it is the mark that was refused. Only poolers do that.
             Err(error) if error.kind() == Kind::Configuration => return Ok(false),

@@ -11,7 +11,7 @@ use crate::config::TableName;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::connect::session::{DatabaseSession, Opening};
+use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_replays, quoted_table, schema, values};
 use crate::shell;
 
@@ -54,7 +54,7 @@ impl CheckpointStore {
     /// Returns false if another replay holds the lock.
     pub(crate) fn lock(&mut self) -> Result<bool> {
         let database = &self.outbox.database;
-        let mut session = Opening::default().open(database)?;
+        let mut session = SessionOpener::default().open(database)?;
         let (begin, idle_ms) = (session.begin(), database.claim_max_idle.as_millis().to_string());
         let parameters = values![table = quoted_table(&database.table), idle_ms].or(&self.key);
         let is_ours = session.call(LOCKING, move |client| {

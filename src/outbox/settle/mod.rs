@@ -18,7 +18,7 @@ use crate::event::{Tally, last_error};
 use crate::policy::Settlement;
 
 use super::connect::failure::failure;
-use super::connect::session::Pending;
+use super::connect::session::PendingCall;
 use super::sql::{self, Run, Statements, Values, integer, values};
 use super::{Claim, PooledSession};
 
@@ -64,7 +64,7 @@ fn settle_error(error: postgres::Error) -> Error {
 /// A settle that is running on its session's thread. Its result includes how long the settle took.
 pub(crate) struct Settling {
     pub(super) pooled: Option<PooledSession>,
-    pub(super) result: Pending<(Settled, Duration)>,
+    pub(super) result: PendingCall<(Settled, Duration)>,
 }
 
 /// Starts writing the settlements and committing, and returns without waiting. If the process dies meanwhile, the

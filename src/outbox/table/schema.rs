@@ -17,7 +17,7 @@ use super::{Queried, check, ddl, partition, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
-use crate::outbox::connect::session::Opening;
+use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::shell;
 
@@ -84,9 +84,9 @@ pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
 }
 
 fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
-    let mut session = match Opening::default().open_marked(database) {
+    let mut session = match SessionOpener::default().open_with_pooler_marker(database) {
         // A pooler may refuse the mark. A session without it is known as a pooler's, too.
-        Err(error) if error.kind() == Kind::Configuration => Opening::default().open(database)?,
+        Err(error) if error.kind() == Kind::Configuration => SessionOpener::default().open(database)?,
         opened => opened?,
     };
     let (begin, database) = (session.begin(), database.clone());

@@ -9,7 +9,7 @@ use postgres::Client;
 use super::Queried;
 use crate::config::{Database, TableName};
 use crate::error::Result;
-use crate::outbox::connect::session::Opening;
+use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
 /// The longest wait for another session. `sql::init::WAIT_LONG` has it too.
@@ -40,7 +40,7 @@ pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
     let watch = move || -> Result<()> {
         let (mut opened, mut known) = (None, Vec::new());
         while dropped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
-            let mut session = opened.map_or_else(|| Opening::default().open(&database), Ok)?;
+            let mut session = opened.map_or_else(|| SessionOpener::default().open(&database), Ok)?;
             let found = session.within_limits("looking at locks", move |it| blockers(it, Some(pid), None))?;
             for (_, who) in found.iter().filter(|it| !known.contains(*it)) {
                 log::warn!(

@@ -124,12 +124,12 @@ impl ClaimQueries for ModelQueries<'_, '_> {
     }
 
     fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let (on_dead, free) = (self.wire.config.on_dead, &self.request.excluded.free);
+        let (on_dead, confirmed) = (self.wire.config.on_dead, &self.request.excluded.confirmed);
         self.round_trip(|rows| {
             let lists = keys.iter().zip(locked).enumerate().flat_map(|(place, (key, locked))| {
                 let firsts = rows
                     .holding(key, on_dead)
-                    .filter(|row| !free.contains(&row.id))
+                    .filter(|row| !confirmed.contains(&row.id))
                     .take(usize::try_from(*locked).unwrap() + 1);
                 firsts.map(|row| (place, row.id)).collect::<Vec<_>>()
             });
@@ -172,13 +172,15 @@ impl ClaimQueries for ModelQueries<'_, '_> {
 
     fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
         let (config, drain_age) = (&self.wire.config, micros(clock::since(self.request.drain_began)));
-        let ExcludedRows { rows: excluded, free, .. } = &self.request.excluded;
+        let ExcludedRows { rows: excluded, confirmed, .. } = &self.request.excluded;
         self.round_trip(|rows| {
             assert!(rows.rows.len() < usize::try_from(SPAN_ROWS).unwrap());
             let is_head = |row: &&ModelRow| {
                 row.key.is_none_or(|key| {
                     let mut holding = rows.holding(key, config.on_dead);
-                    holding.find(|earlier| !free.contains(&earlier.id)).is_some_and(|head| head.id >= row.id)
+                    holding
+                        .find(|earlier| !confirmed.contains(&earlier.id))
+                        .is_some_and(|head| head.id >= row.id)
                 })
             };
             let behind =

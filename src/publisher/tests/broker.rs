@@ -37,7 +37,7 @@ pub(crate) struct ModelledBroker {
     /// True during a resource alarm, in which the broker reads nothing from publishers.
     pub(crate) has_alarm: bool,
     /// True while the topology is healthy: no queue is full, and no queue or exchange is missing.
-    pub(crate) is_well: bool,
+    pub(crate) accepts_all: bool,
     /// True while messages for [`SLOW`] are neither enqueued nor confirmed, as with a quorum queue that has lost its
     /// majority.
     is_slow: bool,
@@ -47,11 +47,11 @@ pub(crate) struct ModelledBroker {
     /// For each message id, the number of times that the broker did not accept the message.
     pub(crate) refused: HashMap<String, u32>,
     /// Messages that were in the network when their connection or channel ended, and that may still reach the broker.
-    pub(crate) ghosts: Vec<Message>,
+    pub(crate) in_transit: Vec<Message>,
     /// The relay number and message id of each publish since the simulation last emptied this list.
     pub(crate) sent: Vec<(usize, String)>,
     /// An upper bound on the duplicates that closed channels, lost connections and abandoned jobs may have caused.
-    pub(crate) copies_max: u64,
+    pub(crate) duplicates_max: u64,
 }
 
 impl ModelledBroker {
@@ -60,14 +60,14 @@ impl ModelledBroker {
             chance: Chance::new(seed ^ 0xB0),
             is_up: true,
             has_alarm: false,
-            is_well: true,
+            accepts_all: true,
             is_slow: false,
             held: Vec::new(),
             received: Vec::new(),
             refused: HashMap::new(),
-            ghosts: Vec::new(),
+            in_transit: Vec::new(),
             sent: Vec::new(),
-            copies_max: 0,
+            duplicates_max: 0,
         }
     }
 
@@ -75,7 +75,7 @@ impl ModelledBroker {
         match message.routing_key.as_str() {
             MALFORMED => Nature::Malformed,
             KILLER => Nature::Killer,
-            _ if self.is_well => Nature::Fine,
+            _ if self.accepts_all => Nature::Fine,
             _ if message.exchange == GONE => Nature::NoExchange,
             FULL => Nature::Full,
             UNBOUND if message.mandatory => Nature::Unroutable,
@@ -118,11 +118,11 @@ impl ModelledBroker {
     }
 
     /// Either delivers one message of an ended connection, or drops all such messages that remain.
-    pub(crate) fn let_ghosts_arrive(&mut self) {
+    pub(crate) fn deliver_in_transit(&mut self) {
         if self.chance.one_in(6) {
-            self.ghosts.clear();
-        } else if !self.ghosts.is_empty() {
-            let message = self.ghosts.remove(0);
+            self.in_transit.clear();
+        } else if !self.in_transit.is_empty() {
+            let message = self.in_transit.remove(0);
             if self.nature(&message) == Nature::Fine {
                 self.process(&message);
             }

@@ -302,7 +302,7 @@ impl ModelledConnection {
                 None => return,
             },
         };
-        broker.copies_max += u64::try_from(worker.ledger.len()).unwrap();
+        broker.duplicates_max += u64::try_from(worker.ledger.len()).unwrap();
         if let (Some(queue), Some(window)) = (queue, worker.suspect_window) {
             self.dispatcher.end_isolated_resend(queue.into(), window.after_close(worker.ledger.len()));
         }
@@ -372,14 +372,14 @@ impl ModelledConnection {
         }
         if let Some((mut worker, queue)) = self.resend.take_if(|(worker, _)| is_stalled(worker, 2 * timeout))
         {
-            broker.copies_max += u64::try_from(worker.ledger.len()).unwrap();
+            broker.duplicates_max += u64::try_from(worker.ledger.len()).unwrap();
             for job in worker.ledger.abandon() {
                 self.dispatcher.record_outcome(
                     job.id,
                     Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time"),
                 );
             }
-            broker.ghosts.extend(worker.wire.into_iter().map(|(_, message)| message));
+            broker.in_transit.extend(worker.wire.into_iter().map(|(_, message)| message));
             self.dispatcher.end_isolated_resend(queue.into(), SuspectWindow::default());
             self.dispatch(broker, now);
         }
@@ -392,7 +392,7 @@ impl ModelledConnection {
     }
 
     pub(crate) fn forsake(&mut self, broker: &mut ModelledBroker, reason: &str) {
-        broker.copies_max += self.in_flight();
+        broker.duplicates_max += self.in_flight();
         self.recall();
         self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(reason));
     }
@@ -402,11 +402,11 @@ impl ModelledConnection {
         if self.is_lost() {
             return;
         }
-        broker.copies_max += self.in_flight();
+        broker.duplicates_max += self.in_flight();
         for worker in self.workers.iter_mut().chain(self.resend.as_mut().map(|(worker, _)| worker)) {
             let arrive = broker.chance.below(u64::try_from(worker.wire.len()).unwrap() + 1);
             let arrive = usize::try_from(arrive).unwrap();
-            broker.ghosts.extend(worker.wire.drain(..arrive).map(|(_, message)| message));
+            broker.in_transit.extend(worker.wire.drain(..arrive).map(|(_, message)| message));
         }
         self.state = State::Lost(reason.into());
         self.dispatcher.set_open(false);
@@ -415,13 +415,13 @@ impl ModelledConnection {
     }
 
     pub(crate) fn news(&mut self) -> Option<JobResult> {
-        self.has_news();
+        self.has_results();
         self.news.pop_front()
     }
 
     /// Returns whether a waiting relay should wake up, because a result is ready or the connection's state has
     /// changed.
-    pub(crate) fn has_news(&mut self) -> bool {
+    pub(crate) fn has_results(&mut self) -> bool {
         self.news.extend(std::iter::from_fn(|| self.dispatcher.next_result()));
         !self.news.is_empty() || self.has_changed || self.is_lost()
     }

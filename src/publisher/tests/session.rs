@@ -18,14 +18,14 @@ use crate::publisher::preflight::{Presence, preflight_failure};
 use crate::publisher::{Job, JobResult, State, lost};
 
 /// The modelled broker, together with all connections that are open to it.
-pub(crate) struct Hub {
+pub(crate) struct BrokerHub {
     pub(crate) broker: ModelledBroker,
     pub(crate) connections: BTreeMap<u64, ModelledConnection>,
     last: u64,
     pub(crate) now: u64,
 }
 
-impl Hub {
+impl BrokerHub {
     pub(crate) fn new(seed: u64) -> Self {
         Self { broker: ModelledBroker::new(seed), connections: BTreeMap::new(), last: 0, now: 0 }
     }
@@ -40,14 +40,14 @@ impl Hub {
 const SPINS_MAX: u32 = 10_000;
 
 /// Opens modelled connections for one relay.
-pub(crate) struct Door<'y> {
-    pub(crate) hub: Rc<RefCell<Hub>>,
+pub(crate) struct ModelledConnector<'y> {
+    pub(crate) hub: Rc<RefCell<BrokerHub>>,
     pub(crate) pause: &'y Pause<'y>,
     pub(crate) relay: usize,
 }
 
 pub(crate) struct Session<'y> {
-    hub: Rc<RefCell<Hub>>,
+    hub: Rc<RefCell<BrokerHub>>,
     pause: &'y Pause<'y>,
     number: u64,
     state: State,
@@ -55,7 +55,7 @@ pub(crate) struct Session<'y> {
     spins: u32,
 }
 
-impl<'y> Door<'y> {
+impl<'y> ModelledConnector<'y> {
     pub(crate) fn open(&self, config: &Settings) -> Result<Session<'y>> {
         (self.pause)(Wish::Time(Duration::from_millis(5)));
         let mut hub = self.hub.borrow_mut();
@@ -76,7 +76,7 @@ impl<'y> Door<'y> {
 impl Session<'_> {
     fn with<T>(&self, work: impl FnOnce(&mut ModelledConnection, &mut ModelledBroker, u64) -> T) -> T {
         let mut hub = self.hub.borrow_mut();
-        let Hub { broker, connections, now, .. } = &mut *hub;
+        let BrokerHub { broker, connections, now, .. } = &mut *hub;
         work(connections.get_mut(&self.number).unwrap(), broker, *now)
     }
 
@@ -143,7 +143,7 @@ impl Session<'_> {
 impl Drop for Session<'_> {
     fn drop(&mut self) {
         let mut hub = self.hub.borrow_mut();
-        let Hub { broker, connections, .. } = &mut *hub;
+        let BrokerHub { broker, connections, .. } = &mut *hub;
         if let Some(mut connection) = connections.remove(&self.number) {
             connection.lose(broker, "dropped");
         }

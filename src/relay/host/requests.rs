@@ -206,14 +206,14 @@ impl Cursor for Requests {
         let mut held_back = Vec::new();
         for (event_id, awaited) in &mut self.awaited {
             match awaited.claimed_key.as_ref().and_then(|key| key_states.get(key)) {
-                Some(KeyState::Held) => held_back.push(event_id.clone()),
+                Some(KeyState::Blocked) => held_back.push(event_id.clone()),
                 // The claim was settled before it had sent all events of this key, so queue this event for another
                 // claim.
-                Some(KeyState::Next) => {
+                Some(KeyState::HasMore) => {
                     awaited.claimed_key = None;
                     self.to_claim.insert(awaited.number, event_id.clone());
                 }
-                Some(KeyState::Nothing) | None => {}
+                Some(KeyState::Finished) | None => {}
             }
         }
         held_back.iter().for_each(|event_id| self.answer(event_id, &Answer::HeldBack));

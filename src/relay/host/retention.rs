@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::outbox::{self, Changes, Filter, Outbox, Purge};
 
 use crate::relay::Stop;
-use crate::relay::report::line::Line;
+use crate::relay::report::line::LogLine;
 
 /// An unfinished purge gets at least this much time at each poll. A single batch may take longer.
 const BUDGET_MIN: Duration = Duration::from_millis(50);
@@ -80,7 +80,7 @@ impl Retention {
         let work = move |outbox: &mut Outbox| outbox::purge(outbox, &purge, goes_on);
         let Some(result) = outbox.interruptible(work, gives_up) else { return };
         if let (Ok((_, Some(why))), false) = (&result, self.has_warned_of_kept) {
-            Line::new(Level::Warn, "retention: some events cannot be deleted")
+            LogLine::new(Level::Warn, "retention: some events cannot be deleted")
                 .with("error", why.to_string())
                 .log();
             self.has_warned_of_kept = true;
@@ -103,7 +103,7 @@ impl Retention {
                     // statements in PostgreSQL's log.
                     self.paused_until = Some(now + (pause + Duration::from_secs(self.kept)).min(PAUSE_MAX));
                     if self.purged > 0 {
-                        Line::new(Level::Info, "retention: purged").with("events", self.purged).log();
+                        LogLine::new(Level::Info, "retention: purged").with("events", self.purged).log();
                     }
                     self.purged = 0;
                     self.kept = 0;
@@ -113,7 +113,7 @@ impl Retention {
             Err(error) => {
                 // Log only the first of several failures in a row.
                 if !self.failed {
-                    Line::new(Level::Warn, "retention failed").with("error", error.to_string()).log();
+                    LogLine::new(Level::Warn, "retention failed").with("error", error.to_string()).log();
                 }
                 self.failed = true;
                 self.paused_until = Some(now + PAUSE);

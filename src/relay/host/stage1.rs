@@ -1,8 +1,8 @@
-//! Stage 1: publishing at once what an application has just committed, so that the relay need not come to it.
+//! Stage 1 publishes an event right after the application has committed it, so that the event need not wait for a poll.
 //!
-//! It has a thread, a database session and a broker connection of its own, so a drain does not delay it. Callers that
-//! come at the same time share a claim. Whatever it leaves is the relay's: nothing is lost when it fails, is slow, or
-//! dies, and nothing that it says is a reason to roll anything back.
+//! Stage 1 has its own thread, database session and broker connection, so the relay's drains do not delay it. Calls that
+//! come at the same time share one claim. The relay publishes every event that stage 1 does not, so nothing is lost when
+//! stage 1 fails, is slow or dies, and none of its answers is a reason to roll anything back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,25 +20,25 @@ use super::thread::Thread;
 use crate::relay::Stop;
 use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
-use crate::relay::report::Logs;
+use crate::relay::report::LogScope;
 
-/// Most requests that wait for the thread. Beyond, callers are told that their events are left to the relay.
+/// At most this many calls wait for the thread. Further callers are told at once that their events are left to the relay.
 const REQUESTS_MAX: usize = 1024;
 
-/// How often the idle thread looks whether it is to end.
-const PATROL: Duration = Duration::from_millis(500);
+/// The idle thread wakes up this often, to write pending confirms and to check the broker's connection.
+const WAKE_UP: Duration = Duration::from_millis(500);
 
-/// Between two tries to write confirms that came too late for their claims, or which the table refuses.
-const LATE_AGAIN: Duration = Duration::from_secs(1);
+/// The idle thread pauses this long between two tries to write pending confirms.
+const PENDING_WRITE_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the drop of the last handle waits for the thread.
+/// Dropping the last handle waits at most this long for the thread to end.
 const DROP_MAX: Duration = Duration::from_secs(1);
 
-/// What became of an event that was to be published at once.
+/// The result of [`Stage1::publish_now`] for one event.
 ///
-/// Only [`Answer::Published`] and [`Answer::AlreadyPublished`] say that the broker has it. None of the others is an
+/// Only [`Answer::Published`] and [`Answer::AlreadyPublished`] say that the broker has the event. No other answer is an
 /// error of the caller's transaction, which is committed: there is nothing to roll back and nothing to try again. The
-/// relay goes on with the event where it is due.
+/// relay sends the event when it is due.
 ///
 /// | answer | the event | what a caller does |
 /// |---|---|---|
@@ -51,36 +51,36 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
-    /// The broker has confirmed it. That is written into its row right after this; should the process die in between,
-    /// it is sent once more.
+    /// The broker has confirmed the event. Its row is marked right after this answer; if the process dies in between, the
+    /// event is sent once more.
     Published,
-    /// It was published before.
+    /// The event had been published before this call.
     AlreadyPublished,
-    /// The broker refused it, or its route does; why. It is FAILED, or DEAD.
+    /// The broker or the event's route rejected the event, for the given reason. The event is FAILED or DEAD.
     Refused(String),
-    /// It was sent, and no confirm came; why. It may have arrived, and is sent again.
+    /// The event was sent and no confirm came, for the given reason. It may have arrived, and will be sent again.
     Unknown(String),
-    /// An earlier event of its key has not gone through, or not soon enough: of a key, a call sends what goes through
-    /// within about a second, and no more than `batch_rows`.
+    /// An earlier event with the same key is not published, or was not published soon enough. For each key, one call
+    /// sends only the events that are confirmed within about a second, and no more than `batch_rows`.
     HeldBack,
-    /// Its `available_at` is to come.
+    /// The event's `available_at` is in the future.
     NotDue,
-    /// Another relay, or another caller's claim, has it; or someone else has locked its row.
+    /// The event's row is locked by a relay, by another caller's claim, or by some other transaction.
     BeingSent,
-    /// It is over: DEAD, EXPIRED or SKIPPED, which is what this says.
+    /// The event will not be sent. The text is its status: DEAD, EXPIRED or SKIPPED.
     Finished(String),
     /// The outbox holds no such event: its transaction is not committed, or was rolled back, or it was purged.
     NotFound,
-    /// It was not sent, or not in time; why. The relay sends it.
+    /// Stage 1 did not send the event, or not in time, for the given reason. The relay sends it.
     Left(String),
-    /// Takes the place of `NotFound` where `retention` is zero. A published event leaves no row then, so it cannot be told
-    /// from one that was never committed.
+    /// This answer replaces `NotFound` when `retention` is zero. A published event then leaves no row, so it cannot be
+    /// told from an event that was never committed.
     PublishedOrNotFound,
 }
 
-/// A handle on stage 1. Cheap to clone, for any number of threads.
+/// A handle on stage 1. It is cheap to clone, and any number of threads may use it.
 ///
-/// The last one dropped ends it, and waits a second for its thread at most.
+/// Dropping the last handle ends stage 1, and waits at most a second for its thread.
 #[derive(Debug, Clone)]
 pub struct Stage1 {
     shared: Arc<Shared>,
@@ -88,29 +88,29 @@ pub struct Stage1 {
 
 #[derive(Debug)]
 struct Shared {
-    /// None while it ends.
+    /// This becomes `None` when the last handle is dropped, which wakes the thread.
     requests: Option<Sender<Request>>,
     stop: Stop,
     thread: Thread,
 }
 
 impl Stage1 {
-    /// Starts the thread, and returns at once. It opens its sessions when it is first asked for something, so the first
-    /// call takes some milliseconds more.
+    /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so that
+    /// call takes some milliseconds longer.
     ///
-    /// `min_age` does not matter here: what is asked for is meant to be sent now. While a server is in trouble it is tried
-    /// again after 0.2 to 5 s, and callers in between are told at once.
+    /// Stage 1 ignores `min_age`, because its events are meant to be sent now. During an outage it tries the server again
+    /// after 0.2 to 5 s, and answers the callers in between at once.
     ///
     /// # Errors
-    /// The operating system gives no thread.
+    /// The operating system cannot start a thread.
     pub fn start(config: Config) -> Result<Self> {
         Self::start_with(config.into())
     }
 
-    /// The same, with the options of a [`Builder`](crate::config::Builder).
+    /// Starts stage 1 like [`Stage1::start`], from the [`Settings`] that a [`Builder`](crate::config::Builder) made.
     ///
     /// # Errors
-    /// The operating system gives no thread.
+    /// The operating system cannot start a thread.
     pub fn start_with(mut config: Settings) -> Result<Self> {
         config.min_age = Duration::ZERO;
         let (requests, inbox) = bounded(REQUESTS_MAX);
@@ -125,22 +125,22 @@ impl Stage1 {
         Ok(Self { shared: Arc::new(Shared { requests: Some(requests), stop, thread }) })
     }
 
-    /// Publishes these events, by their event ids, now that their transaction is committed; one answer for each, in
-    /// their order, within `limit`, however short or long. Never fails: what is not published is told and left to the
-    /// relay.
+    /// Publishes the events with these event ids, whose transaction must be committed. Returns one answer for each id, in
+    /// the same order, within `limit`. The call never fails: an event that is not published gets an answer that says why,
+    /// and is left to the relay.
     ///
-    /// Any number of ids, one of them also twice; none cost nothing. Events of one key leave in the order of their rows;
-    /// when there are more of them than `batch_rows`, name them in that order, or some are held back. Blocks for `limit` at
-    /// most, which is what the caller can spare: a second or two, since the event is safe without it. At most 1,024 calls
-    /// wait at a time; beyond, their events are [`Answer::Left`] at once. Once the time is over an event may still be sent:
-    /// the call is not undone.
+    /// The list may be empty or long, and may repeat an id. Events of one key are published in the order of their rows;
+    /// if there are more of them than `batch_rows`, name them in that order, or some are held back. Choose as `limit` the
+    /// time that the caller can spare: a second or two, since the event is safe without this call. At most 1,024 calls
+    /// wait at a time, and further calls get [`Answer::Left`] at once. An event may still be sent after `limit` has
+    /// passed.
     pub fn publish_now<T: AsRef<str>>(&self, event_ids: &[T], limit: Duration) -> Vec<Answer> {
         if event_ids.is_empty() {
             return Vec::new();
         }
         let until = clock::after(limit);
         let mut answers = HashMap::new();
-        // One event asked for twice has two places.
+        // Answers carry their index in `event_ids`, so an id that is named twice gets two answers.
         let (answer, answered) = bounded(event_ids.len());
         let ids = event_ids.iter().map(|it| it.as_ref().to_owned()).collect();
         let request = Request { event_ids: ids, answers: answer, until };
@@ -162,27 +162,27 @@ impl Stage1 {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.stop.request();
-        // That wakes it.
+        // Closing the channel wakes the thread if it is waiting for requests.
         self.requests = None;
-        // One that waits for a server ends by itself; its sessions have deadlines.
+        // A thread that is still waiting for a server ends later by itself, because all its waits have deadlines.
         self.thread.ends_within(DROP_MAX);
     }
 }
 
 fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     let mut engine = Engine::new(config);
-    engine.report.logs = Logs::Trouble;
-    // A server in trouble is not tried again for each caller.
+    engine.report.logs = LogScope::Outages;
+    // During an outage the server is tried again only after a pause, and not for every caller.
     let next_try =
         |it: &Engine| clock::after(it.report.health.retry_after(it.config.interval).unwrap_or_default());
     let (mut try_at, mut write_at) = (Instant::now(), Instant::now());
     while !stop.requested() {
-        if !requests.wait(PATROL) {
-            // Or the relay would send again what is confirmed.
+        if !requests.wait(WAKE_UP) {
+            // Write pending confirms while idle; otherwise the relay would publish those events again.
             if engine.has_pending_confirms() && Instant::now() >= write_at.max(try_at) {
-                write_at = clock::after(LATE_AGAIN);
+                write_at = clock::after(PENDING_WRITE_PAUSE);
                 if let Err(error) = engine.write_pending(stop) {
-                    engine.report.tried(Some(error));
+                    engine.report.record_result(Some(error));
                     try_at = next_try(&engine);
                 }
             }
@@ -196,13 +196,13 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
             }
             try_at = next_try(&engine);
         }
-        requests.finish(&match engine.report.health.trouble() {
+        requests.finish(&match engine.report.health.outage() {
             Some(trouble) => Answer::Left(trouble.error.to_string()),
             None => Answer::HeldBack,
         });
     }
     if let Err(error) = engine.write_pending(stop) {
-        engine.report.tried(Some(error));
+        engine.report.record_result(Some(error));
     }
     engine.close();
 }

@@ -62,7 +62,11 @@ impl WakeUp {
         Self::start_with(&config.clone().into(), stop)
     }
 
-    pub(crate) fn start_with(config: &Settings, stop: &Stop) -> Result<Self> {
+    /// Starts listening like [`WakeUp::start`], with the [`Settings`] that a [`Builder`](crate::config::Builder) made.
+    ///
+    /// # Errors
+    /// Fails if the operating system cannot start a thread.
+    pub fn start_with(config: &Settings, stop: &Stop) -> Result<Self> {
         let ended = Stop::new();
         let mut listening = ListenLoop {
             listener: Listener::new(&config.database, config.listen_url.as_ref()),

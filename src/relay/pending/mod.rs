@@ -1,8 +1,8 @@
-//! What is decided but not in the table yet, and what that means for the next claim.
+//! Pending writes: outcomes that are decided but not in the table yet, and their effect on the next claim.
 //!
-//! A confirm is a fact. It is kept until it is written, and its event is not sent again meanwhile. Any other outcome that the
-//! table refuses puts its row off for a back-off, and is then decided again. Each is kept with its event's identity, and is
-//! dropped when the row holds another event.
+//! A confirm is kept until it is written, and its event is not sent again meanwhile. If the table rejects any other
+//! outcome, the row is deferred for a back-off and then claimed again. Both kinds are kept with the identity of their
+//! event, and are dropped when the row holds another event.
 
 mod confirms;
 
@@ -20,41 +20,50 @@ use super::Stop;
 use super::claim_size::FIRST_ROWS;
 use super::concurrency::CLAIMS_MAX;
 use super::open_claim::ClaimedRows;
-use super::report::Report;
-use confirms::{Confirms, Debt};
+use super::report::Reporter;
+use confirms::{PendingConfirms, PendingReason};
 
-/// With more confirms refused, or more rows put off, nothing is claimed: the table seems to refuse everything, and the next
-/// process would send it all again.
-const OWED_MAX: usize = 1000;
+/// Nothing more is claimed once the table has rejected this many confirms, or this many rows are deferred. The table then
+/// seems to reject every write, and the next process would send all those events again.
+const PENDING_MAX: usize = 1000;
 
-/// Refused confirms are tried again only after this multiple of the time that the last try took.
-const REST: u32 = 10;
+/// Rejected confirms are written again only after this multiple of the time that the last try took.
+const RETRY_PAUSE_FACTOR: u32 = 10;
 
+/// The outcomes of this relay that the table does not hold.
 pub(super) struct PendingWrites {
     config: Settings,
-    pub(super) confirms: Confirms,
-    put_off: BTreeMap<i64, PutOff>,
-    /// When the refused confirms are tried next.
+    pub(super) confirms: PendingConfirms,
+    deferred: BTreeMap<i64, DeferredRow>,
+    /// This throttle spaces the tries to write rejected confirms.
     retries: Throttle,
-    last_refusal: Option<Error>,
-    /// Whether a settle of this relay has ever marked a row as PUBLISHED.
+    last_rejection: Option<Error>,
+    /// True once a settle of this relay has marked a row as PUBLISHED.
     has_published: bool,
 }
 
-struct PutOff {
+/// A row that is not claimed for a while, because the table rejected its outcome and that outcome was not a confirm.
+struct DeferredRow {
     identity: Identity,
+    /// The number of times that the table rejected a write of this row alone. The back-off grows with this number.
     times: u32,
     until: Instant,
 }
 
 impl PendingWrites {
     pub(super) fn new(config: &Settings) -> Self {
-        let (confirms, put_off, last_refusal) = Default::default();
-        let retries = Throttle::new(REST, Duration::ZERO);
-        Self { config: config.clone(), confirms, put_off, retries, last_refusal, has_published: false }
+        Self {
+            config: config.clone(),
+            confirms: PendingConfirms::default(),
+            deferred: BTreeMap::new(),
+            retries: Throttle::new(RETRY_PAUSE_FACTOR, Duration::ZERO),
+            last_rejection: None,
+            has_published: false,
+        }
     }
 
-    /// Until the table has taken a confirm, claims make sure that it can. Or each new process would send the whole backlog.
+    /// Returns how the next claim checks that the table accepts writes. Claims check this until a first confirm is
+    /// written, because otherwise each new process would send the whole backlog and mark none of it.
     pub(super) fn write_probe(&self) -> WriteProbe {
         match self.rejected() {
             _ if self.has_published => WriteProbe::None,
@@ -63,36 +72,37 @@ impl PendingWrites {
         }
     }
 
-    /// The rows that the next claim is to leave alone.
+    /// Returns the rows that the next claim must skip: those with a pending confirm, and the deferred rows.
     pub(super) fn excluded(&self) -> ExcludedRows {
         let confirmed = self.confirms.kept.values().map(|(it, _)| (it.row, it.version.identity));
         let all = || confirmed.clone().chain(self.backing_off());
         ExcludedRows {
             rows: all().map(|(row, _)| row).collect(),
-            free: self.confirms.kept.keys().copied().collect(),
-            // An identity that could not be read is 0, and asking for it would fail again.
+            confirmed: self.confirms.kept.keys().copied().collect(),
+            // The identity is 0 if the row could not be read, and looking that row up again would fail again.
             identities: all().filter(|(_, identity)| *identity != 0).collect(),
         }
     }
 
     fn backing_off(&self) -> impl Iterator<Item = (i64, Identity)> {
         let now = clock::now();
-        self.put_off.iter().filter(move |(_, it)| it.until > now).map(|(row, it)| (*row, it.identity))
+        self.deferred.iter().filter(move |(_, it)| it.until > now).map(|(row, it)| (*row, it.identity))
     }
 
-    /// Forgets the events that are finished, or no longer in their rows.
+    /// Drops the pending writes of events that have been finished meanwhile, or whose row now holds another event.
     pub(super) fn forget(&mut self, stale: &HashMap<i64, Identity>) {
         self.confirms.kept.retain(|row, (it, _)| stale.get(row) != Some(&it.version.identity));
-        self.put_off.retain(|row, it| stale.get(row) != Some(&it.identity));
+        self.deferred.retain(|row, it| stale.get(row) != Some(&it.identity));
     }
 
-    /// A claim by event ids passes over nothing in the server. What is confirmed or in flight must not be sent again.
+    /// Removes from the batch every event that is already confirmed or in flight, and the events that follow one in
+    /// flight with the same key. Only a claim by event ids needs this, because its query does not skip the excluded rows.
     pub(super) fn leave_out_sent(&self, batch: &mut Batch, is_in_flight: impl Fn(i64) -> bool) {
         let mut busy_keys = HashSet::new();
         batch.events.retain(|event| {
             let key = &event.ordering_key;
             let left = match self.confirms.kept.get(&event.id) {
-                Some((confirm, _)) if is_good_for(confirm, event) => Left::Finished("PUBLISHED".into()),
+                Some((confirm, _)) if applies_to(confirm, event) => Left::Finished("PUBLISHED".into()),
                 None if key.as_ref().is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
                     busy_keys.extend(key.clone());
                     Left::Locked(key.clone())
@@ -104,95 +114,104 @@ impl PendingWrites {
         });
     }
 
-    /// Keeps what a settle could not write.
+    /// Keeps the outcomes that a settle could not write.
     ///
     /// # Errors
-    /// Too much is owed to claim more.
+    /// Too many writes are pending to take another claim.
     pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
         let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
-        self.put_off.retain(|row, _| refused.contains(row) || !rows.versions.contains_key(row));
+        self.deferred.retain(|row, _| refused.contains(row) || !rows.versions.contains_key(row));
         for (row, receipt) in settled.confirmed {
-            self.confirms.keep_of(rows, row, receipt, Debt::RowLocked);
+            self.confirms.keep_of(rows, row, receipt, PendingReason::RowLocked);
         }
         for Unsettled { row, settlement, error, alone } in settled.refused {
             match settlement {
                 Settlement::Published(receipt) => {
-                    self.confirms.keep_of(rows, row, receipt, Debt::RefusedInThisRun)
+                    self.confirms.keep_of(rows, row, receipt, PendingReason::RejectedInThisRun)
                 }
-                _ => self.put_off(rows, row, alone),
+                _ => self.defer(rows, row, alone),
             }
-            self.last_refusal = Some(error);
+            self.last_rejection = Some(error);
         }
         self.check_limits()
     }
 
-    /// The row backs off as if its outcome had been written. The back-off grows only if the row was refused `alone`.
-    fn put_off(&mut self, rows: &ClaimedRows, row: i64, alone: bool) {
+    /// Lets the row back off in memory, as it would have if its outcome had been written. The back-off grows only if the
+    /// table rejected the row `alone`, and not as one of a group.
+    fn defer(&mut self, rows: &ClaimedRows, row: i64, alone: bool) {
         let Some(identity) = rows.versions.get(&row).map(|it| it.identity) else { return };
         let now = clock::now();
-        if self.put_off.len() >= OWED_MAX {
-            self.put_off.retain(|_, it| it.until > now);
+        if self.deferred.len() >= PENDING_MAX {
+            self.deferred.retain(|_, it| it.until > now);
         }
-        let before = self.put_off.get(&row).filter(|it| it.identity == identity).map_or(0, |it| it.times);
+        let before = self.deferred.get(&row).filter(|it| it.identity == identity).map_or(0, |it| it.times);
         let times = before.saturating_add(u32::from(alone));
         let until = clock::after(policy::backoff(times.max(1), &self.config));
-        self.put_off.insert(row, PutOff { identity, times, until });
+        self.deferred.insert(row, DeferredRow { identity, times, until });
     }
 
-    /// Writes the owed confirms. Those that were refused before go apart and more rarely: they may be many, and slow.
-    pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Report, stop: &Stop) -> Result<()> {
+    /// Writes the pending confirms. Confirms that the table rejected before get their own transaction and are tried less
+    /// often, because they may be many and slow.
+    pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Reporter, stop: &Stop) -> Result<()> {
         let until = clock::after(self.config.grace / 4);
         let gives_up = || stop.requested() && clock::now() >= until;
-        for (were_refused, due) in [false, true].map(|it| (it, self.due(it))) {
+        for (were_rejected, due) in [false, true].map(|it| (it, self.due(it))) {
             if due.is_empty() {
                 continue;
             }
             let began = clock::now();
             let late = table.write_late(due.clone(), &gives_up).ok_or_else(abandoned_at_stop)??;
-            report.settled(&self.confirms.tried(&due, &late), &late.refused, clock::since(began));
-            self.last_refusal = late.refused.last().map(|it| it.error.clone()).or(self.last_refusal.take());
-            if were_refused {
+            report.settled(&self.confirms.record_write(&due, &late), &late.refused, clock::since(began));
+            self.last_rejection =
+                late.refused.last().map(|it| it.error.clone()).or(self.last_rejection.take());
+            if were_rejected {
                 self.retries.ran(clock::since(began));
             }
         }
         Ok(())
     }
 
-    fn due(&self, refused: bool) -> Vec<LateConfirm> {
-        let rests = refused && !self.retries.is_due();
-        self.confirms.those(refused).filter(|_| !rests).cloned().collect()
+    /// Returns the confirms to write now: either those that the table has rejected before, or all the others.
+    fn due(&self, were_rejected: bool) -> Vec<LateConfirm> {
+        if were_rejected && !self.retries.is_due() {
+            return Vec::new();
+        }
+        self.confirms.select(were_rejected).cloned().collect()
     }
 
-    /// How many confirms the table refuses, and its last reason.
+    /// Returns the number of confirms that the table rejects, and the error of the last rejection.
     pub(super) fn rejected(&self) -> (u64, Option<&Error>) {
-        let count = self.confirms.those(true).count();
-        (count as u64, self.last_refusal.as_ref().filter(|_| count > 0))
+        let count = self.confirms.select(true).count();
+        (count as u64, self.last_rejection.as_ref().filter(|_| count > 0))
     }
 
-    /// Fails if too much is owed to claim more.
+    /// Fails if too many writes are pending to take another claim.
     pub(super) fn check_limits(&self) -> Result<()> {
-        // Claims that are lost together may leave so many confirms, whose rows stay locked until the server notices.
-        let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(OWED_MAX);
+        // If all open claims are lost at once, they leave this many confirms. Their rows stay locked until PostgreSQL
+        // notices that the sessions are gone.
+        let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
         let what = match (self.confirms.len(), self.backing_off().count()) {
-            (confirms, _) if confirms > confirms_max || self.rejected().0 > OWED_MAX as u64 => {
+            (confirms, _) if confirms > confirms_max || self.rejected().0 > PENDING_MAX as u64 => {
                 format!("{confirms} events are confirmed and cannot be marked")
             }
-            (_, put_off) if put_off > OWED_MAX => {
-                format!("the outcomes of {put_off} events cannot be written")
+            (_, deferred) if deferred > PENDING_MAX => {
+                format!("the outcomes of {deferred} events cannot be written")
             }
             _ => return Ok(()),
         };
         let locked = || Error::new(Kind::Unavailable(Server::Database), "others hold their rows");
-        Err(self.last_refusal.clone().unwrap_or_else(locked).after(&what))
+        Err(self.last_rejection.clone().unwrap_or_else(locked).after(&what))
     }
 }
 
-fn is_good_for(confirm: &LateConfirm, row: &Row) -> bool {
+/// Returns whether the row still holds the confirmed event, and no operator has retried that event since.
+fn applies_to(confirm: &LateConfirm, row: &Row) -> bool {
     let (then, now) = (&confirm.version, row.version());
     now.identity == then.identity && (now.retried.is_none() || now.retried == then.retried)
 }
 
+/// The error of a write of pending confirms that a stop did not wait for.
 pub(super) fn abandoned_at_stop() -> Error {
     let what = "writing late confirms took too long for a stop: their events may be sent again";
     Error::new(Kind::Unavailable(Server::Database), what)

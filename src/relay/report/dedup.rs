@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use log::Level;
 
-use super::line::Line;
+use super::line::LogLine;
 use crate::config::TableName;
 use crate::{shell, text};
 
@@ -106,7 +106,7 @@ impl LogDedup {
 
     /// Returns a line for each group whose repeats have been counted for a whole [`WINDOW`]. With `flush`, returns a
     /// line for every group that has repeats.
-    pub(crate) fn lines(&mut self, now: Instant, flush: bool) -> Vec<Line> {
+    pub(crate) fn lines(&mut self, now: Instant, flush: bool) -> Vec<LogLine> {
         let due =
             self.groups.iter_mut().filter(|group| group.count > 0 && (flush || group.since + WINDOW <= now));
         due.map(|group| group.line(now, self.table.as_ref())).collect()
@@ -128,13 +128,13 @@ impl RepeatGroup {
     }
 
     /// Returns the line with the group's count, and starts a new count.
-    fn line(&mut self, now: Instant, table: Option<&TableName>) -> Line {
+    fn line(&mut self, now: Instant, table: Option<&TableName>) -> LogLine {
         let (event_type, reason) = match &self.key {
             Some((event_type, reason)) => (event_type.as_deref(), reason.as_str()),
             None => (None, "various, each of them rarer"),
         };
         let (first, last) = self.rows.unzip();
-        let line = Line::new(self.kind.level(), self.kind.message_for_repeats())
+        let line = LogLine::new(self.kind.level(), self.kind.message_for_repeats())
             .with("type", event_type)
             .with("reason", reason)
             .with("count", self.count)
@@ -209,7 +209,7 @@ mod tests {
         LoggedFailure { kind: FailureKind::Failed, event_type: Some(event_type), reason, row: Some(row) }
     }
 
-    fn shown(lines: &[Line]) -> Vec<String> {
+    fn shown(lines: &[LogLine]) -> Vec<String> {
         lines.iter().map(ToString::to_string).collect()
     }
 

@@ -13,7 +13,7 @@ use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 
 use super::dedup::{FailureKind, LogDedup, LoggedFailure};
-use super::line::{Line, rounded};
+use super::line::{LogLine, rounded};
 use super::summary::Summary;
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl EventLog {
     pub(crate) fn decided(&mut self, event: &Event, settlement: &Settlement) {
         let Event { id, event_id, event_type, .. } = event;
         let named =
-            |line: Line| line.with("id", *id).with("event_id", &**event_id).with("type", &**event_type);
+            |line: LogLine| line.with("id", *id).with("event_id", &**event_id).with("type", &**event_type);
         let (kind, fail_count, backoff, reason) = match settlement {
             Settlement::Failed { fail_count, backoff, reason } => {
                 (FailureKind::Failed, Some(*fail_count), Some(*backoff), reason)
@@ -36,7 +36,9 @@ impl EventLog {
             Settlement::Dead { fail_count, reason } => (FailureKind::Dead, Some(*fail_count), None, reason),
             Settlement::Expired { reason } => (FailureKind::Expired, None, None, reason),
             Settlement::Unconfirmed { reason, .. } => {
-                return named(Line::new(Level::Debug, "event not confirmed")).with("reason", &**reason).log();
+                return named(LogLine::new(Level::Debug, "event not confirmed"))
+                    .with("reason", &**reason)
+                    .log();
             }
             Settlement::Published(_) | Settlement::Released => return,
         };
@@ -77,19 +79,21 @@ impl EventLog {
     }
 
     /// Logs a failure with its `details` if it is the first of its group, and only counts it otherwise.
-    fn failed(&mut self, failure: LoggedFailure<'_>, details: impl FnOnce(Line) -> Line) {
+    fn failed(&mut self, failure: LoggedFailure<'_>, details: impl FnOnce(LogLine) -> LogLine) {
         let now = Instant::now();
         let kind = failure.kind;
-        self.dedup.lines(now, false).iter().for_each(Line::log);
+        self.dedup.lines(now, false).iter().for_each(LogLine::log);
         if self.dedup.add(failure, now) {
-            details(Line::new(kind.level(), kind.message_for_first())).with("reason", failure.reason).log();
+            details(LogLine::new(kind.level(), kind.message_for_first()))
+                .with("reason", failure.reason)
+                .log();
         }
     }
 
     /// Adds a tick's counts to the next summary, and writes the log lines that have become due.
     pub(crate) fn ticked(&mut self, tally: &Tally, began: Instant) {
         if tally.claimed > 0 && log::log_enabled!(Level::Debug) {
-            Line::new(Level::Debug, "ticked")
+            LogLine::new(Level::Debug, "ticked")
                 .with_all(tally.counts())
                 .with("took", rounded(began.elapsed()))
                 .log();
@@ -101,13 +105,13 @@ impl EventLog {
     /// Logs the counts of repeated failures and the summary, as far as they are due.
     pub(crate) fn log_due(&mut self) {
         let now = Instant::now();
-        self.dedup.lines(now, false).iter().for_each(Line::log);
-        self.summary.line(now).iter().for_each(Line::log);
+        self.dedup.lines(now, false).iter().for_each(LogLine::log);
+        self.summary.line(now).iter().for_each(LogLine::log);
     }
 
     /// Logs all remaining counts of repeated failures, even if their minute is not over. The relay calls this when it
     /// closes.
     pub(crate) fn log_remaining(&mut self) {
-        self.dedup.lines(Instant::now(), true).iter().for_each(Line::log);
+        self.dedup.lines(Instant::now(), true).iter().for_each(LogLine::log);
     }
 }

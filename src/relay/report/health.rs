@@ -7,7 +7,7 @@ use crate::clock;
 use crate::diagnosis::ServerState;
 use crate::error::{Error, Kind, Server};
 
-use super::line::Line;
+use super::line::LogLine;
 use super::outage_log::OutageLog;
 
 /// An outage: a server is unusable, or an error keeps the relay from using it. During an outage the relay claims
@@ -61,7 +61,7 @@ impl Health {
     ///
     /// Success ends the outages of both servers. A database error ends the broker's outage only if the broker is known
     /// to be usable. A broker error says nothing about the database, because a tick tries the broker first.
-    pub(super) fn update(&mut self, error: Option<Error>) -> Vec<Line> {
+    pub(super) fn update(&mut self, error: Option<Error>) -> Vec<LogLine> {
         let now = clock::now();
         self.failing_server = error.as_ref().map(|it| it.kind().server());
         self.failures_in_a_row = if error.is_some() { self.failures_in_a_row.saturating_add(1) } else { 0 };
@@ -78,7 +78,7 @@ impl Health {
     }
 
     /// Returns the outage that made the last tick fail, if that tick failed.
-    pub(crate) fn trouble(&self) -> Option<&Trouble> {
+    pub(crate) fn outage(&self) -> Option<&Trouble> {
         match self.failing_server? {
             Server::Broker => self.broker.outage.as_ref(),
             Server::Database => self.database.outage.as_ref(),
@@ -88,7 +88,7 @@ impl Health {
     /// Returns how long to wait before the next attempt, or `None` if there is no outage. An error that will not go
     /// away by itself is retried only after the poll `interval`.
     pub(crate) fn retry_after(&self, interval: Duration) -> Option<Duration> {
-        let trouble = self.trouble()?;
+        let trouble = self.outage()?;
         // Treat a failed broker login as transient: the AMQP client cannot distinguish wrong credentials from a login
         // that a broker restart interrupted.
         let may_be_transient =
@@ -102,7 +102,7 @@ impl Health {
 }
 
 impl ServerHealth {
-    fn failed(&mut self, error: Error, now: Instant) -> Line {
+    fn failed(&mut self, error: Error, now: Instant) -> LogLine {
         let line = self.log.failed(&error, now);
         match &mut self.outage {
             Some(trouble) => trouble.error = error,
@@ -111,7 +111,7 @@ impl ServerHealth {
         line
     }
 
-    fn ended(&mut self, now: Instant) -> Option<Line> {
+    fn ended(&mut self, now: Instant) -> Option<LogLine> {
         let trouble = self.outage.take()?;
         self.log.ended(&trouble.error, now.saturating_duration_since(trouble.began))
     }
@@ -132,11 +132,11 @@ mod tests {
         let minute = Duration::from_secs(60);
         assert_eq!(health.retry_after(minute), None);
         health.update(broker());
-        let since = health.trouble().map(|it| it.since);
+        let since = health.outage().map(|it| it.since);
         let mut waits = vec![health.retry_after(minute).unwrap()];
         for _ in 0..6 {
             health.update(broker());
-            assert_eq!(health.trouble().map(|it| it.since), since, "the first time counts");
+            assert_eq!(health.outage().map(|it| it.since), since, "the first time counts");
             waits.push(health.retry_after(minute).unwrap());
         }
         assert_eq!(
@@ -144,7 +144,7 @@ mod tests {
             [200, 400, 800, 1600, 3200, 5000, 5000]
         );
         health.update(None);
-        assert!(health.trouble().is_none());
+        assert!(health.outage().is_none());
         assert_eq!(health.retry_after(minute), None);
     }
 

@@ -21,13 +21,13 @@ const TARGET: &str = "outboxd::relay";
 const TEXT_MAX: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Line {
+pub(crate) struct LogLine {
     level: Level,
     message: &'static str,
     pairs: Vec<(&'static str, Value)>,
 }
 
-impl Line {
+impl LogLine {
     pub(crate) fn new(level: Level, message: &'static str) -> Self {
         Self { level, message, pairs: Vec::new() }
     }
@@ -66,7 +66,7 @@ impl Line {
     }
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for LogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.message)?;
         for (key, value) in &self.pairs {
@@ -85,7 +85,7 @@ fn is_plain(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| !c.is_whitespace() && !c.is_control() && !"=\"\\".contains(c))
 }
 
-impl Source for Line {
+impl Source for LogLine {
     fn visit<'kvs>(&'kvs self, visitor: &mut dyn VisitSource<'kvs>) -> Result<(), kv::Error> {
         visitor.visit_pair(Key::from_str("msg"), kv::Value::from(self.message))?;
         for (key, value) in &self.pairs {
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_text_holds_the_message_and_all_pairs_on_one_line() {
-        let line = Line::new(Level::Warn, "events refused")
+        let line = LogLine::new(Level::Warn, "events refused")
             .with("type", "order.paid")
             .with("reason", "312 NO_ROUTE: \"x\"\nlevel=error")
             .with("none", "")
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_key_values_include_the_message() {
-        let line = Line::new(Level::Info, "relayed").with("published", 7_u64).with("type", "t");
+        let line = LogLine::new(Level::Info, "relayed").with("published", 7_u64).with("type", "t");
         let message = line.get(Key::from_str("msg")).unwrap().to_borrowed_str().map(str::to_owned);
         assert_eq!(message.as_deref(), Some("relayed"));
         assert_eq!(line.get(Key::from_str("published")).unwrap().to_u64(), Some(7));
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn long_texts_are_cut() {
-        let line = Line::new(Level::Info, "x").with("text", "é".repeat(TEXT_MAX + 1));
+        let line = LogLine::new(Level::Info, "x").with("text", "é".repeat(TEXT_MAX + 1));
         assert_eq!(line.to_string(), format!("x text={}...", "é".repeat(TEXT_MAX)));
     }
 }

@@ -1,4 +1,4 @@
-//! The rest of the relay reports everything that happens to one object, the [`Report`]. It counts the outcomes of each
+//! The rest of the relay reports everything that happens to one object, the [`Reporter`]. It counts the outcomes of each
 //! tick, tracks the state of both servers, writes the log, and calls the application's observers. The binary's metrics
 //! are such an observer.
 //!
@@ -32,7 +32,7 @@ use dedup::FailureKind;
 use event_log::EventLog;
 use happening::{Contact, Happening};
 use health::Health;
-use line::Line;
+use line::LogLine;
 
 /// A relay that publishes to another broker counts as gone once it has not been seen for this long. A single check can
 /// miss that relay, because the check may fall between two of its database sessions.
@@ -45,10 +45,10 @@ type Observer = dyn FnMut(Happening<'_>) + Send;
 
 /// Receives everything that happens in a relay, and passes it on to the log and the observers.
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct Reporter {
     pub(super) observers: Vec<Box<Observer>>,
     pub(super) health: Health,
-    pub(super) logs: Logs,
+    pub(super) logs: LogScope,
     event_log: EventLog,
     /// The RabbitMQ node of the current connection.
     node: Option<ConnectedNode>,
@@ -65,12 +65,12 @@ pub(super) struct Report {
 /// How much the relay logs. Each level includes the levels before it. An application that calls `tick` needs only the
 /// lowest level, because `tick` returns the outage and the counts.
 #[derive(Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Logs {
+pub(super) enum LogScope {
     /// The relay logs events that fail.
     #[default]
     Events,
     /// The relay also logs the beginning and the end of each outage.
-    Trouble,
+    Outages,
     /// The relay also logs a summary of its work once a minute.
     Summaries,
 }
@@ -84,8 +84,8 @@ struct SplitSighting {
     logged: Instant,
 }
 
-impl Report {
-    pub(super) fn of(table: &TableName) -> Self {
+impl Reporter {
+    pub(super) fn new(table: &TableName) -> Self {
         let mut report = Self::default();
         report.event_log.dedup.table = Some(table.clone());
         report
@@ -123,9 +123,9 @@ impl Report {
         self.event_log.decided(event, settlement);
     }
 
-    /// Reports that every event of a claim has its outcome. `departed` is the moment at which the claim was taken.
-    pub(super) fn completed(&mut self, events: usize, departed: Instant) {
-        self.emit(Happening::Completed { events: events as u64, took: clock::since(departed) });
+    /// Reports that every event of a claim has its outcome. `claimed_at` is the moment at which the claim was taken.
+    pub(super) fn completed(&mut self, events: usize, claimed_at: Instant) {
+        self.emit(Happening::Completed { events: events as u64, took: clock::since(claimed_at) });
     }
 
     /// Reports a committed settle. `rejected` lists the rows whose update the table rejected.
@@ -150,7 +150,7 @@ impl Report {
 
     /// Records the RabbitMQ node of the current connection. If the URL leads to several nodes, a change of node is
     /// logged and emitted.
-    pub(super) fn session_is_at(&mut self, node: Option<&ConnectedNode>) {
+    pub(super) fn connected_to(&mut self, node: Option<&ConnectedNode>) {
         if self.node.as_ref() == node {
             return;
         }
@@ -162,8 +162,8 @@ impl Report {
         self.emit(Happening::BrokerNode(&address));
         // When the caller ticks by itself, as `outboxd once` does, log at debug level: a successful cron job should
         // print nothing.
-        let level = if self.logs >= Logs::Trouble { Level::Info } else { Level::Debug };
-        Line::new(level, "connected to the broker")
+        let level = if self.logs >= LogScope::Outages { Level::Info } else { Level::Debug };
+        LogLine::new(level, "connected to the broker")
             .with("node", address)
             .with("cluster", node.cluster.as_str())
             .log();
@@ -174,7 +174,7 @@ impl Report {
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
-                Line::new(Level::Info, "no relay with another broker is seen any more").log();
+                LogLine::new(Level::Info, "no relay with another broker is seen any more").log();
                 self.emit(Happening::OtherBrokerGone);
             }
             return;
@@ -186,8 +186,8 @@ impl Report {
             self.split.filter(|it| it.is_certain == is_certain && clock::since(it.logged) < SPLIT_LOG_EVERY);
         if known.is_none() {
             let line = match is_certain {
-                true => Line::new(Level::Error, "events are split between two brokers"),
-                false => Line::new(Level::Warn, "events may be split between two brokers"),
+                true => LogLine::new(Level::Error, "events are split between two brokers"),
+                false => LogLine::new(Level::Warn, "events may be split between two brokers"),
             };
             line.with("reason", reason.as_str()).log();
         }
@@ -215,7 +215,7 @@ impl Report {
 
     /// Reports that no database session was available for a second claim, so the drain continues with one claim at a
     /// time.
-    pub(super) fn narrowed(&mut self, error: &Error) {
+    pub(super) fn no_second_session(&mut self, error: &Error) {
         self.event_log.server_failed(FailureKind::NoSecondSession, &error.to_string());
     }
 
@@ -242,10 +242,10 @@ impl Report {
     }
 
     /// Records the result of an attempt to use the servers, and logs the beginning or the end of an outage.
-    pub(super) fn tried(&mut self, error: Option<Error>) {
+    pub(super) fn record_result(&mut self, error: Option<Error>) {
         let lines = self.health.update(error);
-        if self.logs >= Logs::Trouble {
-            lines.iter().for_each(Line::log);
+        if self.logs >= LogScope::Outages {
+            lines.iter().for_each(LogLine::log);
         }
     }
 
@@ -270,15 +270,15 @@ impl Report {
             };
             self.server_is(server, state);
         }
-        if self.health.trouble().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
+        if self.health.outage().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
             self.emit(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
         }
         self.emit(Happening::Unmarked { events: unmarked.0, reason: unmarked.1 });
         self.emit(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
-        if self.logs >= Logs::Summaries {
+        if self.logs >= LogScope::Summaries {
             self.event_log.ticked(&tally, began);
         }
-        self.tried(error);
+        self.record_result(error);
         tally
     }
 
@@ -294,7 +294,8 @@ mod tests {
 
     #[test]
     fn one_check_that_misses_the_other_relay_does_not_end_the_warning() {
-        let mut report = Report { node: Some(ConnectedNode::of("amqp://a", "shop")), ..Report::default() };
+        let mut report =
+            Reporter { node: Some(ConnectedNode::of("amqp://a", "shop")), ..Reporter::default() };
         report.saw_peers(&[("other".into(), vec![false; 5])]);
         report.saw_peers(&[]);
         report.split.as_mut().unwrap().seen -= 2 * SPLIT_GONE_AFTER;

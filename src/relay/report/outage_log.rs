@@ -8,7 +8,7 @@ use log::Level;
 use crate::error::{Error, Kind, Server};
 
 use super::dedup::WINDOW;
-use super::line::{Line, rounded};
+use super::line::{LogLine, rounded};
 
 /// At most this many reasons are logged for one outage. Some error texts contain a growing number, so each would count
 /// as new.
@@ -28,7 +28,7 @@ pub(crate) struct OutageLog {
 
 impl OutageLog {
     /// Returns the log line for a failed tick. A reason that was logged already gets a line at debug level.
-    pub(crate) fn failed(&mut self, error: &Error, now: Instant) -> Line {
+    pub(crate) fn failed(&mut self, error: &Error, now: Instant) -> LogLine {
         if !self.is_logged {
             self.reasons.retain(|(_, at)| now.saturating_duration_since(*at) < WINDOW);
         }
@@ -43,12 +43,12 @@ impl OutageLog {
             self.is_logged = true;
             self.reasons.push((error.clone(), now));
         }
-        Line::new(level, message).with("error", error)
+        LogLine::new(level, message).with("error", error)
     }
 
     /// Returns the log line for the end of the outage, or `None` if its beginning was not logged.
-    pub(crate) fn ended(&mut self, error: &Error, lasted: Duration) -> Option<Line> {
-        let line = || Line::new(Level::Info, ended(error.kind())).with("lasted", rounded(lasted));
+    pub(crate) fn ended(&mut self, error: &Error, lasted: Duration) -> Option<LogLine> {
+        let line = || LogLine::new(Level::Info, ended(error.kind())).with("lasted", rounded(lasted));
         std::mem::take(&mut self.is_logged).then(line)
     }
 }

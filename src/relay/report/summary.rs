@@ -9,7 +9,7 @@ use log::Level;
 
 use crate::event::Tally;
 
-use super::line::Line;
+use super::line::LogLine;
 
 /// The shortest time between two summary lines.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -41,7 +41,7 @@ impl Summary {
     }
 
     /// Returns the summary line if it is due, and starts a new count.
-    pub(crate) fn line(&mut self, now: Instant) -> Option<Line> {
+    pub(crate) fn line(&mut self, now: Instant) -> Option<LogLine> {
         self.due().filter(|due| *due <= now)?;
         let began = self.began.take()?;
         // A relay that stayed busy measures from the previous line. After an idle minute it measures from the first
@@ -50,7 +50,7 @@ impl Summary {
         let seconds = now.saturating_duration_since(since).as_secs_f64();
         self.logged = Some(now);
         let tally = std::mem::take(&mut self.tally);
-        let line = Line::new(Level::Info, "relayed").with_all(tally.counts()).with("seconds", seconds);
+        let line = LogLine::new(Level::Info, "relayed").with_all(tally.counts()).with("seconds", seconds);
         // Leave out a rate that was measured over less than a second, because it would be meaningless.
         Some(line.with("per_second", (seconds >= 1.0).then(|| tally.published as f64 / seconds)))
     }

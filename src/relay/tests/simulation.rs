@@ -1,15 +1,15 @@
-//! The relay's core without servers: the real engine, drain, walk, chains, flights, claims, policy, encoding, desk and
-//! ledger, several relays on one table, against a modelled database and a modelled broker, in virtual time.
+//! Simulates the relay's core without servers. Several relays work on one table in virtual time, with the real engine,
+//! drain, walk, open claims, policy, encoding, dispatcher and ledger, against models of the database and the broker.
 //!
-//! Each relay blocks where it would in life, and any of them may act, fail or die at each such point: between any two
-//! statements of a claim, between two messages, between a confirm and its settlement, before and after the commit. What
-//! is modelled: SQL (each statement as its file says it), rows that a trigger keeps as they are, the pool of sessions, and in the broker's session what threads
-//! and sockets do. Stage 1 is not in it.
+//! Each relay blocks where a real one would, and at each such point any relay may act, fail or die: between two
+//! statements of a claim, between two messages, between a confirm and its settle, before and after the commit. The models
+//! cover each SQL statement, triggers that keep a row unchanged, the pool of sessions, and the publisher's threads and
+//! sockets. Stage 1 is not simulated.
 //!
-//! What it was proven with, each of which it finds within some hundred histories: settling before the confirm, returns
-//! ignored, a multiple ack that takes all, gaps in a key ignored, chains that go on after a failure or are sent at once,
-//! a walk that does not begin anew, outages counted as failures, confirms forgotten when a settle or a claim is lost or
-//! when they come late.
+//! The simulation finds each of these defects within some hundred histories: settling before the confirm, ignoring
+//! returns, taking a multiple ack for all messages, ignoring a gap in a key, sending a key's events at once or after a
+//! failure, a walk that never starts over, counting outages as failures, and forgetting confirms that come late or whose
+//! claim or settle is lost.
 //!
 //! `SIM_SEED=17 cargo test --lib relay::tests::simulation` plays one history alone, `SIM_SEEDS=1000000` more of them.
 //! `SIM_RECORD=FOLDER` writes a file for each seed. A change that only moves code must leave those files as they are.
@@ -27,10 +27,10 @@ use std::thread;
 
 use world::World;
 
-/// How many histories are played, unless `SIM_SEEDS` says otherwise. `make test` plays a tenth of them.
+/// This many histories are played, unless `SIM_SEEDS` says otherwise. `make test` plays a tenth of them.
 const SEEDS: u64 = 10_000;
 
-/// What all histories came to.
+/// The sums over all histories.
 #[derive(Default)]
 struct Total {
     events: AtomicU64,
@@ -97,11 +97,11 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
     let [events, copies, faults, steps] =
         [&total.events, &total.copies, &total.faults, &total.steps].map(|it| it.load(Ordering::Relaxed));
     println!("{events} events, {copies} copies, {faults} faults, {steps} steps in {seeds} histories");
-    // One in which nothing happens proves nothing.
+    // A simulation without events, duplicates or faults would prove nothing.
     assert!(events > seeds * 10 && copies > seeds / 10 && faults > seeds, "{events} {copies} {faults}");
 }
 
-/// Or a seed that fails would be of no use.
+/// A failing seed is only useful if playing it again gives the same history.
 #[test]
 fn a_seed_is_one_history() {
     for seed in 0..40 {

@@ -29,11 +29,11 @@ fn strings(keys: &[&str]) -> Vec<String> {
 }
 
 fn next(key: &str) -> Vec<(String, KeyState)> {
-    vec![(key.into(), KeyState::Next)]
+    vec![(key.into(), KeyState::HasMore)]
 }
 
 fn held(key: &str) -> Vec<(String, KeyState)> {
-    vec![(key.into(), KeyState::Held)]
+    vec![(key.into(), KeyState::Blocked)]
 }
 
 /// Builds the result of a claim. `claimed` holds the id of its first row and the keys of its events.
@@ -204,7 +204,7 @@ fn keys_are_resumed_after_the_pass_has_ended() {
         assert!(!walk.is_over());
         assert_eq!(walk.next_scope_beside(&[]), keys(&["a"]));
     }
-    walk.settled(vec![("a".into(), KeyState::Nothing)], false);
+    walk.settled(vec![("a".into(), KeyState::Finished)], false);
     // Another pass must follow, because the key may have got new events while the pass skipped it.
     assert!(!walk.is_over());
     assert_eq!(walk.next_scope_idle(), began(START, &[]));
@@ -268,7 +268,7 @@ fn a_long_pass_starts_over_after_each_poll_interval() {
 #[test]
 fn skipped_rows_get_another_pass_once_all_claims_are_settled() {
     for (key_states, withheld) in
-        [(vec![("a".into(), KeyState::Nothing)], false), (held("a"), false), (vec![], true)]
+        [(vec![("a".into(), KeyState::Finished)], false), (held("a"), false), (vec![], true)]
     {
         let mut walk = TestWalk::new();
         walk.next_scope_idle();

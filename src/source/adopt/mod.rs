@@ -8,7 +8,7 @@ use postgres::Row;
 
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::connect::session::{DatabaseSession, Opening};
+use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::sql::{self, Run, filled, from_row, quoted_table, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::shape::Shape;
@@ -40,7 +40,7 @@ pub(crate) struct Counts {
 
 /// If the name stands for several tables, the first one's columns are taken for all.
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
-    let (mut session, asked) = (Opening::default().open(database)?, name.clone());
+    let (mut session, asked) = (SessionOpener::default().open(database)?, name.clone());
     let found = session.within_limits(WHAT, move |client| source::tables(client, &asked))?;
     let tables = Vec::from_iter(found.into_iter().filter(|it| it.exists).map(|it| it.name));
     let table = tables.first().map(quoted_table);

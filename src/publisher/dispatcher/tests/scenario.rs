@@ -30,7 +30,7 @@ pub(super) struct Scenario {
 impl Scenario {
     pub(super) fn new(seed: u64) -> Self {
         let mut broker = ModelledBroker::new(seed);
-        broker.is_well = false;
+        broker.accepts_all = false;
         Self {
             connection: ModelledConnection::new(0, WORKERS, WINDOW, TIMEOUT, NOW),
             broker,

@@ -1,21 +1,22 @@
-//! What goes wrong, and when.
+//! Chooses the faults of a history and their times.
 
 use crate::testing::simulated::Chance;
 
 use super::world::{SECOND, World};
 
-/// What may go wrong in a history, by its seed.
+/// The kinds of faults that a history may have. Its seed chooses one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Nothing.
+    /// The history has no faults.
     Calm,
-    /// Servers, relays and what is between them.
+    /// Servers, relays and the network between them fail.
     Servers,
-    /// Only the database, and one relay: its confirms outlive whatever that does, so nothing is sent twice.
+    /// Only the database fails, under a single relay. Pending confirms survive every such fault, so nothing is sent
+    /// twice.
     Database,
-    /// Only the broker's alarms, and one relay: confirms that they hold back are waited for and written.
+    /// The broker raises alarms, under a single relay. Confirms that an alarm delays are waited for and written.
     Alarms,
-    /// Only events.
+    /// Single events are rejected, or changed by an operator.
     Events,
     All,
 }
@@ -40,13 +41,13 @@ impl Kind {
         matches!(self, Self::Database | Self::Alarms)
     }
 
-    /// Whether nothing may be sent twice.
-    pub(super) fn makes_no_copies(self) -> bool {
+    /// Returns whether a history of this kind must have no duplicates.
+    pub(super) fn makes_no_duplicates(self) -> bool {
         matches!(self, Self::Calm) || self.has_one_relay()
     }
 }
 
-/// Which fault it is.
+/// These are the numbers of two faults in the `match` of `strike`.
 const ALARM: u64 = 9;
 const KEEPS: u64 = 13;
 
@@ -54,7 +55,7 @@ pub(super) struct Faults {
     pub(super) kind: Kind,
     pub(super) next_at: u64,
     pub(super) until: u64,
-    /// Once in so many of its steps a relay dies.
+    /// A relay is killed once in this many steps, on average. Zero means never.
     kills_one_in: u64,
     pub(super) struck: u64,
 }
@@ -73,7 +74,7 @@ impl Faults {
 
     pub(super) fn kills_now(&mut self, chance: &mut Chance) -> bool {
         let kills = chance.one_in(self.kills_one_in);
-        // Once, so that the next one is another chance's doing.
+        // One fault kills only once; a further kill needs a further fault.
         if kills {
             self.kills_one_in = 0;
         }
@@ -81,14 +82,14 @@ impl Faults {
     }
 }
 
-/// Something goes wrong, or is well again.
+/// Starts a fault, or ends one.
 pub(super) fn strike(world: &mut World) {
     world.faults.struck += 1;
     // An alarm must outlast publish_timeout now and then.
     let longest = if world.faults.kind == Kind::Alarms { 6 } else { 1 };
     world.faults.next_at = world.now + world.chance.between(1, longest * SECOND);
     if world.faults.kind == Kind::Events {
-        // Long enough for an event to be refused as often as it may.
+        // These histories last long enough for an event to use up all its attempts.
         return match world.chance.below(6) {
             0 => fix(world),
             1 => world.keep(),
@@ -105,8 +106,8 @@ pub(super) fn strike(world: &mut World) {
         0 => world.servers.rows.borrow_mut().loses_one_in = 20,
         1 => world.servers.rows.borrow_mut().loses_one_in = 0,
         2 => {
-            // Its restart ends every session.
-            world.copies_max += world.at_stake();
+            // A restart of the database ends every session.
+            world.duplicates_max += world.at_stake();
             let is_up = world.chance.one_in(2);
             let mut rows = world.servers.rows.borrow_mut();
             rows.is_up = is_up;
@@ -119,28 +120,28 @@ pub(super) fn strike(world: &mut World) {
         7 => lose_connections(world, false),
         8 => world.servers.hub.borrow_mut().broker.is_up = true,
         ALARM | 10 => {
-            world.copies_max += world.at_stake();
+            world.duplicates_max += world.at_stake();
             let mut hub = world.servers.hub.borrow_mut();
             hub.broker.has_alarm = !hub.broker.has_alarm;
         }
         11 => {
-            world.copies_max += world.at_stake();
+            world.duplicates_max += world.at_stake();
             let mut hub = world.servers.hub.borrow_mut();
             let is_slow = hub.broker.is_slow();
             hub.broker.set_slow(!is_slow);
         }
         12 => {
-            // As a process that is stopped, or a host that is: longer than its claims live, now and then.
+            // The relay freezes, as with SIGSTOP or a paused machine, and sometimes for longer than its claims live.
             let long = world.chance.between(1, 15) * SECOND;
             let now = world.now;
-            world.copies_max += world.at_stake();
+            world.duplicates_max += world.at_stake();
             world.relays[number].frozen_until = now + long;
         }
         KEEPS => world.keep(),
         _ => {
             if world.chance.one_in(2) {
-                // What it could not write is forgotten.
-                world.copies_max += world.kept();
+                // A relay that exits forgets the confirms that it could not write, so their events are sent again.
+                world.duplicates_max += world.kept();
                 world.relays[number].stop.request();
             } else {
                 fix(world);
@@ -154,13 +155,13 @@ pub(super) fn strike(world: &mut World) {
 fn fix(world: &mut World) {
     if world.faults.kind.has_guilty() {
         let mut hub = world.servers.hub.borrow_mut();
-        hub.broker.is_well = !hub.broker.is_well;
+        hub.broker.accepts_all = !hub.broker.accepts_all;
     }
 }
 
 /// The broker ends one connection, or all of them and is gone for a while.
 fn lose_connections(world: &mut World, all: bool) {
-    world.copies_max += world.at_stake();
+    world.duplicates_max += world.at_stake();
     let mut hub = world.servers.hub.borrow_mut();
     let hub = &mut *hub;
     hub.broker.is_up = !all || hub.broker.chance.one_in(2);

@@ -1,5 +1,5 @@
-//! A relay of the simulation: the real engine, walk and drain, on modelled servers. It blocks as it does in life, and
-//! whenever it does the world goes on; dropped there, it has died there.
+//! Runs the real engine, walk and drain on the modelled servers, as a coroutine. The coroutine yields wherever a real
+//! relay would block, and dropping it there models a crash at that point.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,14 +9,11 @@ use corosensei::{Coroutine, Yielder};
 
 use crate::config::Settings;
 use crate::error::Result;
-use crate::outbox::tests::rows::ModelDatabase as Rows;
-use crate::outbox::tests::sessions::{
-    ModelClaim as Claim, ModelClaiming as Claiming, ModelOutbox as ModelledTable, ModelSettling as Settling,
-    Wire,
-};
+use crate::outbox::tests::rows::ModelDatabase;
+use crate::outbox::tests::sessions::{ModelClaim, ModelClaiming, ModelOutbox, ModelSettling, Wire};
 use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Settled, Store};
 use crate::policy::Settlement;
-use crate::publisher::tests::session::{Door, Hub, Session};
+use crate::publisher::tests::session::{BrokerHub, ModelledConnector, Session};
 use crate::publisher::{Job, JobResult, NodeOrder, State};
 use crate::relay::Stop;
 use crate::relay::broker::{Connection, Connector};
@@ -28,13 +25,13 @@ use crate::testing::simulated::{Pause, Wish};
 /// The servers that all relays share.
 #[derive(Clone)]
 pub(super) struct Servers {
-    pub(super) rows: Rc<RefCell<Rows>>,
-    pub(super) hub: Rc<RefCell<Hub>>,
+    pub(super) rows: Rc<RefCell<ModelDatabase>>,
+    pub(super) hub: Rc<RefCell<BrokerHub>>,
 }
 
 pub(super) type Life = Coroutine<(), Wish, ()>;
 
-/// Begins a relay's life.
+/// Starts a relay's process as a coroutine.
 pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop) -> Life {
     let (servers, config, stop) = (servers.clone(), Box::new(config.clone()), stop.clone());
     Coroutine::new(move |yielder: &Yielder<(), Wish>, ()| {
@@ -43,13 +40,13 @@ pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &St
     })
 }
 
-/// What `Relay::run` does, without logging, purging and waiting for nudges.
+/// Does the work of `Relay::run`, without logging, purging and waiting for nudges.
 fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pause<'_>) {
     let interval = config.interval;
     let wire = Wire { rows: servers.rows, pause, config: config.clone(), relay };
-    let table = ModelledTable::new(wire);
-    let door = Door { hub: servers.hub, pause, relay };
-    let mut engine = Engine::on(table, door, config);
+    let table = ModelOutbox::new(wire);
+    let connector = ModelledConnector { hub: servers.hub, pause, relay };
+    let mut engine = Engine::on(table, connector, config);
     let mut walk = Walk::new();
     while !stop.requested() {
         let tick = engine.tick(&mut walk, DrainMode::Poll, stop);
@@ -66,17 +63,17 @@ fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pa
     }
 }
 
-impl<'y> Store for ModelledTable<'y> {
-    type Claim = Claim<'y>;
-    type Claiming = Claiming<'y>;
-    type Settling = Settling<'y>;
+impl<'y> Store for ModelOutbox<'y> {
+    type Claim = ModelClaim<'y>;
+    type Claiming = ModelClaiming<'y>;
+    type Settling = ModelSettling<'y>;
 
     fn has_session(&mut self) -> bool {
         true
     }
 
     fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming {
-        Claiming { todo: Some(request), result: None }
+        ModelClaiming { todo: Some(request), result: None }
     }
 
     fn claimed(&mut self, task: &mut Self::Claiming, _: Instant) -> Option<Result<ClaimResult<Self::Claim>>> {
@@ -110,7 +107,7 @@ impl<'y> Store for ModelledTable<'y> {
     }
 }
 
-impl<'y> Connector for Door<'y> {
+impl<'y> Connector for ModelledConnector<'y> {
     type Connection = Session<'y>;
 
     fn open_in(&self, config: &Settings, _: NodeOrder) -> Result<Session<'y>> {

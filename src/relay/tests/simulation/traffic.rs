@@ -1,14 +1,15 @@
-//! Those who write events, and the operator. Ids are given out before the commit; who writes for a key is alone on it.
+//! Models the applications that write events, and the operator. Ids are given out before the commit, and only one
+//! transaction at a time writes events of a key.
 
 use std::collections::HashSet;
 
-use crate::outbox::tests::rows::{ModelDatabase as Rows, ModelRow as Row, ModelStatus as Status};
+use crate::outbox::tests::rows::{ModelDatabase, ModelRow, ModelStatus};
 use crate::publisher::tests::broker;
 use crate::testing::simulated::Chance;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// What events may be, and how often.
+/// The event types to draw from. A type that is listed several times is drawn more often.
 const KINDS: [&str; 12] = [
     "fine",
     "fine",
@@ -24,9 +25,9 @@ const KINDS: [&str; 12] = [
     broker::KILLER,
 ];
 
-/// A transaction that is not committed.
+/// A writer's transaction that has not ended yet.
 struct Open {
-    rows: Vec<Row>,
+    rows: Vec<ModelRow>,
     ends_at: u64,
     commits: bool,
 }
@@ -34,10 +35,10 @@ struct Open {
 pub(super) struct Writers {
     open: Vec<Open>,
     last_id: i64,
-    /// How many transactions are still to be begun.
+    /// The number of transactions that have yet to begin.
     pub(super) to_come: u64,
     pub(super) next_at: u64,
-    /// Only events that the broker takes.
+    /// True if the writers produce only events that the broker accepts.
     pub(super) only_fine: bool,
     pub(super) rolled_back: HashSet<i64>,
     pub(super) committed: HashSet<i64>,
@@ -56,13 +57,13 @@ impl Writers {
         }
     }
 
-    /// When one of them acts next; none once all is written.
+    /// Returns the time of the next begin or commit, or `None` once all transactions have ended.
     pub(super) fn acts_at(&self) -> Option<u64> {
         let begins = (self.to_come > 0).then_some(self.next_at);
         self.open.iter().map(|it| it.ends_at).chain(begins).min()
     }
 
-    pub(super) fn act(&mut self, now: u64, chance: &mut Chance, rows: &mut Rows) {
+    pub(super) fn act(&mut self, now: u64, chance: &mut Chance, rows: &mut ModelDatabase) {
         let (over, open) =
             std::mem::take(&mut self.open).into_iter().partition::<Vec<_>, _>(|it| it.ends_at <= now);
         self.open = open;
@@ -91,13 +92,13 @@ impl Writers {
             self.last_id += 1;
             let limit = if self.only_fine { 6 } else { KINDS.len() };
             let kind = chance.pick(&KINDS[..limit]).unwrap();
-            rows.push(Row {
+            rows.push(ModelRow {
                 id: self.last_id,
                 event_type: kind,
                 exchange: (kind == broker::GONE).then_some(broker::GONE),
                 key,
                 bytes: usize::try_from(chance.between(1, 60)).unwrap(),
-                status: Status::Waiting,
+                status: ModelStatus::Waiting,
                 created_at: now,
                 available_at: chance.one_in(8).then(|| now + chance.between(0, 3_000_000)),
                 expired_at: chance.one_in(12).then(|| now + chance.between(500_000, 6_000_000)),
@@ -115,32 +116,33 @@ impl Writers {
     }
 }
 
-/// What an operator does in the middle of it; how many copies that may make.
-pub(super) fn meddle(chance: &mut Chance, rows: &mut Rows) -> u64 {
+/// Lets the operator skip or retry a random event. Returns the number of duplicates that this may cause.
+pub(super) fn meddle(chance: &mut Chance, rows: &mut ModelDatabase) -> u64 {
     let ids: Vec<i64> = rows.rows.iter().map(|it| it.id).collect();
     let Some(id) = chance.pick(&ids) else { return 0 };
     if chance.one_in(3) {
         rows.skip(id);
         return 0;
     }
-    // A duplicate of one that was sent; and one of what may be on its way yet.
+    // Retrying an event that was already sent causes one duplicate.
     u64::from(rows.retry(id))
 }
 
-/// A trigger of the application's own begins to keep a row as it is, or no longer does; how many copies that may make.
-pub(super) fn keep(chance: &mut Chance, rows: &mut Rows, relays: u64) -> u64 {
+/// Switches, for a random row, a trigger that discards updates of that row. Returns the number of duplicates that this
+/// may cause.
+pub(super) fn keep(chance: &mut Chance, rows: &mut ModelDatabase, relays: u64) -> u64 {
     let unfinished = rows.rows.iter_mut().filter(|it| it.is_unfinished());
     let mut unfinished: Vec<_> = unfinished.collect();
     let places: Vec<usize> = (0..unfinished.len()).collect();
     let Some(place) = chance.pick(&places) else { return 0 };
     unfinished[place].is_kept = !unfinished[place].is_kept;
-    // Each of them sends it once, and knows then.
+    // Each relay sends the event once, and then keeps its confirm as a pending write.
     relays - 1
 }
 
-/// What an operator does once all is well: dead events are sent again, or given up where nothing will help.
-pub(super) fn tidy_up(rows: &mut Rows) {
-    let dead = rows.rows.iter().filter(|it| it.status == Status::Dead);
+/// Models the operator after the faults have ended: DEAD events are retried, or skipped if they can never be sent.
+pub(super) fn tidy_up(rows: &mut ModelDatabase) {
+    let dead = rows.rows.iter().filter(|it| it.status == ModelStatus::Dead);
     let dead: Vec<(i64, &str)> = dead.map(|it| (it.id, it.event_type)).collect();
     for (id, event_type) in dead {
         if matches!(event_type, broker::MALFORMED | broker::KILLER) {
@@ -149,7 +151,7 @@ pub(super) fn tidy_up(rows: &mut Rows) {
             rows.retry(id);
         }
     }
-    // One that ends connections is no refusal, so it never dies by itself.
+    // An event that ends connections spends no attempts and never becomes DEAD, so the operator has to skip it.
     let killers = rows.rows.iter().filter(|it| it.event_type == broker::KILLER && it.is_unfinished());
     let killers: Vec<i64> = killers.map(|it| it.id).collect();
     killers.into_iter().for_each(|id| {

@@ -1,5 +1,5 @@
-//! The world: what happens next, in virtual time. Each relay runs until it waits for something; between any two such
-//! steps others act, servers fail, and the relay may die.
+//! Schedules the simulation in virtual time. Each relay runs until it waits for something; between two such steps, other
+//! actors take their turn, servers fail, and the relay may die.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,8 +9,8 @@ use corosensei::CoroutineResult;
 
 use crate::config::OnDead;
 use crate::config::Settings;
-use crate::outbox::tests::rows::ModelDatabase as Rows;
-use crate::publisher::tests::session::Hub;
+use crate::outbox::tests::rows::ModelDatabase;
+use crate::publisher::tests::session::BrokerHub;
 use crate::relay::Stop;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
@@ -19,22 +19,22 @@ use super::faults::{self, Faults, Kind};
 use super::relays::{Life, Servers, life};
 use super::traffic::{Writers, keep, meddle, tidy_up};
 
-/// What a second is.
+/// Virtual time is counted in microseconds.
 pub(super) const SECOND: u64 = 1_000_000;
 
-/// No history needs more, and what is not done then is stuck for ever.
+/// Every history must have drained by this time. An event that is unfinished then is stuck for ever.
 const HEALED_BY: u64 = 900 * SECOND;
 
-/// One of the relays.
+/// One simulated relay process, with the time at which it runs next.
 pub(super) struct Relay {
     pub(super) life: Option<Life>,
     pub(super) stop: Stop,
     config: Settings,
     wakes_at: u64,
-    /// News of its connection wake it before that.
-    hears: bool,
+    /// True if an answer from the broker wakes the relay before `wakes_at`.
+    wakes_on_answer: bool,
     pub(super) frozen_until: u64,
-    /// Its clock's speed, in thousandths of the database's.
+    /// The speed of the relay's clock, in thousandths of the database's clock.
     pace: u64,
 }
 
@@ -46,10 +46,10 @@ pub(super) struct World {
     pub(super) relays: Vec<Relay>,
     pub(super) faults: Faults,
     pub(super) on_dead: OnDead,
-    /// How many duplicates faults may have made so far.
-    pub(super) copies_max: u64,
+    /// The highest number of duplicates that the faults so far can explain.
+    pub(super) duplicates_max: u64,
     connections_act_at: u64,
-    ghosts_at: u64,
+    in_transit_at: u64,
     start: Instant,
     pub(super) is_healed: bool,
     pub(super) steps: u64,
@@ -61,8 +61,8 @@ impl World {
         let kind = Kind::of(seed);
         let on_dead = if chance.one_in(3) { OnDead::Skip } else { OnDead::Block };
         let idle = chance.between(3, 10) * SECOND;
-        let rows = Rc::new(RefCell::new(Rows::new(seed, idle)));
-        let hub = Rc::new(RefCell::new(Hub::new(seed)));
+        let rows = Rc::new(RefCell::new(ModelDatabase::new(seed, idle)));
+        let hub = Rc::new(RefCell::new(BrokerHub::new(seed)));
         let servers = Servers { rows, hub };
         let to_come = chance.between(3, 14);
         let mut world = Self {
@@ -71,9 +71,9 @@ impl World {
             relays: Vec::new(),
             now: SECOND,
             on_dead,
-            copies_max: 0,
+            duplicates_max: 0,
             connections_act_at: 0,
-            ghosts_at: 0,
+            in_transit_at: 0,
             start: Instant::now(),
             is_healed: false,
             steps: 0,
@@ -89,7 +89,7 @@ impl World {
                 stop: Stop::new(),
                 config,
                 wakes_at: 0,
-                hears: false,
+                wakes_on_answer: false,
                 frozen_until: 0,
                 pace,
             };
@@ -97,7 +97,7 @@ impl World {
             world.relays.push(relay);
         }
         if kind.has_guilty() {
-            world.servers.hub.borrow_mut().broker.is_well = false;
+            world.servers.hub.borrow_mut().broker.accepts_all = false;
         }
         world
     }
@@ -123,7 +123,7 @@ impl World {
         config
     }
 
-    /// Plays the history to its end: first with faults, then all is well and everything drains.
+    /// Plays the history to its end: first with faults, and then without them until the table is drained.
     pub(super) fn play(&mut self) {
         while !self.is_over() {
             self.step();
@@ -143,7 +143,7 @@ impl World {
         let mut rows = self.servers.rows.borrow_mut();
         tidy_up(&mut rows);
         let is_done = !rows.rows.iter().any(|it| it.holds(OnDead::Block));
-        is_done && self.servers.hub.borrow().broker.ghosts.is_empty()
+        is_done && self.servers.hub.borrow().broker.in_transit.is_empty()
     }
 
     fn unfinished(&self) -> Vec<crate::outbox::tests::rows::ModelRow> {
@@ -159,10 +159,10 @@ impl World {
         let mut hub = self.servers.hub.borrow_mut();
         (hub.broker.is_up, hub.broker.has_alarm) = (true, false);
         hub.broker.set_slow(false);
-        hub.broker.is_well = true;
+        hub.broker.accepts_all = true;
     }
 
-    /// The next thing that happens.
+    /// Advances the time to the next actor, and lets that actor take one step.
     fn step(&mut self) {
         self.steps += 1;
         let relay = (0..self.relays.len())
@@ -173,9 +173,9 @@ impl World {
         let connections_at = if is_busy { self.connections_act_at.max(self.now) } else { u64::MAX };
         let writers_at = self.writers.acts_at().unwrap_or(u64::MAX);
         let faults_at = if self.is_healed { u64::MAX } else { self.faults.next_at };
-        let has_ghosts = !self.servers.hub.borrow().broker.ghosts.is_empty();
-        let ghosts_at = if has_ghosts { self.ghosts_at.max(self.now) } else { u64::MAX };
-        let at = relay_at.min(connections_at).min(writers_at).min(faults_at).min(ghosts_at);
+        let has_in_transit = !self.servers.hub.borrow().broker.in_transit.is_empty();
+        let in_transit_at = if has_in_transit { self.in_transit_at.max(self.now) } else { u64::MAX };
+        let at = relay_at.min(connections_at).min(writers_at).min(faults_at).min(in_transit_at);
         self.now = self.now.max(at);
         self.set_time();
         if at == relay_at {
@@ -187,8 +187,8 @@ impl World {
         } else if at == faults_at {
             faults::strike(self);
         } else {
-            self.servers.hub.borrow_mut().broker.let_ghosts_arrive();
-            self.ghosts_at = self.now + self.chance.between(1, 2 * SECOND);
+            self.servers.hub.borrow_mut().broker.deliver_in_transit();
+            self.in_transit_at = self.now + self.chance.between(1, 2 * SECOND);
         }
         checks::after_each_step(self);
     }
@@ -198,15 +198,15 @@ impl World {
         let mut rows = self.servers.rows.borrow_mut();
         rows.now = self.now;
         rows.enforce_limits();
-        self.copies_max += std::mem::take(&mut rows.lost_rows);
-        self.copies_max += std::mem::take(&mut self.servers.hub.borrow_mut().broker.copies_max);
+        self.duplicates_max += std::mem::take(&mut rows.lost_rows);
+        self.duplicates_max += std::mem::take(&mut self.servers.hub.borrow_mut().broker.duplicates_max);
     }
 
     fn clock_of(&self, relay: usize) -> Instant {
         self.start + Duration::from_micros(self.now / 1000 * self.relays[relay].pace + self.now % 1000)
     }
 
-    /// When the world reaches what a relay's clock shows then.
+    /// Converts a moment on a relay's own clock to virtual time.
     fn time_of(&self, relay: usize, shown: Instant) -> u64 {
         let micros = u64::try_from(shown.saturating_duration_since(self.start).as_micros()).unwrap();
         (micros / self.relays[relay].pace + 1) * 1000
@@ -222,26 +222,26 @@ impl World {
         let Some(life) = relay.life.as_mut() else { return };
         let wish = match life.resume(()) {
             CoroutineResult::Yield(wish) => wish,
-            // It was asked to stop, and starts again after a while.
+            // The relay has exited on request, and is started again a second later.
             CoroutineResult::Return(()) => {
                 relay.life = None;
                 Wish::Time(Duration::from_secs(1))
             }
         };
-        let (at, hears) = match wish {
+        let (at, wakes_on_answer) = match wish {
             Wish::Time(time) => (self.now + u64::try_from(time.as_micros()).unwrap().max(1), false),
             Wish::News(until) => (self.time_of(number, until).max(self.now + 1), true),
         };
         let relay = &mut self.relays[number];
-        (relay.wakes_at, relay.hears) = (at, hears);
+        (relay.wakes_at, relay.wakes_on_answer) = (at, wakes_on_answer);
         if self.faults.kills_now(&mut self.chance) {
             self.kill(number);
         }
     }
 
-    /// The process is gone; its sessions end, and what was on its wire may arrive or not.
+    /// Kills a relay. Its sessions end, and the messages that it had written to the network may arrive or not.
     pub(super) fn kill(&mut self, number: usize) {
-        self.copies_max += self.at_stake();
+        self.duplicates_max += self.at_stake();
         set_clock(Some(self.clock_of(number)));
         let again_at = self.now + self.chance.between(1, 5 * SECOND);
         let relay = &mut self.relays[number];
@@ -249,21 +249,22 @@ impl World {
         (relay.wakes_at, relay.frozen_until) = (again_at, 0);
     }
 
-    /// How many events have been sent and are not PUBLISHED, at most: what a fault now may have sent again.
+    /// Returns an upper limit for the events that are sent but not yet PUBLISHED. A fault at this moment may duplicate
+    /// them.
     pub(super) fn at_stake(&self) -> u64 {
         let rows = self.servers.rows.borrow();
         let unfinished = rows.rows.iter().filter(|it| it.is_unfinished());
         let hub = self.servers.hub.borrow();
-        let ghosts = u64::try_from(hub.broker.ghosts.len() + hub.broker.held()).unwrap();
+        let in_transit = u64::try_from(hub.broker.in_transit.len() + hub.broker.held()).unwrap();
         let in_flight: u64 = hub.connections.values().map(|it| it.in_flight()).sum();
         let received = unfinished.filter(|it| hub.broker.received.contains(&it.event_id()));
-        ghosts + in_flight + u64::try_from(received.count()).unwrap()
+        in_transit + in_flight + u64::try_from(received.count()).unwrap()
     }
 
     fn connections_act(&mut self) {
         let hub = Rc::clone(&self.servers.hub);
         let mut hub = hub.borrow_mut();
-        let Hub { broker, connections, .. } = &mut *hub;
+        let BrokerHub { broker, connections, .. } = &mut *hub;
         let mut is_quick = false;
         for connection in connections.values_mut() {
             if !connection.is_busy(broker) {
@@ -276,16 +277,17 @@ impl World {
                 connection.step(broker, self.now, relay.frozen_until > self.now);
             }
             is_quick |= connection.is_quick(broker);
-            if relay.hears && connection.has_news() {
+            if relay.wakes_on_answer && connection.has_results() {
                 relay.wakes_at = relay.wakes_at.min(self.now + 1);
             }
         }
-        // Where all wait, time goes faster.
+        // While every connection only waits, time advances in larger steps.
         let rest = if is_quick { 6_000 } else { 200_000 };
         self.connections_act_at = self.now + self.chance.between(50, rest);
     }
 
-    /// How many rows the table keeps as they are, which a relay may have sent and no other knows.
+    /// Returns the number of rows whose updates a trigger discards. Only the relay that sent such an event knows of its
+    /// confirm.
     pub(super) fn kept(&self) -> u64 {
         let rows = self.servers.rows.borrow();
         u64::try_from(rows.rows.iter().filter(|it| it.is_kept).count()).unwrap()
@@ -293,10 +295,10 @@ impl World {
 
     pub(super) fn keep(&mut self) {
         let relays = u64::try_from(self.relays.len()).unwrap();
-        self.copies_max += keep(&mut self.chance, &mut self.servers.rows.borrow_mut(), relays);
+        self.duplicates_max += keep(&mut self.chance, &mut self.servers.rows.borrow_mut(), relays);
     }
 
     pub(super) fn meddle(&mut self) {
-        self.copies_max += meddle(&mut self.chance, &mut self.servers.rows.borrow_mut());
+        self.duplicates_max += meddle(&mut self.chance, &mut self.servers.rows.borrow_mut());
     }
 }

@@ -260,9 +260,9 @@ impl WalkSimulation {
         }
         self.rows.iter_mut().filter(|it| it.lock == Some(claim.number)).for_each(|it| it.lock = None);
         let key_state = |chain: WalkedChain| match (chain.stopped, chain.more) {
-            (true, _) => (chain.key.into(), KeyState::Held),
-            (false, true) => (chain.key.into(), KeyState::Next),
-            (false, false) => (chain.key.into(), KeyState::Nothing),
+            (true, _) => (chain.key.into(), KeyState::Blocked),
+            (false, true) => (chain.key.into(), KeyState::HasMore),
+            (false, false) => (chain.key.into(), KeyState::Finished),
         };
         let key_states = claim.chains.into_iter().map(key_state).collect();
         self.relays[number]
