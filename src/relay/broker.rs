@@ -37,16 +37,16 @@ pub(super) trait Connection: Sized {
     /// Returns the time from publish to confirm of each message since the last call.
     fn confirm_times(&mut self) -> Vec<Duration>;
 
-    /// Takes back the jobs that no worker has sent yet, and gives them their outcome.
+    /// Cancels the messages that no channel worker has sent yet. `receive` still returns an outcome for each of them.
     fn cancel_unsent(&mut self);
 
     /// Stops waiting for confirms: every message that is sent and unconfirmed gets the outcome "unknown".
     fn abandon(&mut self, reason: &str);
 
-    /// Returns whether the broker may still confirm a message that was abandoned.
+    /// Returns whether the broker may still confirm a message that the relay has stopped waiting for.
     fn awaits_late(&self) -> bool;
 
-    /// Returns the number of unconfirmed messages that fill the windows of all channels.
+    /// Returns how many unconfirmed messages all channels together may have at once.
     fn windows(&self) -> usize {
         0
     }
@@ -59,8 +59,8 @@ pub(super) trait Connection: Sized {
         None
     }
 
-    /// Returns whether the token expires soon. The drain then takes no more claims, so that the connection can be
-    /// replaced.
+    /// Returns whether the connection's password is a token that expires soon. The drain then takes no more claims, so
+    /// that the connection can be replaced.
     fn needs_renewal(&mut self) -> bool {
         self.token_expiry().is_some_and(|token_expiry| clock::now() >= token_expiry.renew_at)
     }

@@ -5,21 +5,23 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::event::Tally;
 
-/// At most this many rows are claimed before the table has accepted a first outcome. If the database's disk is full, no
-/// outcome can be written, and every new process sends these events again.
+/// A new relay claims at most this many rows until it has written an outcome to the table. If the database's disk is
+/// full, no outcome can be written, and every restart sends the same events again. This limit keeps those duplicates few.
 pub(super) const FIRST_ROWS: usize = 64;
 
-/// Each written outcome allows this many claimed rows. The limit rises in steps, because a full disk may still have room
-/// for a few updates.
+/// For each outcome that the relay has written to the table so far, its open claims may hold this many rows. The limit
+/// grows gradually because a nearly full disk may accept a few updates and then reject all others.
 const ROWS_PER_WRITTEN_OUTCOME: usize = 16;
 
-/// A claim does not shrink below this size, nor below the size that fills the windows of all channels.
+/// The claim size does not shrink below this, nor below `window` times `workers`, which keeps every channel busy. Only a
+/// smaller `batch_rows` overrides this minimum.
 const ROWS_MIN: usize = 500;
 
 /// A claim should be published within this time, because its rows stay locked and are sent again if the relay dies.
 const PUBLISHING_MAX: Duration = Duration::from_millis(250);
 
-/// A settle should end within this time, far below its timeout of 5 s, even if the table has slow triggers.
+/// Claims are sized so that writing their outcomes takes at most this long, even if the table has slow triggers. That
+/// leaves a wide margin to the write's timeout of 5 s.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
 
 /// The measurements of one claim, from which the size of later claims is derived.
@@ -29,7 +31,7 @@ pub(super) struct ClaimTiming {
     pub(super) was_full: bool,
     /// The time that locking and fetching the rows took.
     pub(super) claiming: Duration,
-    /// The time from the locks to the last outcome.
+    /// The time from locking the rows until the last event had its outcome.
     pub(super) publishing: Duration,
 }
 
@@ -56,10 +58,11 @@ impl ClaimSize {
         self.rows.min(rows_open_max.saturating_sub(rows_open))
     }
 
-    /// Learns from a committed claim. Claims grow while they are full and the database takes over a tenth of their time.
-    /// They shrink when publishing or settling takes too long.
+    /// Adjusts the claim size after a claim has committed. The size grows if the claim reached its limit and spent over a
+    /// tenth of its time on the database. The size shrinks if publishing or settling took too long.
     ///
-    /// `windows` is the number of messages that fill the windows of all channels, which grow when the broker is far away.
+    /// `windows` is the number of unconfirmed messages that all channels together may have. That number grows when the
+    /// broker is far away, and a claim should be large enough to use it.
     pub(super) fn adapt(&mut self, tally: &Tally, timing: ClaimTiming, settling: Duration, windows: usize) {
         let written = tally.published + tally.failed + tally.dead + tally.expired + tally.unconfirmed;
         let written = usize::try_from(written).unwrap_or(usize::MAX);
@@ -73,7 +76,8 @@ impl ClaimSize {
         };
         let database = timing.claiming + settling;
         let grown = if database * 9 > timing.publishing { self.rows.saturating_mul(4) } else { self.rows };
-        // Publishing may last as long as the database's round trips. A shorter claim would leave the broker idle.
+        // If the database is slow, let publishing take as long as the database's work on a claim. A smaller claim would
+        // be published before the next one is ready, and the broker would sit idle.
         let publishable = rows_within(PUBLISHING_MAX.max(database), timing.publishing);
         let for_broker = grown.min(publishable).max(windows);
         self.rows = for_broker.min(rows_within(SETTLE_MAX, settling)).clamp(self.rows_min, self.rows_max);

@@ -7,20 +7,23 @@ use super::open_claim::OpenClaim;
 /// A relay never has more open claims than this, which also bounds the duplicates after a crash.
 pub(super) const CLAIMS_MAX: usize = 4;
 
-/// This many claims that publish at full rate keep the channel workers busy.
+/// Two claims with plenty of events to send keep the channel workers busy, so the drain normally opens no further one.
+/// Claims whose events mostly wait for their ordering key do not count.
 const FULL_RATE_CLAIMS_MAX: usize = 2;
 
-/// A claim publishes below full rate if it has fewer events in flight than this, while others wait for their key.
+/// A claim is considered too slow to keep the workers busy if fewer than this many of its events are sent or ready to be
+/// sent, while others wait for an earlier event of their ordering key.
 const FULL_RATE_EVENTS_MIN: usize = 64;
 
-/// The circumstances of a drain, which its caller chooses.
+/// The kind of drain that the caller wants. The mode affects how many claims are open at once, and how large they are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DrainMode {
     /// The relay publishes all due events.
     Poll,
     /// The relay publishes all due events, while one of its database sessions is moving rows from a source.
     PollWhileMoving,
-    /// Stage 1 publishes only the events that its callers name. It claims them at full size from the start.
+    /// `Stage1` publishes only the events that the application names. Its claims may take `batch_rows` rows from the
+    /// start, whereas a polling relay begins with small claims.
     OnRequest,
 }
 
@@ -30,8 +33,8 @@ impl DrainMode {
     }
 }
 
-/// Returns whether the next claim should wait for the session of an open claim. A commit frees its session sooner than a
-/// new session could be opened, and a connection pooler may have no other session to give.
+/// Returns whether the next claim should wait and reuse the database session of an open claim. A commit frees its session
+/// sooner than a new one could be opened, and a connection pooler may have no other session to give.
 pub(super) fn should_wait_for_session<T: Store>(
     claims: &[OpenClaim<T>],
     mode: DrainMode,
@@ -41,7 +44,8 @@ pub(super) fn should_wait_for_session<T: Store>(
     if mode == DrainMode::OnRequest {
         return is_committing;
     }
-    // A short run, whose first claim took all due events, then never opens a second session.
+    // If the relay's very first claim took all due events, wait for its session. A process that publishes a few events
+    // and exits then needs only one database session.
     let first_claim_took_all = claims.iter().any(|claim| claim.number == 1 && !claim.timing.was_full);
     (is_committing || first_claim_took_all) && !table.has_session()
 }
@@ -49,9 +53,10 @@ pub(super) fn should_wait_for_session<T: Store>(
 /// Returns whether the open claims give the channel workers enough to do, so that a further claim would only wait.
 pub(super) fn are_workers_busy<T: Store>(claims: &[OpenClaim<T>], have_windows_grown: bool) -> bool {
     let publishes_at_full_rate = |claim: &&OpenClaim<T>| {
-        claim.is_publishing() && (claim.in_flight() >= FULL_RATE_EVENTS_MIN || claim.key_queues.is_empty())
+        claim.is_publishing() && (claim.undecided() >= FULL_RATE_EVENTS_MIN || claim.key_queues.is_empty())
     };
-    // Windows that have grown hold two whole claims. A third claim refills them while the next one is being taken.
+    // For a distant broker, the publisher allows more unconfirmed messages, so two whole claims can be in flight at once.
+    // A third claim is then needed, to have messages ready while the next claim's query runs.
     let claims_max = FULL_RATE_CLAIMS_MAX + usize::from(have_windows_grown);
     claims.iter().filter(publishes_at_full_rate).count() >= claims_max
 }

@@ -1,5 +1,5 @@
-//! A cursor tells a drain where to claim next. The relay's cursor walks along the table (`walk`), and the cursor of stage
-//! 1 follows its callers' requests (`host/requests.rs`).
+//! A cursor chooses the part of the table in which a drain claims next. The relay's cursor goes along the table in id
+//! order (`walk.rs`). The cursor of `Stage1` picks the events that the application has asked for (`host/requests.rs`).
 
 use std::time::Duration;
 
@@ -23,16 +23,18 @@ pub(super) trait Cursor {
         busy_keys: Vec<String>,
     ) -> Option<ClaimScope>;
 
-    /// Takes the result of the claim in `scope`, and the time that the claim took.
+    /// Informs the cursor of the rows that a claim in `scope` found, and of how long its query took.
     fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration);
 
-    /// Takes back a scope whose claim failed or was abandoned, so that the scope is offered again.
+    /// Informs the cursor that the claim in `scope` failed or was abandoned, so that `next` can return that part of the
+    /// table again.
     fn claim_failed(&mut self, scope: ClaimScope);
 
-    /// Takes the decision on one event, before that decision is written to the table.
+    /// Informs the cursor of one event's outcome, before that outcome is written to the table.
     fn decided(&mut self, _event: &Event, _settlement: &Settlement) {}
 
-    /// Takes the keys and the counts of a claim that has been committed.
+    /// Informs the cursor that a claim has committed. `left` says which of the claim's ordering keys have more events or
+    /// are blocked, and `tally` counts the claim's outcomes.
     fn settled(&mut self, left: KeysLeft, tally: &Tally);
 
     /// Returns whether nothing is left to claim. The answer is only reliable while no claim is open.

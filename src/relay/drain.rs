@@ -1,4 +1,5 @@
-//! The main path. A drain makes sure of the broker, and then claims, publishes and settles until nothing is due.
+//! The main path. A drain first makes sure that the broker is connected. It then claims, publishes and settles events
+//! until none is due.
 //!
 //! Several claims are open at once, each on its own database session, so that the channel workers publish one claim while
 //! the previous one commits and the next one is being taken. `open_claim.rs` has the states of a claim, and `lib.rs` lists
@@ -30,19 +31,22 @@ use super::report::Reporter;
 /// The drain wakes up at least this often, to keep its claims alive and to notice a request to stop.
 const WAKE_UP: Duration = Duration::from_millis(100);
 
-/// The drain wakes up this often while it expects answers from both servers, because it can block on only one of them.
+/// The drain wakes up this often while it expects answers from both PostgreSQL and RabbitMQ. It can block on only one
+/// server at a time, and must not leave the other's answer waiting.
 const WAKE_UP_FOR_BOTH: Duration = Duration::from_millis(4);
 
-/// A drain begins by waiting this long for late confirms, so that their events are not sent again. Such confirms come all
-/// at once when a resource alarm of the broker ends.
+/// A drain begins by waiting up to this long for confirms that earlier drains gave up on, so that their events are not
+/// sent again. RabbitMQ delays confirms during a memory or disk alarm, and sends them all when the alarm ends.
 const LATE_CONFIRMS_MAX: Duration = Duration::from_secs(2);
 
-/// A stop abandons a claim whose rows have not arrived this long after their request. Rows that arrive in time are
-/// released at once, instead of staying locked until PostgreSQL notices the closed session.
+/// After a request to stop, the drain waits for a running claim query only until the query is this old. The short wait
+/// lets a quick query finish, so that its rows are unlocked at once. The rows of an abandoned query stay locked until
+/// PostgreSQL notices the closed session.
 const CLAIM_AT_STOP_MAX: Duration = Duration::from_millis(250);
 
-/// Events that still wait for their key after this time are left to a later claim. A long run of one key then holds up
-/// neither the settle of the claim's other events nor PostgreSQL's vacuum.
+/// Events with the same ordering key are sent one at a time. Those still waiting this long after their rows were locked
+/// are left to a later claim. Otherwise one busy key would keep the transaction open, which delays the commit of the
+/// other events and holds up PostgreSQL's vacuum.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A drain takes new claims for one poll interval, kept within these limits. Even a busy drain has to end, because an
@@ -50,7 +54,7 @@ const KEY_WAIT_MAX: Duration = Duration::from_secs(1);
 const DRAIN_MIN: Duration = Duration::from_secs(1);
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Publishes the events that `cursor` leads to, and returns once every claim has ended.
+/// Claims and publishes due events, in the parts of the table that `cursor` chooses. Returns once every claim has ended.
 ///
 /// If the process dies in here, PostgreSQL rolls back the open claims. Their events are due again, and those that the
 /// broker had already accepted arrive twice.
@@ -60,12 +64,13 @@ pub(super) fn drain<T: Store, B: Connector>(
     mode: DrainMode,
     stop: &Stop,
 ) -> Result<DrainEnd> {
-    // The broker comes first: nothing is claimed that could not be sent, so an outage costs no attempt.
+    // Connect to the broker before claiming anything, so that a broker outage uses up none of an event's attempts.
     let mut drain = Drain::begin(engine, cursor, mode, stop)?;
     while drain.supervise(stop).is_continue() {
         drain.begin_claim();
         drain.publish();
-        // Of the three steps that wait for a server, at most one blocks in each round.
+        // Three of the next steps can wait for a server: for rows, for confirms, or for a commit. At most one of them
+        // blocks in each round of the loop.
         drain.receive_claim(stop);
         drain.receive_outcomes();
         drain.begin_settles();
@@ -84,21 +89,24 @@ pub(super) struct Drain<'a, T: Store, C> {
     claim_size: &'a mut ClaimSize,
     last_claim_number: &'a mut u64,
     report: &'a mut Reporter,
-    /// The cursor says where to claim next: along the table, or among the events that stage 1 was asked for.
+    /// The cursor chooses where the next claim looks: along the whole table for a polling relay, or at the events that
+    /// callers have named for `Stage1`.
     cursor: &'a mut dyn Cursor,
     mode: DrainMode,
-    /// All open claims, in the order in which they last advanced. At most one of them is being claimed.
+    /// All open claims. A claim moves to the end of the list when it gets its rows or begins to commit. At most one claim
+    /// is still waiting for its rows.
     claims: Vec<OpenClaim<T>>,
     phase: DrainPhase,
     began: Instant,
-    /// No claim is requested before this moment, and a wait for outcomes or commits ends at it. It is put off when a claim
-    /// finds no room or no events, and brought forward when any claim advances, because that may make room.
+    /// The earliest time at which the drain tries to start another claim. Waits for confirms and commits also end then.
+    /// After each try, this is set a short time ahead, so that the loop does not spin. It is reset to now when a claim
+    /// gets rows, finishes publishing or commits, because another claim may then be possible.
     next_claim_at: Instant,
 }
 
 // These are the steps of the loop in `drain`, in their order.
 impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
-    /// Connects to the broker if necessary, and writes the confirms that earlier drains left pending.
+    /// Connects to the broker if necessary, and writes to the table the confirms that earlier drains could not write.
     pub(super) fn begin<B: Connector<Connection = C>>(
         engine: &'a mut Engine<T, B>,
         cursor: &'a mut dyn Cursor,
@@ -137,9 +145,11 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         })
     }
 
-    /// Checks the request to stop, the leases and the broker. Breaks when no claim is open and none will follow.
+    /// Checks for a request to stop, for lost claims and for a failed broker connection. Returns `Break` when the drain
+    /// is finished: no claim is open and none will follow.
     fn supervise(&mut self, stop: &Stop) -> ControlFlow<()> {
-        // Confirms get only a part of the grace period, because settling and closing need the rest.
+        // Wait for confirms during only a part of the grace period, so that time is left to commit and to close the
+        // connections.
         let grace = self.config.grace;
         if stop.requested() {
             self.wind_down(grace / 2, None);
@@ -159,14 +169,16 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
-    /// Requests another claim on a second thread, if there is room for one and the cursor knows where to look.
+    /// Starts the query for another claim on a second thread, if the limits allow one more claim and the cursor has a
+    /// part of the table left to search.
     fn begin_claim(&mut self) {
         if self.is_claiming() || clock::now() < self.next_claim_at {
             return;
         }
         self.next_claim_at = self.wake_up_deadline();
         let Some(rows_max) = self.rows_for_next_claim() else { return };
-        // A key stays busy until the result of its claim's commit is known.
+        // The new claim must skip the ordering keys of all open claims, even of those that are committing. A commit may
+        // still fail, and a later event of the key must not overtake an earlier one.
         let busy_keys = self.claims.iter().flat_map(|claim| claim.key_queues.keys()).collect();
         let has_open_claims = !self.claims.is_empty();
         let Some(scope) = self.cursor.next(self.config.interval, rows_max, has_open_claims, busy_keys) else {
@@ -178,7 +190,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         let mut request = ClaimRequest::new(scope.clone(), rows_max, self.began);
         request.write_probe = self.pending.write_probe();
         request.excluded = self.pending.excluded();
-        // An open claim may have lost its locks without the drain knowing yet. Its rows must not be sent twice.
+        // Skip the rows of this relay's open claims explicitly. One of them may have lost its locks unnoticed, and the
+        // new claim would then send the same events again.
         request.excluded.rows.extend(self.claims.iter().flat_map(|claim| claim.rows.within(&scope)));
         let task = self.table.begin_claim(request);
         self.claims.push(OpenClaim::new(*self.last_claim_number + 1, scope, task));
@@ -196,10 +209,10 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.report_outcomes();
     }
 
-    /// Waits briefly for the rows of the claim that is being taken, if there is such a claim.
+    /// Waits briefly for the result of the claim query, if one is running.
     ///
-    /// The wait is brief so that the other claims go on to their commits. The new claim may be waiting for just that:
-    /// behind a migration, or for a connection of a pooler.
+    /// The wait is brief because the query may be unable to finish until the other claims commit. For example, it may be
+    /// queued behind a migration that waits for their locks, or need a pooler's connection that one of them holds.
     fn receive_claim(&mut self, stop: &Stop) {
         let deadline = self.wake_up_deadline();
         let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
@@ -214,7 +227,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
     }
 
-    /// Takes all outcomes that the publisher has. Waits for the first one only if there is nothing else to do.
+    /// Collects the confirms and other outcomes that the publisher has ready. Blocks for the first one only if the drain
+    /// has nothing else to do.
     fn receive_outcomes(&mut self) {
         if !self.is_publishing() {
             return;
@@ -228,7 +242,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.report_outcomes();
     }
 
-    /// Begins to settle each claim whose events all have an outcome. A lost claim has nothing to commit, and ends here.
+    /// Starts writing and committing each claim whose events all have an outcome. A claim whose database session is lost
+    /// cannot commit, and ends here.
     fn begin_settles(&mut self) {
         while let Some(place) = self.claims.iter().position(OpenClaim::has_all_outcomes) {
             let mut claim = self.claims.remove(place);
@@ -245,8 +260,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
 
     /// Ends each claim whose commit has a result. Waits for a commit only if no claim is publishing.
     fn finish_settles(&mut self) {
-        // The thread that takes a claim has borrowed the pool, to which a committed claim returns its session. That claim
-        // also relies on the busy keys and excluded rows staying as they were when it was requested.
+        // Finish no commit while a claim query is running. The query's thread has borrowed the session pool, so a
+        // committed claim could not return its session. The query also relies on its lists of keys and rows to skip,
+        // which a finished commit would change.
         if self.is_claiming() {
             return;
         }
@@ -278,7 +294,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         let is_over = self.cursor.is_over();
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
-            // An alarm that was too short to end the drain is still the reason why events are left.
+            // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,
+            // because it explains why some events are unfinished.
             State::Blocked { reason, .. } if self.report.left_unfinished() => Err(blocked(reason)),
             _ if is_over => Ok(DrainEnd::NothingDue),
             _ => Ok(DrainEnd::LimitReached),
@@ -288,7 +305,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
 
 // These methods apply the answers of both servers.
 impl<T: Store, C: Connection> Drain<'_, T, C> {
-    /// Takes the database's answer to a claim. There is no transaction if no event was due.
+    /// Handles the result of a successful claim query. `transaction` is `None` if no event was due.
     fn claim_succeeded(&mut self, mut claim: OpenClaim<T>, transaction: Option<T::Claim>, mut batch: Batch) {
         self.pending.forget(&batch.stale);
         let rows = ClaimedRows::of(&batch);
@@ -318,7 +335,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     fn claim_failed(&mut self, scope: ClaimScope, error: Error) {
         self.next_claim_at = self.wake_up_deadline();
         self.keep_claims_alive();
-        // While another claim is alive, the server may only lack room for a second session. The drain goes on with one.
+        // Another claim still has a working session, so PostgreSQL may merely have reached its connection limit. Continue
+        // with one claim at a time instead of failing.
         if self.phase.is_running() && error.is_transient() && !self.claims.is_empty() {
             self.phase = DrainPhase::Running { claims_max: 1 };
             self.report.no_second_session(&error);
@@ -336,7 +354,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                     claim.receive_outcome(job.row, attempt, self.config);
                 }
             }
-            // The event's outcome was already given as unknown. Its confirm is written outside the claim.
+            // This confirm came after the relay had stopped waiting and recorded the outcome "unknown". Keep the confirm,
+            // so that a separate transaction can mark the event as PUBLISHED.
             JobResult::Late(job, receipt) => {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
@@ -344,7 +363,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    /// Reports new outcomes before they are written, so that a caller of stage 1 does not wait for the commit.
+    /// Reports new outcomes to the cursor and the observers. This happens before the commit, so that an application which
+    /// waits for its event in `Stage1` gets the answer sooner.
     fn report_outcomes(&mut self) {
         for (row, settlement, reason) in self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..)) {
             self.cursor.decided(&row, &settlement);
@@ -352,7 +372,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    /// Accounts for a claim that is committed or lost. Confirms that the table does not hold now become pending writes.
+    /// Ends a claim that has committed or failed, and updates the counts. Any confirm that did not reach the table is
+    /// kept in memory, to be written later.
     fn end_claim(&mut self, claim: OpenClaim<T>, result: Result<(Settled, Duration)>) {
         debug_assert!(
             claim.is_committing() || claim.lost().is_some(),
@@ -426,12 +447,14 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
 
 // These methods notice faults, and wind the drain down.
 impl<T: Store, C: Connection> Drain<'_, T, C> {
-    /// Renews the leases. A lost claim ends the drain, because other relays may now send that claim's events.
+    /// Sends keep-alives on the sessions of the open claims. If a session is lost, the drain winds down, because other
+    /// relays may now send that claim's events.
     fn keep_claims_alive(&mut self) {
         if let Err(error) = self.claims.iter_mut().try_for_each(OpenClaim::keep_alive) {
             self.fail(error);
         }
-        // The application's writers queue behind a waiting migration, so the drain stops waiting for confirms at once.
+        // A migration is waiting for a claim's locks, and PostgreSQL queues the application's inserts behind that
+        // migration. Stop waiting for confirms at once, so that the claim ends and unblocks them.
         if self.claims.iter().any(|claim| claim.lease() == Some(Lease::BlocksMigration)) {
             self.wind_down(Duration::ZERO, None);
         }

@@ -1,4 +1,5 @@
-//! The state that a relay, or stage 1, keeps from one drain to the next, and its upkeep between drains.
+//! Holds the state that outlives a single drain, such as the connections and the unwritten confirms, and maintains that
+//! state between drains. Both the polling relay and [`Stage1`](super::Stage1) are built on it.
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use super::pending::PendingWrites;
 use super::report::Reporter;
 use super::{Stop, Trouble};
 
-/// The limits of the setting `interval`. They are applied here too, because a host may set that field without a check.
+/// The poll interval is clamped to this range. The application that embeds the relay can assign any value to the field
+/// `interval`, without going through the validation of settings.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
@@ -29,10 +31,12 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
     pub(super) pending: PendingWrites,
     pub(super) limits: RunLimits,
     pub(super) claim_size: ClaimSize,
-    /// Claims that found events are numbered from 1, across drains, so that a late confirm names its claim unambiguously.
+    /// The serial number of the latest claim that found events. The numbers start at 1 and continue across drains, so
+    /// that a confirm which arrives after its drain has ended is not attributed to a newer claim.
     pub(super) last_claim_number: u64,
     pub(super) report: Reporter,
-    /// This random id tells the relay's own database sessions from those of other relays.
+    /// A random id of this relay. Relays compare their brokers' host names through the database. If the broker is on
+    /// localhost, this id replaces the host name, because localhost is a different broker on each machine.
     pub(super) id: String,
 }
 
@@ -82,7 +86,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.pending.confirms.len() > 0 || self.link.connection.as_ref().is_some_and(Connection::awaits_late)
     }
 
-    /// Writes the pending confirms, including those that have just arrived.
+    /// Marks as PUBLISHED the events whose confirms are not in the table yet. Confirms that have just arrived are
+    /// included.
     pub(super) fn write_pending(&mut self, stop: &Stop) -> Result<()> {
         if let Some(connection) = &mut self.link.connection {
             receive_late_confirms(connection, &mut self.pending, Duration::ZERO);
@@ -90,7 +95,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.pending.write(&mut self.table, &mut self.report, stop)
     }
 
-    /// Replaces a connection whose token expires soon. Returns whether the connection has ended since the last call.
+    /// Replaces the broker connection if its password is a token that expires soon. Returns whether the connection has
+    /// ended since the last call.
     pub(super) fn maintain_broker(&mut self) -> bool {
         let Some(connection) = &mut self.link.connection else { return false };
         if connection.needs_renewal() {

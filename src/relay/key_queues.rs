@@ -27,10 +27,10 @@ struct KeyQueue {
     state: KeyState,
 }
 
-/// The state in which a claim leaves an ordering key.
+/// Says whether an ordering key has more events to claim after the current claim ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyState {
-    /// All events of the key that the claim knew of are finished.
+    /// The claim saw no further events with this key.
     Finished,
     /// The key has further events, and the next one may be claimed.
     HasMore,
@@ -38,10 +38,12 @@ pub(super) enum KeyState {
     Blocked,
 }
 
-/// The keys of a committed claim with their states, from which the cursor learns where to claim next.
+/// The ordering keys of a committed claim, each with its state. The cursor uses them to decide which keys to claim next
+/// and which to skip.
 pub(super) struct KeysLeft {
     pub(super) keys: Vec<(String, KeyState)>,
-    /// True if the claim had locked rows that it was not allowed to send. Those rows are free again now.
+    /// True if the claim had locked rows that it could not send, because an earlier event of their key was unfinished.
+    /// The commit has unlocked those rows, so the cursor should look at them again.
     pub(super) withheld: bool,
 }
 
@@ -63,7 +65,8 @@ impl KeyQueues {
         (ready, Self { keys, places, withheld })
     }
 
-    /// Takes the settlement of `row`, and returns the next event of the same key if that event may be sent now.
+    /// Records the outcome of the event in `row`. Returns the next event with the same ordering key, if that one may be
+    /// sent now.
     pub(super) fn next_after(
         &mut self,
         row: i64,

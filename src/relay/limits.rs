@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 
-/// The time and the events that are left to a run. The default has no limits.
+/// The time and the number of events that one call, such as `Relay::tick_within`, may still use. The default has no
+/// limits.
 #[derive(Debug, Default)]
 pub(super) struct RunLimits {
     /// Nothing is claimed after this moment.
@@ -51,7 +52,8 @@ impl RunLimits {
         self.events = self.events.map(|left| left.saturating_sub(rows as u64));
     }
 
-    /// Gives back events that will be claimed once more, so that each counts only once.
+    /// Adds `events` back to the limit. They were claimed but will be claimed again, and should count against the limit
+    /// only once.
     pub(super) fn refund(&mut self, events: u64) {
         self.events = self.events.map(|left| left.saturating_add(events));
     }
@@ -60,7 +62,8 @@ impl RunLimits {
         self.moves = self.moves.map(|left| left.saturating_sub(rows));
     }
 
-    /// Notes that nothing is due in the outbox, so that further events can only come from rows that are still moved.
+    /// Called when nothing is due in the outbox. Further events can then only come from sources, so the limit on events
+    /// is lowered to the number of rows that may still be moved from there.
     pub(super) fn outbox_is_drained(&mut self) {
         self.events = self.events.min(self.moves);
     }

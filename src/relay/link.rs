@@ -12,8 +12,8 @@ use super::broker::{Connection, Connector};
 pub(super) struct BrokerLink<B: Connector> {
     connector: B,
     pub(super) connection: Option<B::Connection>,
-    /// The next connection is opened on a thread of its own, so that a slow password command delays neither events nor a
-    /// stop.
+    /// The thread that is opening a replacement for a connection whose token expires soon. This happens in the
+    /// background, so that a slow password command delays neither events nor a stop.
     successor: Option<JoinHandle<Result<B::Connection>>>,
     order: NodeOrder,
 }
@@ -23,15 +23,16 @@ impl<B: Connector> BrokerLink<B> {
         Self { connector, connection: None, successor: None, order: NodeOrder::Random }
     }
 
-    /// Replaces a connection whose token expires soon. The old connection stays in use until its successor is open, or
-    /// until the token has expired.
+    /// Replaces the connection if its password is a token that expires soon. The old connection stays in use until the
+    /// new one is open, or until the token has expired.
     pub(super) fn renew(&mut self, config: &Settings) {
-        // A blocked connection is not replaced, because it holds messages whose confirms are still to come.
+        // A connection that a broker alarm has blocked is not replaced, because closing it would lose the confirms that
+        // come when the alarm ends.
         let is_due = |connection: &mut B::Connection| {
             connection.needs_renewal() && !matches!(connection.state(), State::Blocked { .. })
         };
-        // This is a loop because the successor's own token may be about to expire, if the host has not ticked for a long
-        // time.
+        // Check the replacement too. If the application has not called `tick` for a long time, the replacement was opened
+        // long ago, and its own token may be about to expire.
         while let Some(mut old) = self.connection.take_if(is_due) {
             let is_valid = old.token_expiry().is_some_and(|token_expiry| clock::now() < token_expiry.ends);
             if !old.awaits_late() {
@@ -63,8 +64,8 @@ impl<B: Connector> BrokerLink<B> {
             .ok()
     }
 
-    /// Returns the open connection, or opens a new one. A blocked connection is an error, but is kept in order to learn
-    /// when the alarm ends.
+    /// Returns the open connection, or opens a new one. Fails if a broker alarm has blocked the connection. That
+    /// connection is kept, because RabbitMQ announces the end of the alarm on it.
     pub(super) fn usable(&mut self, config: &Settings) -> Result<&mut B::Connection> {
         match self.connection.as_mut().map(Connection::state) {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),

@@ -82,15 +82,15 @@ use report::LogScope;
 use sources::Sources;
 use walk::Walk;
 
-/// After an error, a nudge starts the next tick no sooner than this, so that frequent nudges do not hammer a failing
-/// server.
+/// A nudge is a request to poll at once, for example after a commit. After an error, nudges start no tick for this long,
+/// so that frequent commits do not make the relay hammer a failing server.
 const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 
-/// An idle relay checks the broker's connection this often, and tells its observers that it is alive.
+/// An idle relay wakes up this often, to check the broker's connection and to report to its observers that it is alive.
 const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 
-/// Inspecting the table takes a dozen round trips. So it is done only once in this many poll intervals, within the limits
-/// below.
+/// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the two
+/// limits below. The check is rare because it takes a dozen round trips.
 const INSPECT_POLLS: u32 = 25;
 const INSPECT_MIN: Duration = Duration::from_secs(5);
 const INSPECT_MAX: Duration = Duration::from_secs(50);
@@ -118,7 +118,7 @@ pub struct Relay {
     walk: Walk,
     sources: Sources,
     retention: Retention,
-    /// The moment at which `run` last inspected the table.
+    /// The moment at which `run` last checked the table for problems, such as a missing index.
     inspected: Option<Instant>,
 }
 
@@ -150,7 +150,7 @@ impl Relay {
         &mut self.engine.table
     }
 
-    /// Returns the state of the sources, or `None` if no source is configured.
+    /// Returns the object that moves rows from source tables into the outbox, or `None` if no source is configured.
     pub(crate) fn mover(&self) -> Option<&Mover> {
         Some(&self.sources.mover).filter(|_| !self.engine.config.sources.is_empty())
     }
@@ -189,8 +189,9 @@ impl Relay {
     }
 
     /// Polls until `stop` is requested, and returns the tally of all ticks. The first poll is at once. Later polls come
-    /// at every poll interval and at every nudge, which a commit gives with [`Config::listen`]. Polls that a long tick
-    /// missed are skipped. During an outage the relay tries again before the next poll.
+    /// at every poll interval and at every nudge (a request to poll now). With [`Config::listen`], a commit of new events
+    /// is such a nudge. Polls that a long tick missed are skipped. During an outage the relay tries again before the next
+    /// poll.
     ///
     /// The relay also logs a summary of each tick, and purges old events if `retention` is set. After the request to stop
     /// it finishes or releases the events in flight, which takes `grace` at most as long as the database answers.
@@ -244,10 +245,11 @@ impl Relay {
         }
     }
 
-    /// Purges old events if there is time for that, and then waits until `next` or until a nudge.
+    /// Purges old events if there is time for that. Then waits until `next`, or until a nudge asks for an earlier poll.
     fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) {
         if tick.stopped || tick.trouble.is_some() {
-            // A nudge may mean that the outage is over, so it does start a tick, but only after a pause.
+            // Ignore nudges (requests to poll now) for a short time, to spare the failing server. Later nudges do start a
+            // tick, because a new commit may mean that the outage is over.
             let earliest = next.min(Instant::now() + NUDGE_PAUSE_AFTER_ERROR);
             self.wait_in_steps(stop, earliest, |until| stop.wait_until(until));
         } else if let Some(retention) = self.engine.config.retention {
@@ -277,7 +279,7 @@ impl Relay {
         }
     }
 
-    /// Starts listening for commits, if `listen` is set.
+    /// If `listen` is set, starts a listener that wakes the relay when new events are committed.
     fn wake_up(&self, stop: &Stop) -> Option<WakeUp> {
         let config = Some(&self.engine.config).filter(|it| it.listen)?;
         WakeUp::start_with(config, stop).inspect_err(|error| log::error!("{error}; the relay polls")).ok()
@@ -319,7 +321,7 @@ impl Relay {
         })
     }
 
-    /// Ticks as long as `again` says so. Returns the last tick, with the tally of all.
+    /// Runs ticks until `again` returns false. Returns the last tick, with its tally replaced by the sum over all ticks.
     fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &Engine) -> bool) -> Tick {
         self.engine.pending.confirms.begin_run();
         let mut total = Tally::default();
@@ -332,9 +334,9 @@ impl Relay {
         }
     }
 
-    /// Finds out whether the broker accepts messages, after a run that had none to send. RabbitMQ announces an alarm only
-    /// to connections that publish, so this method publishes a message to no queue and waits two seconds for the answer.
-    /// A user without the permission to do that learns nothing.
+    /// Finds out whether the broker accepts messages, for a caller that had no events to send. RabbitMQ announces an
+    /// alarm only to connections that publish, so this method publishes a message that reaches no queue, and waits two
+    /// seconds for the answer. If the RabbitMQ user may not publish that message, an alarm goes unnoticed.
     #[doc(hidden)]
     pub fn probe_broker(&mut self) -> Option<Trouble> {
         self.engine.probe_broker()

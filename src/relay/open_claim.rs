@@ -35,7 +35,8 @@ use super::key_queues::{EventQueue, KeyQueues};
 ///
 /// Dropping an open claim closes its database session, and PostgreSQL then frees its rows.
 pub(super) struct OpenClaim<T: Store> {
-    /// This number tells the claim's jobs from those of the relay's other claims.
+    /// The claim's serial number. Every message handed to the publisher carries this number, so that the drain can give
+    /// the message's outcome to the right claim.
     pub(super) number: u64,
     state: ClaimState<T>,
     /// The part of the table in which the claim looks for due events.
@@ -49,9 +50,10 @@ pub(super) struct OpenClaim<T: Store> {
     ready: EventQueue,
     /// The publisher has these events, and has not given their outcomes yet. The key is the row's id.
     sent: HashMap<i64, Box<Row>>,
-    /// These events have their outcome, and the drain has yet to report it to the cursor and the observers.
+    /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
     pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
-    /// The settle writes these decisions, each to the row with the given id.
+    /// The decision on each event, such as "published" or "failed", with the id of its row. The decisions are written to
+    /// the table together, just before the commit.
     pub(super) settlements: Vec<(i64, Settlement)>,
 }
 
@@ -66,9 +68,11 @@ enum ClaimState<T: Store> {
     Lost(Error),
 }
 
-/// The facts about a claim's rows that are needed to write its confirms later, if the claim's own settle does not.
+/// A record of the rows that a claim has locked. If the claim is lost or its commit fails, the relay uses this record to
+/// mark the confirmed events as PUBLISHED later, on another session.
 pub(super) struct ClaimedRows {
-    /// Identifies the event in each locked row, by the row's id. Ids can be given out again after a restore.
+    /// Maps the id of each locked row to a fingerprint of the event in that row. The id alone is not enough, because
+    /// after a database restore the same id may belong to another event.
     pub(super) versions: HashMap<i64, Version>,
     pub(super) locked_at: Instant,
     /// The number of events that got an outcome. The claim's other rows stay as they are in the table.
@@ -95,7 +99,8 @@ impl<T: Store> OpenClaim<T> {
         }
     }
 
-    /// Returns the database's answer to the claim, if that comes by `deadline`.
+    /// Waits until `deadline` for the query that locks and fetches the rows. Returns `None` if the query is still
+    /// running.
     pub(super) fn wait_for_rows(
         &mut self,
         table: &mut T,
@@ -118,10 +123,12 @@ impl<T: Store> OpenClaim<T> {
             KeyQueues::split(batch.events, batch.chains, batch.withheld.is_some());
     }
 
-    /// Keeps PostgreSQL from ending the idle transaction. Moves from `Publishing` to `Lost` if the session has ended.
+    /// Sends a keep-alive when one is due, because PostgreSQL ends a session that stays idle in a transaction for too
+    /// long.
     ///
     /// # Errors
-    /// This call found the claim lost.
+    /// Fails if the database session has ended. The claim then moves from `Publishing` to `Lost`, and later calls do
+    /// nothing.
     pub(super) fn keep_alive(&mut self) -> Result<()> {
         let ClaimState::Publishing { transaction, lease } = &mut self.state else { return Ok(()) };
         match T::keep_alive(transaction) {
@@ -149,7 +156,8 @@ impl<T: Store> OpenClaim<T> {
         self
     }
 
-    /// Returns the result and the duration of the settle, if the settle ends by `deadline`.
+    /// Waits until `deadline` for the outcomes to be written and committed. Returns the result and the time that this
+    /// took, or `None` if the commit has not finished yet.
     pub(super) fn wait_for_commit(
         &mut self,
         table: &mut T,
@@ -166,7 +174,8 @@ impl<T: Store> OpenClaim<T> {
     ///
     /// With `may_send` false the drain is winding down, and the ready events are released unsent instead.
     pub(super) fn take_jobs(&mut self, may_send: bool, config: &Settings) -> Vec<Job> {
-        // Without a lease that is known to be held, another relay may be sending the same events.
+        // Send nothing unless the last keep-alive showed that the claim is healthy. If the claim has lost its row locks,
+        // another relay may be sending the same events.
         if may_send && self.lease() != Some(Lease::Held) {
             return Vec::new();
         }
@@ -195,7 +204,7 @@ impl<T: Store> OpenClaim<T> {
         jobs
     }
 
-    /// Takes the publisher's outcome for the sent event in this row.
+    /// Records the result of publishing the event in row `row_id`, for example a confirm or a nack.
     pub(super) fn receive_outcome(&mut self, row_id: i64, attempt: Attempt, config: &Settings) {
         if let Some(row) = self.sent.remove(&row_id) {
             self.decide(row, attempt, config);
@@ -208,7 +217,8 @@ impl<T: Store> OpenClaim<T> {
         self.record(row, settlement, reason, config);
     }
 
-    /// Keeps an event's settlement, and makes the next event of the same key ready if the settlement allows that.
+    /// Stores the decision on an event. If the event was published or has expired, the next event with the same ordering
+    /// key becomes ready to be sent.
     fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
         debug_assert!(self.is_publishing(), "an outcome comes before the claim's settle");
         self.ready.extend(self.key_queues.next_after(row.id, &settlement, config.on_dead));
@@ -223,7 +233,8 @@ impl<T: Store> OpenClaim<T> {
         matches!(self.state, ClaimState::Claiming(_))
     }
 
-    /// Returns true for a lost claim too, because a lost claim still waits for the broker.
+    /// Returns whether the claim has its rows and has not begun to commit. This includes a claim whose database session
+    /// is lost, because that claim still waits for the broker's confirms.
     pub(super) fn is_publishing(&self) -> bool {
         matches!(self.state, ClaimState::Publishing { .. } | ClaimState::Lost(_))
     }
@@ -238,20 +249,21 @@ impl<T: Store> OpenClaim<T> {
         Some(error)
     }
 
-    /// Returns the result of the last keep-alive, while the claim is in the state `Publishing`.
+    /// Returns whether the row locks are still held, as far as the last keep-alive showed. Returns `None` unless the
+    /// claim is in the state `Publishing`.
     pub(super) fn lease(&self) -> Option<Lease> {
         let ClaimState::Publishing { lease, .. } = self.state else { return None };
         Some(lease)
     }
 
     /// Returns the number of events that are sent or ready to be sent, and have no outcome yet.
-    pub(super) fn in_flight(&self) -> usize {
+    pub(super) fn undecided(&self) -> usize {
         self.ready.len() + self.sent.len()
     }
 
     /// Returns whether the claim has finished publishing, so that its settle can begin.
     pub(super) fn has_all_outcomes(&self) -> bool {
-        self.is_publishing() && self.in_flight() == 0
+        self.is_publishing() && self.undecided() == 0
     }
 }
 
@@ -267,11 +279,12 @@ impl ClaimedRows {
         self.confirms = confirms(settlements);
     }
 
-    /// Returns the ids of the rows that a new claim with this scope could lock, if this claim has lost its locks.
+    /// Returns the ids of this claim's rows that a new claim with `scope` could reach. The new claim must skip these
+    /// rows: if this claim has lost its locks unnoticed, the relay would otherwise send their events twice.
     pub(super) fn within(&self, scope: &ClaimScope) -> impl Iterator<Item = i64> {
         self.versions.keys().copied().filter(move |row| match scope {
             ClaimScope::Walk { after, .. } => row >= after,
-            // The cursor never names a key that an open claim has.
+            // A claim by ordering key cannot reach these rows, because it never asks for a key that an open claim holds.
             ClaimScope::Keys(_) => false,
             ClaimScope::Newest { .. } | ClaimScope::Events(_) => true,
         })

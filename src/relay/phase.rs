@@ -20,7 +20,7 @@ pub(super) enum DrainEnd {
     NothingDue,
     /// A stop was requested. More events may be due.
     Stopped,
-    /// The drain reached its own time limit, or a limit of the run. More events may be due.
+    /// The drain reached its own time limit, or the caller's limit on time or events. More events may be due.
     LimitReached,
 }
 
@@ -29,7 +29,7 @@ impl DrainPhase {
         matches!(self, Self::Running { .. })
     }
 
-    /// Enters the second phase. If this is called again, the earliest deadline and the first error count.
+    /// Switches to `WindingDown`. If this is called several times, the earliest deadline and the first error are kept.
     pub(super) fn wind_down(&mut self, new_deadline: Instant, new_error: Option<Error>) {
         match self {
             Self::Running { .. } => *self = Self::WindingDown { deadline: new_deadline, error: new_error },
@@ -40,7 +40,7 @@ impl DrainPhase {
         }
     }
 
-    /// Returns whether the drain winds down and has waited long enough for confirms.
+    /// Returns whether the drain is winding down and its deadline for outstanding confirms has passed.
     pub(super) fn is_overdue(&self) -> bool {
         matches!(self, Self::WindingDown { deadline, .. } if clock::now() > *deadline)
     }

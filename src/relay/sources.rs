@@ -1,8 +1,8 @@
-//! Decides when rows of sources are moved into the outbox, and how many: only while the broker is usable, and only as
-//! many as will be published soon. One such move is called a turn.
+//! Decides when rows are moved from sources (other tables of the application) into the outbox, and how many. Rows are
+//! moved only while the broker is usable, and only as many as will be published soon. One such move is called a turn.
 //!
-//! Moving a row costs the database about as much as publishing it. So the drain of a large turn begins while the rest of
-//! the turn is still being moved, on another thread and on one of the drain's sessions. No open claim ever waits for the
+//! Moving a row costs the database about as much as publishing it. So when many rows are moved, publishing begins while
+//! the move continues on another thread, which borrows one of the drain's sessions. No open claim ever waits for the
 //! move.
 
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::{Happening, Stop, Tick};
 use crate::error::Result;
 use crate::source::{LISTED_MAX, Moved, Mover};
 
-/// The first turn is small, so that the first event of a backlog is published at once.
+/// The first move from the sources takes only this many rows, so that the first event of a backlog is published at once.
 const ROWS_FIRST: usize = 500;
 const GROWTH: usize = 16;
 
-/// A turn should be published within `TURN`, because new rows of other sources wait meanwhile. It may take
-/// `TURN_LISTINGS` times as long as finding its rows took, because without an index that search costs as much for few
-/// rows as for many.
+/// Each move from the sources is sized so that its rows are published within `TURN`, because new rows of other sources
+/// wait meanwhile. If the query that finds the rows is slow, the target rises to `TURN_LISTINGS` times that query's
+/// duration. Without an index, the query costs as much for few rows as for many, so larger moves are cheaper.
 const TURN: Duration = Duration::from_secs(2);
 const TURN_LISTINGS: u32 = 20;
 
@@ -38,9 +38,11 @@ const FINDINGS_MAX: usize = 100;
 #[derive(Default)]
 pub(super) struct Sources {
     pub(super) mover: Mover,
-    /// The start and the result of the last turn, if the sources had more rows after it.
+    /// The start time and the result of the last move, from which the next move is sized. This is `None` if the last move
+    /// left no rows in the sources.
     last: Option<(Instant, Moved)>,
-    /// The number of moved events that are not claimed yet. The next turn waits for them.
+    /// The number of events that were moved into the outbox and are not claimed yet. No more rows are moved until this is
+    /// 0.
     unclaimed: u64,
 }
 
@@ -69,7 +71,7 @@ impl Sources {
         if self.unclaimed > 0 || rows == 0 {
             return drain(engine, walk, DrainMode::Poll, stop);
         }
-        // The broker comes first, as for a claim: no row is moved while it could not be published.
+        // Connect to the broker first, so that no row is moved into the outbox while it could not be published.
         Drain::begin(engine, walk, DrainMode::Poll, stop)?;
         let (began, mut mover) = (Instant::now(), std::mem::take(&mut self.mover));
         let (progress, halt) = (Arc::new(AtomicUsize::new(0)), Stop::new());
@@ -110,7 +112,8 @@ impl Sources {
     }
 
     fn record(&mut self, engine: &mut Engine, began: Instant, moved: Moved) {
-        // Errors go first, so that warnings about stuck rows cannot push an outage off the list.
+        // Sort errors before warnings. The list is cut at `FINDINGS_MAX`, and many warnings about single rows must not
+        // hide an error.
         let mut findings = Vec::from_iter(self.mover.findings());
         findings.sort_by_key(|it| !it.is_error());
         engine.report.found("sources", findings.into_iter().take(FINDINGS_MAX).cloned().collect());
@@ -126,7 +129,7 @@ impl Sources {
         self.last = self.mover.has_more().then_some((began, moved));
     }
 
-    /// Returns the number of rows for the next turn, judged by the speed of the last turn.
+    /// Returns how many rows to move from the sources next, based on how fast the last moved rows were published.
     fn rows(&self) -> usize {
         let Some((began, last)) = &self.last else { return ROWS_FIRST };
         let fitting = last.rows as u128 * TURN.max(last.listing * TURN_LISTINGS).as_micros()

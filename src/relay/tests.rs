@@ -1,3 +1,3 @@
-//! The relay against modelled servers.
+//! Tests the relay against models of PostgreSQL and RabbitMQ.
 
 mod simulation;

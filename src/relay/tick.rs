@@ -14,8 +14,9 @@ use super::pending::abandoned_at_stop;
 use super::phase::DrainEnd;
 use super::{Stop, Tick};
 
-/// A tick replaces a lost connection at most this often. The search for a message that ends connections at least halves
-/// the suspects before that message with each connection, so this number is enough for the largest windows.
+/// A tick reconnects at most this many times. If one message makes the broker close the connection, the publisher finds
+/// that message by resending the unconfirmed ones, and each reconnect at least halves the candidates before it. This
+/// number of halvings is enough for the largest `window`.
 const RECONNECTS_MAX: u32 = 16;
 
 /// A tick stops reconnecting after this many new connections in a row were lost before they published anything.
@@ -26,7 +27,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.tick_with(cursor, mode, stop, |engine, cursor| drain(engine, cursor, mode, stop))
     }
 
-    /// Runs a tick with `first_drain` in place of its first drain. Sources use this to move their rows meanwhile.
+    /// Runs a tick with `first_drain` in place of its first drain. `sources.rs` uses this to move rows from source tables
+    /// into the outbox during that drain.
     pub(super) fn tick_with(
         &mut self,
         cursor: &mut dyn Cursor,
@@ -61,14 +63,15 @@ impl<T: Store, B: Connector> Engine<T, B> {
         Tick { tally, stopped, more, trouble: self.report.health.outage().cloned() }
     }
 
-    /// Tries once more to write the pending confirms, because the process may exit after this tick. Returns the result of
-    /// the tick, in which the drain's own error goes before an error of this write.
+    /// Tries once more to write the confirms that are not in the table yet, because the process may exit after this tick.
+    /// Returns the result of the tick. If both the drain and this write failed, the drain's error is normally returned.
     fn write_pending_after(&mut self, end: Result<DrainEnd>, stop: &Stop) -> Result<DrainEnd> {
         if end == Err(abandoned_at_stop()) {
             return end;
         }
         match self.write_pending(stop) {
-            // An abandoned write is always reported, because its events may be sent again.
+            // A write that a stop cut short is reported even if the drain failed too, because the user should know that
+            // these events may be sent again.
             Err(error) if end.is_ok() || error == abandoned_at_stop() => Err(error),
             Ok(()) | Err(_) => end,
         }

@@ -1,5 +1,5 @@
-//! The confirms that are not in the table yet. Each is kept until it is written, and is counted in one tally only. No
-//! I/O.
+//! Keeps the broker's confirms that are not written to the table yet, and makes sure that the statistics count each of
+//! their events only once. This file does no I/O.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -16,22 +16,25 @@ use crate::relay::open_claim::ClaimedRows;
 pub(in crate::relay) struct PendingConfirms {
     /// The confirms that wait to be written, by the id of their row.
     pub(super) kept: BTreeMap<i64, (LateConfirm, PendingReason)>,
-    /// These events were settled as unconfirmed, and the broker may still confirm them.
+    /// The relay has stopped waiting for the confirms of these events, but the broker may still send them.
     expected: BTreeMap<JobId, Version>,
-    /// The number of confirms that this run first counted as unwritten, and wrote later.
+    /// The number of confirms that the table first rejected and then accepted during the current run. `end_run` subtracts
+    /// them from the run's count of unwritten events.
     pub(super) recovered: u64,
 }
 
 /// The reason why a confirm is pending. The reason decides when the write is tried, and how the event is counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PendingReason {
-    /// The claim was lost, or had ended when the confirm came. No tally has counted the event as published.
+    /// The claim was lost, or had already ended when the confirm came. The event is not counted as published yet.
     ClaimEnded,
     /// Another transaction had locked the row.
     RowLocked,
-    /// The table rejected the write, and an earlier run has counted the event as unwritten.
+    /// The table rejected the write. The event was already counted before the current run (one call of `Relay::tick` or
+    /// `Relay::drain`), so a successful write does not correct this run's count of unwritten events.
     Rejected,
-    /// The table rejected the write, and this run has counted the event as unwritten.
+    /// The table rejected the write, and the current run (one call of `Relay::tick` or `Relay::drain`) counts the event
+    /// as unwritten. That count is corrected if a later write succeeds.
     RejectedInThisRun,
 }
 
@@ -40,7 +43,8 @@ impl PendingConfirms {
         self.kept.len()
     }
 
-    /// Returns either the confirms that the table has rejected before, or all the others.
+    /// Returns the confirms that the table has rejected before if `were_rejected` is true, and all other confirms if it
+    /// is false.
     pub(super) fn select(&self, were_rejected: bool) -> impl Iterator<Item = &LateConfirm> {
         self.kept
             .values()
@@ -55,7 +59,7 @@ impl PendingConfirms {
         }
     }
 
-    /// Forgets the expected confirms, once the connection can deliver none of them.
+    /// Stops expecting late confirms. This is called once the broker connection can no longer deliver any.
     pub(crate) fn expect_no_more(&mut self) {
         self.expected.clear();
     }
@@ -80,8 +84,8 @@ impl PendingConfirms {
 
     pub(super) fn keep_of(&mut self, rows: &ClaimedRows, row: i64, receipt: Receipt, reason: PendingReason) {
         let Some(version) = rows.versions.get(&row).cloned() else { return };
-        // A rejected row was locked by our settle until now. The lock on any other row may have been lost right after the
-        // claim.
+        // `since` is the last time at which this relay surely held the row's lock. If the table has just rejected the
+        // write, the lock was held until now. Otherwise the lock may have been lost right after it was taken.
         let since = if reason >= PendingReason::Rejected { clock::now() } else { rows.locked_at };
         self.keep(LateConfirm { row, receipt, version, since }, reason);
     }
@@ -98,9 +102,9 @@ impl PendingConfirms {
         self.kept.insert(new.row, (new, reason));
     }
 
-    /// Takes the result of a write, and forgets the confirms that need no further try. Returns the counts that no earlier
-    /// tally includes.
-    pub(super) fn record_write(&mut self, record_write: &[LateConfirm], late: &Late) -> Tally {
+    /// Records the result of an attempt to write pending confirms, and forgets those that need not be written again.
+    /// Returns the counts to add to the statistics, leaving out whatever was counted earlier.
+    pub(super) fn record_write(&mut self, attempted: &[LateConfirm], late: &Late) -> Tally {
         let mut tally = Tally::default();
         for (_, reason) in late.written.iter().filter_map(|row| self.kept.get(row)) {
             tally.published += 1;
@@ -108,7 +112,7 @@ impl PendingConfirms {
             self.recovered += u64::from(*reason == PendingReason::RejectedInThisRun);
         }
         let open: HashSet<&i64> = late.open.iter().collect();
-        for done in record_write.iter().filter(|it| !open.contains(&it.row)) {
+        for done in attempted.iter().filter(|it| !open.contains(&it.row)) {
             self.kept.remove(&done.row);
         }
         for refused in &late.refused {
@@ -122,7 +126,7 @@ impl PendingConfirms {
         tally
     }
 
-    /// Begins a run, which is a series of ticks with one common tally.
+    /// Resets the counting for a new run. A run is one call of `Relay::tick` or `Relay::drain`, which returns one tally.
     pub(crate) fn begin_run(&mut self) {
         self.kept.values_mut().for_each(|(_, reason)| *reason = (*reason).min(PendingReason::Rejected));
         self.recovered = 0;

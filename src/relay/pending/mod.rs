@@ -1,8 +1,8 @@
 //! Pending writes: outcomes that are decided but not in the table yet, and their effect on the next claim.
 //!
 //! A confirm is kept until it is written, and its event is not sent again meanwhile. If the table rejects any other
-//! outcome, the row is deferred for a back-off and then claimed again. Both kinds are kept with the identity of their
-//! event, and are dropped when the row holds another event.
+//! outcome, such as a failure, the row is deferred: it is skipped for a back-off and then claimed again. Both kinds of
+//! entry remember which event they belong to, and are dropped if the row's id is reused for another event.
 
 mod confirms;
 
@@ -27,25 +27,28 @@ use confirms::{PendingConfirms, PendingReason};
 /// seems to reject every write, and the next process would send all those events again.
 const PENDING_MAX: usize = 1000;
 
-/// Rejected confirms are written again only after this multiple of the time that the last try took.
+/// After trying to write confirms that the table rejected before, the relay pauses for this multiple of the time that the
+/// attempt took. Slow retries thus use only a small share of the relay's time.
 const RETRY_PAUSE_FACTOR: u32 = 10;
 
-/// The outcomes of this relay that the table does not hold.
+/// The outcomes that this relay has decided but could not write to the table yet.
 pub(super) struct PendingWrites {
     config: Settings,
     pub(super) confirms: PendingConfirms,
     deferred: BTreeMap<i64, DeferredRow>,
-    /// This throttle spaces the tries to write rejected confirms.
+    /// This throttle enforces a pause between attempts to write the confirms that the table has rejected.
     retries: Throttle,
     last_rejection: Option<Error>,
     /// True once a settle of this relay has marked a row as PUBLISHED.
     has_published: bool,
 }
 
-/// A row that is not claimed for a while, because the table rejected its outcome and that outcome was not a confirm.
+/// A row whose failure or other unsuccessful outcome could not be written, for example because a trigger rejected the
+/// update. The table holds no back-off for the row, so the relay remembers one here and skips the row until it ends.
 struct DeferredRow {
     identity: Identity,
-    /// The number of times that the table rejected a write of this row alone. The back-off grows with this number.
+    /// How often the table has rejected the update of this particular row. The back-off grows with this number. A
+    /// rejected update of several rows does not count, because another row may have caused it.
     times: u32,
     until: Instant,
 }
@@ -62,8 +65,9 @@ impl PendingWrites {
         }
     }
 
-    /// Returns how the next claim checks that the table accepts writes. Claims check this until a first confirm is
-    /// written, because otherwise each new process would send the whole backlog and mark none of it.
+    /// Returns whether, and how strictly, the next claim tests that the table accepts updates before anything is sent.
+    /// The test runs until this relay has marked an event as PUBLISHED. Without it, a table that rejects updates would
+    /// make every restarted relay send the same events again.
     pub(super) fn write_probe(&self) -> WriteProbe {
         match self.rejected() {
             _ if self.has_published => WriteProbe::None,
@@ -72,14 +76,16 @@ impl PendingWrites {
         }
     }
 
-    /// Returns the rows that the next claim must skip: those with a pending confirm, and the deferred rows.
+    /// Returns the rows that the next claim must skip: those whose confirm is not written yet, and those that back off
+    /// because the table rejected their outcome.
     pub(super) fn excluded(&self) -> ExcludedRows {
         let confirmed = self.confirms.kept.values().map(|(it, _)| (it.row, it.version.identity));
         let all = || confirmed.clone().chain(self.backing_off());
         ExcludedRows {
             rows: all().map(|(row, _)| row).collect(),
             confirmed: self.confirms.kept.keys().copied().collect(),
-            // The identity is 0 if the row could not be read, and looking that row up again would fail again.
+            // The claim checks that each skipped row still holds the same event. Leave out rows that could not be read,
+            // which have the identity 0, because reading them for that check would fail again.
             identities: all().filter(|(_, identity)| *identity != 0).collect(),
         }
     }
@@ -95,8 +101,9 @@ impl PendingWrites {
         self.deferred.retain(|row, it| stale.get(row) != Some(&it.identity));
     }
 
-    /// Removes from the batch every event that is already confirmed or in flight, and the events that follow one in
-    /// flight with the same key. Only a claim by event ids needs this, because its query does not skip the excluded rows.
+    /// Removes the events that this relay must not send again: those that the broker has confirmed, and those in an open
+    /// claim. Later events that share an ordering key with an event in an open claim are removed too, to keep their
+    /// order. Only a claim by event ids needs this, because the other claims skip such rows in their query.
     pub(super) fn leave_out_sent(&self, batch: &mut Batch, is_in_flight: impl Fn(i64) -> bool) {
         let mut busy_keys = HashSet::new();
         batch.events.retain(|event| {
@@ -137,8 +144,9 @@ impl PendingWrites {
         self.check_limits()
     }
 
-    /// Lets the row back off in memory, as it would have if its outcome had been written. The back-off grows only if the
-    /// table rejected the row `alone`, and not as one of a group.
+    /// Makes claims skip the row for a back-off, as they would if its failure had been written to the table. `alone` is
+    /// true if the table rejected this very row, and not just an update of several rows. Only then does the back-off
+    /// grow.
     fn defer(&mut self, rows: &ClaimedRows, row: i64, alone: bool) {
         let Some(identity) = rows.versions.get(&row).map(|it| it.identity) else { return };
         let now = clock::now();
@@ -188,8 +196,8 @@ impl PendingWrites {
 
     /// Fails if too many writes are pending to take another claim.
     pub(super) fn check_limits(&self) -> Result<()> {
-        // If all open claims are lost at once, they leave this many confirms. Their rows stay locked until PostgreSQL
-        // notices that the sessions are gone.
+        // Allow as many confirms as all open claims together can hold, because a network fault can end them all at once.
+        // Those confirms cannot be written until PostgreSQL notices the lost sessions and unlocks their rows.
         let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
         let what = match (self.confirms.len(), self.backing_off().count()) {
             (confirms, _) if confirms > confirms_max || self.rejected().0 > PENDING_MAX as u64 => {
@@ -211,7 +219,7 @@ fn applies_to(confirm: &LateConfirm, row: &Row) -> bool {
     now.identity == then.identity && (now.retried.is_none() || now.retried == then.retried)
 }
 
-/// The error of a write of pending confirms that a stop did not wait for.
+/// Returns the error for a relay that had to stop before it finished writing its pending confirms.
 pub(super) fn abandoned_at_stop() -> Error {
     let what = "writing late confirms took too long for a stop: their events may be sent again";
     Error::new(Kind::Unavailable(Server::Database), what)

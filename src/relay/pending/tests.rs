@@ -1,4 +1,5 @@
-//! Pending writes are tied to their event, retried with pauses, counted once, and limited in number.
+//! Tests the outcomes that could not be written to the table yet. Each must apply only to its own event, be retried after
+//! a pause and be counted once, and their number must be limited.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ fn batch(row: i64, identity: Identity, last_error: Option<&str>) -> Batch {
     Batch { events: vec![Row { identity, ..event.into() }], ..Batch::default() }
 }
 
-/// Returns the rows of a claim of one row, whose identity equals its id.
+/// Returns a claim that has locked the single row `row`. The row's id also serves as the identity of its event.
 fn claim(row: i64) -> ClaimedRows {
     ClaimedRows::of(&batch(row, row, None))
 }
@@ -35,7 +36,8 @@ fn error() -> Error {
     Error::new(Kind::Configuration, "not this one").with_remedy("fix it")
 }
 
-/// Stops the clock, and returns pending writes with `count` confirms from lost claims, for the rows from 0 on.
+/// Freezes the clock, and returns a `PendingWrites` with unwritten confirms for the rows `0..count`, as if their claims
+/// had been lost.
 fn with_pending_confirms(count: i64) -> PendingWrites {
     set_clock(Some(Instant::now()));
     let mut config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
@@ -111,7 +113,8 @@ fn rejected_confirms_are_written_separately_and_after_a_pause() {
 #[test]
 fn each_event_is_counted_once() {
     let mut pending = with_pending_confirms(5);
-    // Row 0 is counted by its own settle. Another relay has finished row 4, and holds the lock on row 3.
+    // The table rejects row 0 when its claim commits, so that row is already counted. In the write that follows, row 2
+    // succeeds, rows 0 and 1 are rejected, row 3 is locked, and another relay has finished row 4.
     reject(&mut pending, confirm(0)).unwrap();
     assert_eq!(
         (try_all(&mut pending, &[2], &[0, 1], &[0, 1, 3]), pending.confirms.recovered),

@@ -1,18 +1,20 @@
-//! Simulates the relay's core without servers. Several relays work on one table in virtual time, with the real engine,
-//! drain, walk, open claims, policy, encoding, dispatcher and ledger, against models of the database and the broker.
+//! Simulates the relay's core without servers. Several relays run their real code on one table in virtual time, against
+//! models of the database and the broker. One simulated run is called a history. Its random seed determines everything in
+//! it: the settings, the events and the faults.
 //!
 //! Each relay blocks where a real one would, and at each such point any relay may act, fail or die: between two
 //! statements of a claim, between two messages, between a confirm and its settle, before and after the commit. The models
 //! cover each SQL statement, triggers that keep a row unchanged, the pool of sessions, and the publisher's threads and
 //! sockets. Stage 1 is not simulated.
 //!
-//! The simulation finds each of these defects within some hundred histories: settling before the confirm, ignoring
-//! returns, taking a multiple ack for all messages, ignoring a gap in a key, sending a key's events at once or after a
-//! failure, a walk that never starts over, counting outages as failures, and forgetting confirms that come late or whose
-//! claim or settle is lost.
+//! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
+//! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
+//! key's events at once or after a failure, never returning to the table's start, counting outages as failures, and
+//! forgetting confirms that come late or whose claim or settle is lost.
 //!
-//! `SIM_SEED=17 cargo test --lib relay::tests::simulation` plays one history alone, `SIM_SEEDS=1000000` more of them.
-//! `SIM_RECORD=FOLDER` writes a file for each seed. A change that only moves code must leave those files as they are.
+//! `SIM_SEED=17 cargo test --lib relay::tests::simulation` runs only seed 17, and `SIM_SEEDS=1000000` runs a million
+//! seeds. `SIM_RECORD=FOLDER` writes the messages that the broker received to one file per seed. A refactoring must leave
+//! those files unchanged.
 
 mod checks;
 mod faults;
@@ -27,10 +29,11 @@ use std::thread;
 
 use world::World;
 
-/// This many histories are played, unless `SIM_SEEDS` says otherwise. `make test` plays a tenth of them.
+/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a tenth of
+/// them.
 const SEEDS: u64 = 10_000;
 
-/// The sums over all histories.
+/// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really occurred.
 #[derive(Default)]
 struct Total {
     events: AtomicU64,
@@ -39,7 +42,7 @@ struct Total {
     steps: AtomicU64,
 }
 
-/// Plays one history, and checks it.
+/// Runs the simulation for one seed, checks the invariants, and adds the run's counts to `total`.
 fn play(seed: u64, total: &Total) -> World {
     let mut world = World::new(seed);
     world.play();
@@ -52,13 +55,14 @@ fn play(seed: u64, total: &Total) -> World {
     world
 }
 
-/// Describes a history by its length and by the messages that the broker received, in their order.
+/// Describes a finished run as text, so that two runs can be compared: its length, and the messages that the broker
+/// received, in their order.
 fn history(world: &World) -> String {
     let messages = world.servers.hub.borrow().broker.received.join("\n");
     format!("{} steps in {} µs\n{messages}\n", world.steps, world.now)
 }
 
-/// Writes the history to the folder `SIM_RECORD`, if that is set.
+/// Writes the description of a finished run to a file in the folder `SIM_RECORD`, if that variable is set.
 fn record(seed: u64, world: &World) {
     let Some(folder) = std::env::var_os("SIM_RECORD").map(PathBuf::from) else { return };
     std::fs::create_dir_all(&folder).unwrap();
@@ -101,7 +105,7 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
     assert!(events > seeds * 10 && copies > seeds / 10 && faults > seeds, "{events} {copies} {faults}");
 }
 
-/// A failing seed is only useful if playing it again gives the same history.
+/// The same seed must always give the same run, or a failure could not be reproduced.
 #[test]
 fn a_seed_is_one_history() {
     for seed in 0..40 {

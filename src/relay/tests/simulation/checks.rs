@@ -1,4 +1,4 @@
-//! The invariants that every history must keep, whatever faults it has.
+//! Checks the invariants that must hold in every simulated run, whatever faults occur in it.
 
 use std::collections::HashMap;
 
@@ -19,8 +19,8 @@ pub(super) fn after_each_step(world: &mut World) {
     let sent = std::mem::take(&mut world.servers.hub.borrow_mut().broker.sent);
     for (relay, event_id) in sent {
         let lost_at = world.servers.rows.borrow().lost_at.get(&(relay, event_id.parse().unwrap())).copied();
-        // A process that was frozen may send the jobs that its channel workers already had, before it notices the lost
-        // claim.
+        // Exempt a relay that was frozen when or after it lost the claim. On waking, its channel workers may send the
+        // messages that they already had, before the relay notices the loss.
         let lost_at = lost_at.filter(|at| world.relays[relay].frozen_until < *at);
         let late = lost_at.map_or(0, |at| world.now - at);
         assert!(late < NOTICED_WITHIN, "{event_id} is sent {late} us after its claim was lost");

@@ -1,27 +1,28 @@
-//! Chooses the faults of a history and their times.
+//! Chooses which faults occur in a simulated run, and when.
 
 use crate::testing::simulated::Chance;
 
 use super::world::{SECOND, World};
 
-/// The kinds of faults that a history may have. Its seed chooses one.
+/// The kinds of faults that may occur in one simulated run. The run's random seed selects the variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// The history has no faults.
+pub(super) enum FaultMix {
+    /// No faults occur.
     Calm,
     /// Servers, relays and the network between them fail.
     Servers,
-    /// Only the database fails, under a single relay. Pending confirms survive every such fault, so nothing is sent
-    /// twice.
+    /// Only the database fails, and there is a single relay. The relay remembers the confirms that it could not write, so
+    /// no event may be sent twice.
     Database,
-    /// The broker raises alarms, under a single relay. Confirms that an alarm delays are waited for and written.
+    /// The broker raises resource alarms, and there is a single relay. The relay waits for the confirms that an alarm
+    /// delays, so no event may be sent twice.
     Alarms,
     /// Single events are rejected, or changed by an operator.
     Events,
     All,
 }
 
-impl Kind {
+impl FaultMix {
     pub(super) fn of(seed: u64) -> Self {
         match seed % 8 {
             0 => Self::Calm,
@@ -41,18 +42,19 @@ impl Kind {
         matches!(self, Self::Database | Self::Alarms)
     }
 
-    /// Returns whether a history of this kind must have no duplicates.
+    /// Returns whether a run with these faults must deliver every event without duplicates.
     pub(super) fn makes_no_duplicates(self) -> bool {
         matches!(self, Self::Calm) || self.has_one_relay()
     }
 }
 
-/// These are the numbers of two faults in the `match` of `strike`.
+/// `strike` picks a fault by number. `ALARM` turns a broker alarm on or off, and `KEEPS` does the same for a trigger that
+/// discards the updates of one row.
 const ALARM: u64 = 9;
 const KEEPS: u64 = 13;
 
 pub(super) struct Faults {
-    pub(super) kind: Kind,
+    pub(super) kind: FaultMix,
     pub(super) next_at: u64,
     pub(super) until: u64,
     /// A relay is killed once in this many steps, on average. Zero means never.
@@ -61,12 +63,12 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    pub(super) fn new(kind: Kind) -> Self {
-        let next_at = if kind == Kind::Calm { u64::MAX } else { 0 };
+    pub(super) fn new(kind: FaultMix) -> Self {
+        let next_at = if kind == FaultMix::Calm { u64::MAX } else { 0 };
         Self {
             kind,
             next_at,
-            until: if matches!(kind, Kind::Alarms | Kind::Events) { 15 } else { 6 } * SECOND,
+            until: if matches!(kind, FaultMix::Alarms | FaultMix::Events) { 15 } else { 6 } * SECOND,
             kills_one_in: 0,
             struck: 0,
         }
@@ -74,7 +76,7 @@ impl Faults {
 
     pub(super) fn kills_now(&mut self, chance: &mut Chance) -> bool {
         let kills = chance.one_in(self.kills_one_in);
-        // One fault kills only once; a further kill needs a further fault.
+        // Disarm the random kill, so that no other relay is killed until `strike` arms it again.
         if kills {
             self.kills_one_in = 0;
         }
@@ -85,11 +87,11 @@ impl Faults {
 /// Starts a fault, or ends one.
 pub(super) fn strike(world: &mut World) {
     world.faults.struck += 1;
-    // An alarm must outlast publish_timeout now and then.
-    let longest = if world.faults.kind == Kind::Alarms { 6 } else { 1 };
+    // Leave up to 6 s between turning an alarm on and off, so that some alarms last longer than `publish_timeout`.
+    let longest = if world.faults.kind == FaultMix::Alarms { 6 } else { 1 };
     world.faults.next_at = world.now + world.chance.between(1, longest * SECOND);
-    if world.faults.kind == Kind::Events {
-        // These histories last long enough for an event to use up all its attempts.
+    if world.faults.kind == FaultMix::Events {
+        // Runs with these faults last long enough for an event to use up all its attempts and become DEAD.
         return match world.chance.below(6) {
             0 => fix(world),
             1 => world.keep(),
@@ -98,8 +100,8 @@ pub(super) fn strike(world: &mut World) {
     }
     let number = usize::try_from(world.chance.below(u64::try_from(world.relays.len()).unwrap())).unwrap();
     let what = match world.faults.kind {
-        Kind::Database => world.chance.pick(&[0, 1, 2, 3, KEEPS]).unwrap(),
-        Kind::Alarms => ALARM,
+        FaultMix::Database => world.chance.pick(&[0, 1, 2, 3, KEEPS]).unwrap(),
+        FaultMix::Alarms => ALARM,
         _ => world.chance.below(KEEPS + 2),
     };
     match what {
@@ -131,7 +133,8 @@ pub(super) fn strike(world: &mut World) {
             hub.broker.set_slow(!is_slow);
         }
         12 => {
-            // The relay freezes, as with SIGSTOP or a paused machine, and sometimes for longer than its claims live.
+            // The relay freezes, as with SIGSTOP or a paused machine. Some freezes last so long that the database ends
+            // the relay's idle transactions.
             let long = world.chance.between(1, 15) * SECOND;
             let now = world.now;
             world.duplicates_max += world.at_stake();
@@ -151,7 +154,8 @@ pub(super) fn strike(world: &mut World) {
     }
 }
 
-/// The operator fixes the topology, or breaks it.
+/// Models an operator who repairs or breaks the broker's exchanges and queues: switches between a broker that accepts all
+/// event types and one that rejects some.
 fn fix(world: &mut World) {
     if world.faults.kind.has_guilty() {
         let mut hub = world.servers.hub.borrow_mut();
@@ -159,7 +163,8 @@ fn fix(world: &mut World) {
     }
 }
 
-/// The broker ends one connection, or all of them and is gone for a while.
+/// Makes the broker close one connection, or all of them if `all` is true. In the second case the broker may also stay
+/// down.
 fn lose_connections(world: &mut World, all: bool) {
     world.duplicates_max += world.at_stake();
     let mut hub = world.servers.hub.borrow_mut();

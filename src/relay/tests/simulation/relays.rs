@@ -1,5 +1,5 @@
-//! Runs the real engine, walk and drain on the modelled servers, as a coroutine. The coroutine yields wherever a real
-//! relay would block, and dropping it there models a crash at that point.
+//! Runs the relay's real code against the modelled servers, as a coroutine. The coroutine yields wherever a real relay
+//! would block, and dropping it there models a crash at that point.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -40,7 +40,7 @@ pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &St
     })
 }
 
-/// Does the work of `Relay::run`, without logging, purging and waiting for nudges.
+/// Polls in a loop like `Relay::run`, but without logging, purging, or waking early when events are committed.
 fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pause<'_>) {
     let interval = config.interval;
     let wire = Wire { rows: servers.rows, pause, config: config.clone(), relay };
@@ -50,15 +50,15 @@ fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pa
     let mut walk = Walk::new();
     while !stop.requested() {
         let tick = engine.tick(&mut walk, DrainMode::Poll, stop);
-        let rest = match engine.report.health.retry_after(interval) {
+        let delay = match engine.report.health.retry_after(interval) {
             _ if tick.more => continue,
-            Some(rest) => rest,
+            Some(delay) => delay,
             None => interval,
         };
         if !tick.stopped {
-            pause(Wish::Time(rest / 2));
+            pause(Wish::Time(delay / 2));
             engine.report_broker_state();
-            pause(Wish::Time(rest / 2));
+            pause(Wish::Time(delay / 2));
         }
     }
 }
@@ -97,7 +97,7 @@ impl<'y> Store for ModelOutbox<'y> {
     }
 
     fn write_late(&mut self, due: Vec<LateConfirm>, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
-        // The model gives no id out twice, so a row's id is its identity.
+        // The modelled table never reuses an id, so it uses a row's id as the identity of the event in that row.
         assert!(due.iter().all(|it| it.row == it.version.identity));
         Some(self.settle_late(&due))
     }

@@ -1,5 +1,5 @@
-//! Models the applications that write events, and the operator. Ids are given out before the commit, and only one
-//! transaction at a time writes events of a key.
+//! Models the applications that write events, and the operator. As with a PostgreSQL sequence, ids are assigned before
+//! the commit, so rows can appear out of id order. Only one transaction at a time writes events of a given key.
 
 use std::collections::HashSet;
 
@@ -128,15 +128,16 @@ pub(super) fn meddle(chance: &mut Chance, rows: &mut ModelDatabase) -> u64 {
     u64::from(rows.retry(id))
 }
 
-/// Switches, for a random row, a trigger that discards updates of that row. Returns the number of duplicates that this
-/// may cause.
+/// Picks a random unfinished row, and turns on or off a simulated trigger that discards updates of that row. Returns the
+/// number of duplicates that this may cause.
 pub(super) fn keep(chance: &mut Chance, rows: &mut ModelDatabase, relays: u64) -> u64 {
     let unfinished = rows.rows.iter_mut().filter(|it| it.is_unfinished());
     let mut unfinished: Vec<_> = unfinished.collect();
     let places: Vec<usize> = (0..unfinished.len()).collect();
     let Some(place) = chance.pick(&places) else { return 0 };
     unfinished[place].is_kept = !unfinished[place].is_kept;
-    // Each relay sends the event once, and then keeps its confirm as a pending write.
+    // No relay can mark the row as PUBLISHED, so each may send the event once and then remember its confirm. All of those
+    // messages but the first are duplicates.
     relays - 1
 }
 
@@ -151,7 +152,8 @@ pub(super) fn tidy_up(rows: &mut ModelDatabase) {
             rows.retry(id);
         }
     }
-    // An event that ends connections spends no attempts and never becomes DEAD, so the operator has to skip it.
+    // An event whose message makes the broker close the connection uses up no attempts and never becomes DEAD, so the
+    // operator has to skip it.
     let killers = rows.rows.iter().filter(|it| it.event_type == broker::KILLER && it.is_unfinished());
     let killers: Vec<i64> = killers.map(|it| it.id).collect();
     killers.into_iter().for_each(|id| {

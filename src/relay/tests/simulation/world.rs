@@ -15,18 +15,19 @@ use crate::relay::Stop;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;
-use super::faults::{self, Faults, Kind};
+use super::faults::{self, FaultMix, Faults};
 use super::relays::{Life, Servers, life};
 use super::traffic::{Writers, keep, meddle, tidy_up};
 
 /// Virtual time is counted in microseconds.
 pub(super) const SECOND: u64 = 1_000_000;
 
-/// Every history must have drained by this time. An event that is unfinished then is stuck for ever.
+/// Every simulated run must have finished all its events by this virtual time. An event that is still unfinished counts
+/// as stuck, and fails the test.
 const HEALED_BY: u64 = 900 * SECOND;
 
 /// One simulated relay process, with the time at which it runs next.
-pub(super) struct Relay {
+pub(super) struct RelayProcess {
     pub(super) life: Option<Life>,
     pub(super) stop: Stop,
     config: Settings,
@@ -34,7 +35,8 @@ pub(super) struct Relay {
     /// True if an answer from the broker wakes the relay before `wakes_at`.
     wakes_on_answer: bool,
     pub(super) frozen_until: u64,
-    /// The speed of the relay's clock, in thousandths of the database's clock.
+    /// The speed of the relay's clock, to simulate drift. 1000 is the speed of the database's clock, and 1100 is 10%
+    /// faster.
     pace: u64,
 }
 
@@ -43,7 +45,7 @@ pub(super) struct World {
     pub(super) now: u64,
     pub(super) servers: Servers,
     pub(super) writers: Writers,
-    pub(super) relays: Vec<Relay>,
+    pub(super) relays: Vec<RelayProcess>,
     pub(super) faults: Faults,
     pub(super) on_dead: OnDead,
     /// The highest number of duplicates that the faults so far can explain.
@@ -58,7 +60,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut chance = Chance::new(seed);
-        let kind = Kind::of(seed);
+        let kind = FaultMix::of(seed);
         let on_dead = if chance.one_in(3) { OnDead::Skip } else { OnDead::Block };
         let idle = chance.between(3, 10) * SECOND;
         let rows = Rc::new(RefCell::new(ModelDatabase::new(seed, idle)));
@@ -84,7 +86,7 @@ impl World {
         for _ in 0..relays {
             let config = world.config();
             let pace = world.chance.between(900, 1_100);
-            let mut relay = Relay {
+            let mut relay = RelayProcess {
                 life: None,
                 stop: Stop::new(),
                 config,
@@ -123,7 +125,7 @@ impl World {
         config
     }
 
-    /// Plays the history to its end: first with faults, and then without them until the table is drained.
+    /// Runs the simulation to its end: first with faults, and then without them until every event is finished.
     pub(super) fn play(&mut self) {
         while !self.is_over() {
             self.step();
@@ -281,13 +283,14 @@ impl World {
                 relay.wakes_at = relay.wakes_at.min(self.now + 1);
             }
         }
-        // While every connection only waits, time advances in larger steps.
-        let rest = if is_quick { 6_000 } else { 200_000 };
-        self.connections_act_at = self.now + self.chance.between(50, rest);
+        // Advance the virtual time in larger steps while all broker connections are only waiting, so that the run needs
+        // fewer steps.
+        let delay_max = if is_quick { 6_000 } else { 200_000 };
+        self.connections_act_at = self.now + self.chance.between(50, delay_max);
     }
 
-    /// Returns the number of rows whose updates a trigger discards. Only the relay that sent such an event knows of its
-    /// confirm.
+    /// Returns the number of rows whose updates a simulated trigger discards. These rows cannot be marked as PUBLISHED,
+    /// so each may be sent again when a relay restarts and forgets its confirms.
     pub(super) fn kept(&self) -> u64 {
         let rows = self.servers.rows.borrow();
         u64::try_from(rows.rows.iter().filter(|it| it.is_kept).count()).unwrap()
