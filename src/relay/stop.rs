@@ -14,7 +14,8 @@ pub struct Stop {
 #[derive(Debug, Default)]
 struct StopFlags {
     stop: bool,
-    /// This is set by [`Stop::nudge`], and cleared when [`Stop::wait_for_nudge`] returns.
+    /// True while a request to poll the table at once is pending. [`Stop::nudge`] sets the flag, and
+    /// [`Stop::wait_for_nudge`] clears it.
     nudge: bool,
 }
 
@@ -48,13 +49,13 @@ impl Stop {
         self.shared.1.notify_all();
     }
 
-    /// Returns whether a nudge is pending, without clearing it.
+    /// Returns whether [`Stop::nudge`] has asked for an immediate poll. The request stays pending.
     pub(super) fn nudged(&self) -> bool {
         self.flags().nudge
     }
 
-    /// Waits for a nudge or a stop request, at most until `deadline`. Returns whether there was a nudge, and clears the
-    /// nudge.
+    /// Waits until [`Stop::nudge`] or [`Stop::request`] is called, or until `deadline`. Returns true if there was a
+    /// nudge. Each nudge ends only one wait.
     pub fn wait_for_nudge(&self, deadline: Instant) -> bool {
         self.wait(deadline, true)
     }

@@ -1,9 +1,25 @@
-//! Decides where the relay claims next. The relay walks along the table in id order, and each run towards the table's
-//! end is a *pass*. This file does no I/O; it only reads the clock.
+//! Decides which rows the relay claims next. This file does no I/O; it only reads the clock.
 //!
-//! When a key's claimed events are published and the key has more events, the key is *resumed*: a claim asks for it by
-//! name, because the pass may be far beyond the key's next event. A pass skips blocked keys. The walk is over when a
-//! whole pass has found nothing.
+//! A claim looks for due events in one of three ways:
+//!
+//! - **In a pass.** A pass is one scan of the table in id order. Each of its claims continues after the last row of the
+//!   claim before. A pass skips an ordering key while an open claim holds the key, or while an earlier event of the key
+//!   cannot be sent.
+//! - **By resumed keys.** When a claim is settled and one of its ordering keys has more events, the pass may already
+//!   have skipped those events. The key is then *resumed*: it joins a queue, and a later claim asks for it by name.
+//! - **At the newest end.** During a backlog, the relay now and then claims the due events with the highest ids, so
+//!   that new events need not wait for the whole backlog.
+//!
+//! For example, take a table with the rows 1 to 100,000, and claims of 100 rows:
+//!
+//! 1. The pass claims the rows 1 to 100. Row 7 has the key `a`.
+//! 2. While that claim is open, the pass claims the rows 101 to 201. It skips row 150, which also has the key `a`.
+//! 3. The first claim is settled, so `a` is resumed. A claim for that key takes row 150.
+//! 4. The pass continues after row 201. About once a second, a claim takes the newest rows instead, such as row
+//!    100,000.
+//!
+//! All these claims together are the *walk*. The walk is over when a whole pass has found nothing and no key waits to
+//! be resumed.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -18,118 +34,130 @@ use super::key_queues::{KeyState, KeysLeft};
 /// The position before the table's first row. It is not zero, because ids may be negative.
 pub(super) const START: i64 = i64::MIN;
 
-/// At most this many keys wait to be resumed. The next pass finds the events of any further keys.
+/// At most this many ordering keys are queued for a claim that asks for them by name. A key that does not fit loses
+/// nothing: the next scan of the table finds its events.
 const RESUMED_KEYS_MAX: usize = 5000;
 
 /// If the search for the table's first due event takes less than this, the relay repeats the search at every poll.
 const CHEAP_SEARCH: Duration = Duration::from_millis(20);
 
-/// A search from the table's start that took [`CHEAP_SEARCH`] or longer is repeated only once ten times its duration
-/// has passed since its pass began.
+/// Limits how often a slow search for the table's first due event is repeated. For example, a search that took 1 s is
+/// repeated no sooner than 10 s after it began. A search faster than [`CHEAP_SEARCH`] is not limited.
 const SEARCH_THROTTLE: Throttle = Throttle::new(10, Duration::ZERO);
 
-/// A claim of resumed keys that returns fewer events than this is not worth its round trips. Most such keys have no
-/// backlog: the end of an earlier claim merely fell between two of their events.
+/// A claim that asks for ordering keys by name counts as small if it returns fewer events than this, or names fewer
+/// keys. Small claims are throttled, because they cost as many round trips to the database as full ones.
 const FEW_EVENTS: usize = 64;
 
-/// After a claim of resumed keys has returned fewer than [`FEW_EVENTS`] events, a small set of resumed keys waits for
-/// twenty times that claim's duration, or until the pass ends.
+/// Throttles small claims that ask for ordering keys by name. For example, if such a claim took 5 ms and returned fewer
+/// than [`FEW_EVENTS`] events, the next one waits 100 ms. The wait ends early when [`FEW_EVENTS`] keys are queued, or
+/// when the scan reaches the table's end.
 const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
 
-/// Claims from the table's newest end are at least a second apart, and a slow one is followed by a pause of twenty times
-/// its duration.
+/// During a backlog, the relay now and then claims the newest events out of turn. Such claims are at least a second
+/// apart, and a slow one is followed by a pause of twenty times its duration.
 const NEWEST_THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(1));
 
-/// The backlog gets at least this many claims between two claims from the newest end, however slow its claims are.
+/// The relay makes at least this many claims for the backlog before it claims the newest events out of turn again. This
+/// keeps the backlog moving even when every claim is slow.
 const BACKLOG_CLAIMS_MIN: u32 = 3;
 
-/// The relay's cursor. It chooses between the pass along the table, the resumed keys and the table's newest end.
+/// Chooses the rows for the relay's next claim. There are three choices: continue the scan of the table in id order,
+/// take the next events of particular ordering keys, or take the newest events so that they overtake a backlog.
 #[derive(Debug)]
 pub(super) struct Walk {
     pass: Pass,
     pass_start: PassStart,
-    /// The keys whose next events may now be claimed by name.
+    /// The queue of ordering keys that still had events left when their claim was settled. A later claim asks for these
+    /// keys by name, because the scan of the table may have skipped those events.
     resumed_keys: VecDeque<String>,
     next_scope: NextScope,
-    /// While this throttle pauses, fewer than [`FEW_EVENTS`] resumed keys get no claim of their own before the pass
-    /// ends.
+    /// Delays the next claim for the keys in `resumed_keys` while only a few keys are queued. See
+    /// [`FEW_KEYS_THROTTLE`].
     few_keys: Throttle,
     newest: NewestClaims,
 }
 
-/// One run along the table in id order.
+/// A pass is one scan of the table in id order. It consists of a series of claims, each of which continues where the
+/// previous claim stopped.
 #[derive(Debug)]
 struct Pass {
     /// The pass covers the rows whose id is greater than this.
     start: i64,
     began: Instant,
     position: Position,
-    /// The keys that this pass has found blocked. Its further claims skip their events.
+    /// The ordering keys whose first unfinished event cannot be sent now, for example because it is DEAD. The remaining
+    /// claims of this scan skip all events of these keys.
     blocked_keys: HashSet<String>,
     repeat: Repeat,
 }
 
-/// How far a pass has come.
+/// How far one scan of the table has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Position {
-    /// No claim of the pass has returned yet.
+    /// The scan has just begun: none of its claims has returned yet.
     Start,
-    /// The pass continues after this row id, and has found no due event yet.
+    /// The scan has found no due event yet. Its next claim starts after this row id.
     Searching(i64),
-    /// The pass continues after this row id, and has found due events.
+    /// The scan has found due events. Its next claim starts after this row id.
     Claiming(i64),
-    /// The pass has reached the table's end.
+    /// The scan has reached the table's end.
     End,
 }
 
-/// Says whether another pass follows the current pass.
+/// Says whether the relay scans the table once more when the current scan reaches the table's end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Repeat {
-    /// Another pass follows only if the current pass has found due events.
+    /// The table is scanned again only if the current scan has found due events.
     IfItClaimed,
-    /// Another pass must follow. The current pass skipped rows that this relay's own claims had locked, or whose keys
-    /// those claims held, and those rows are free now.
+    /// The table must be scanned again. The current scan may have skipped rows because this relay's own claims held
+    /// those rows or their ordering keys, and such a claim has been settled since.
     Yes,
-    /// No further pass follows in this drain, because some rows could not be settled. Those rows may still be due, and
-    /// every pass would claim them again.
+    /// The table is not scanned again in this drain, because the outcomes of some rows could not be written. Those rows
+    /// may still be due, so every further scan would claim and publish them again.
     Never,
 }
 
-/// Says which scope gets the next claim. The pass and the resumed keys take turns, so that neither starves the other.
+/// Says whether the next claim asks for queued ordering keys by name (`Keys`), or continues the scan of the table
+/// (`Pass`). The two take turns, so that neither starves the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NextScope {
     Keys,
     Pass,
 }
 
-/// Remembers where a pass can start without searching from the table's first row.
+/// Remembers where due events were last found, so that a scan of the table can start there instead of at the first row.
 ///
-/// While an old snapshot holds up vacuum, the index begins with many entries of finished rows, and a search from the
-/// table's start is slow. Most passes then start where the previous drain found its first event.
+/// Starting at the first row can be slow. While a long transaction keeps vacuum from cleaning up, the index begins with
+/// many entries of finished rows, and PostgreSQL has to step over all of them.
 #[derive(Debug)]
 struct PassStart {
-    /// The id just before the first event of the latest earlier drain that found events.
+    /// A scan starts after this id when starting at the table's first row would be too slow. For example, this is 699
+    /// if the previous drain found its first event in row 700. A drain that finds no event leaves the value unchanged.
     previous_drain: i64,
-    /// The id just before the first event of the current drain, once the drain has found an event.
+    /// One less than the lowest row id that the current drain's scans have found, or `None` if they have found nothing
+    /// yet. A repeated scan starts after this id.
     this_drain: Option<i64>,
     search: StartSearch,
 }
 
-/// The progress of the latest search from the table's start for the first due event.
+/// Measures how long it takes to find the first due event when a scan starts at the table's first row. If that search
+/// is slow, the relay repeats it less often.
 #[derive(Debug, Clone, Copy)]
 enum StartSearch {
     /// The search has found no due event yet. Its claims have taken this long so far.
     Running(Duration),
-    /// The search has found an event or reached the table's end. Its pass started at `began`, and its claims took
-    /// `took` in all.
+    /// The search has found an event or reached the table's end. It started at `began`, and its claims together lasted
+    /// `took`.
     Done { began: Instant, took: Duration },
 }
 
-/// Decides when a busy relay claims from the table's newest end, so that new events need not wait for an old backlog.
+/// Decides when a busy relay claims the newest events out of turn, so that they need not wait for an old backlog.
 #[derive(Debug)]
 struct NewestClaims {
     throttle: Throttle,
-    /// The number of backlog claims since the last claim from the newest end. This is `None` until the relay is busy.
+    /// The number of claims that have returned backlog events since the relay last claimed the newest events out of
+    /// turn. This is `None` until the first such claim.
     backlog_claims: Option<u32>,
 }
 
@@ -144,7 +172,8 @@ impl NewestClaims {
 
     fn claimed_backlog(&mut self) {
         if self.backlog_claims.is_none() {
-            // The relay has just become busy. Start the shortest pause, so that a brief drain needs no extra claim.
+            // This is the first claim that found events. Wait a second before claiming the newest events out of turn,
+            // because a short backlog is gone by then and needs no such claim.
             self.throttle.ran(Duration::ZERO);
         }
         self.backlog_claims = Some(self.backlog_claims.unwrap_or(0).saturating_add(1));
@@ -188,9 +217,10 @@ impl Walk {
         }
     }
 
-    /// Starts a new pass, to pick up the events that have become due behind the current position. An unfinished search
-    /// for the first due event continues instead. Otherwise a relay with a short poll interval would never get past a
-    /// long stretch of events whose keys are blocked.
+    /// Restarts the scan of the table, to pick up events that have become due in rows that the scan has left behind.
+    ///
+    /// A scan that began at the first row and has found no due event yet is not restarted. Otherwise a relay with a
+    /// short poll interval would never get past a long stretch of events whose keys are blocked.
     fn start_over(&mut self) {
         if let StartSearch::Done { began, took } = self.pass_start.search {
             let is_due = took < CHEAP_SEARCH || clock::since(began) > SEARCH_THROTTLE.pause_after(took);
@@ -198,12 +228,14 @@ impl Walk {
         }
     }
 
-    /// Starts another pass at the first event that this drain has found.
+    /// Starts another scan of the table, at the lowest row that this drain has found. This picks up events that the
+    /// previous scan skipped, or that were committed after it had gone by.
     fn repeat(&mut self) {
         self.pass = Pass::after(self.pass_start.this_drain.unwrap_or(self.pass.start));
     }
 
-    /// Adds a claim's duration to the search from the table's start, if the claim was part of that search.
+    /// Measures how long a scan from the table's first row needs to find a due event, by adding up the durations of its
+    /// claims. `has_ended` is true if this claim found an event or reached the table's end.
     fn time_search(&mut self, took: Duration, has_ended: bool) {
         let took = match self.pass_start.search {
             _ if self.pass.position == Position::Start && self.pass.start == START => took,
@@ -289,8 +321,9 @@ impl Cursor for Walk {
             return;
         }
         if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
-            // Delay a claim of a few resumed keys. If this claim has merely cut off a key's last events and is settled
-            // in time, the pass's next claim takes those events anyway.
+            // A new scan has just begun, so briefly delay small claims that ask for ordering keys by name. They are
+            // often needless: if this claim ended between two events of a key and is settled soon, the scan's next
+            // claim takes the second event anyway.
             self.few_keys.pause_at_least(took);
         }
         let first = batch.events.first().map(|event| event.id).into_iter().chain(batch.withheld).min();

@@ -1,4 +1,5 @@
-//! Runs a relay on a background thread, and gives the application a handle to nudge, watch and stop it.
+//! Runs a relay on a background thread. The application gets a handle with which it can trigger a poll, read the
+//! relay's status, and stop the relay.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -36,8 +37,9 @@ pub enum Stopped {
     Ended(Tally),
     /// The relay or an observer panicked with this message, during the stop or earlier.
     Panicked(String),
-    /// The relay did not end within the limit. Its thread keeps running, and ends by itself when the server answers or
-    /// a timeout passes. Its claimed events become due again at that point, or after `claim_max_idle`.
+    /// The relay did not end within the time limit given to [`RelayHandle::stop`]. Its thread keeps running, and ends
+    /// by itself when the server answers or a timeout passes. Other relays can take its claimed events from then on, or
+    /// after `claim_max_idle`.
     LeftBehind,
 }
 

@@ -1,6 +1,8 @@
-//! The ways in which an application can use the relay apart from `Relay::run`: on a background thread, as stage 1, or
-//! as a preview. Two tasks that run beside the polls are here too: the wake-up by LISTEN/NOTIFY, and the purge for
-//! `retention`.
+//! Holds the ways to use the relay other than `Relay::run`: on a background thread, to publish events right after their
+//! commit (stage 1), or as a dry run (preview).
+//!
+//! Two tasks that accompany the polls are here too: waking the relay by LISTEN/NOTIFY, and deleting finished events
+//! after `retention`.
 
 pub(super) mod background;
 pub(super) mod preview;

@@ -1,4 +1,5 @@
-//! What a run would do, without doing it: events are claimed as a run claims them, looked at, and given back.
+//! Shows what the relay would do with the due events, without doing it. The events are claimed as usual, and each claim
+//! is then rolled back. This file must not change a row or contact the broker.
 
 use std::collections::BTreeMap;
 
@@ -15,55 +16,58 @@ use crate::source;
 
 use crate::relay::walk::START;
 
-/// Most looks for the events that are listed: behind many that are held back there may be none for long.
+/// A preview makes at most this many claims. Without a limit it could take very long, because a claim finds nothing to
+/// list in a stretch of events whose ordering keys are blocked.
 const LOOKS_MAX: usize = 20;
 
-/// What a run would do, as far as it was looked at.
+/// The result of a dry run: the first due events, and what the relay would do with each of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Preview {
-    /// The first events that are due, in the order in which they would leave.
+    /// The first due events. The outbox's events come first, in id order, followed by the pending rows of any source
+    /// tables.
     pub events: Vec<Previewed>,
-    /// Whether there are, or may be, more.
+    /// True if more events are due than `events` lists, or if the preview stopped before the table's end.
     pub more: bool,
-    /// How many are due in all, where there are more; none when that could not be counted.
+    /// The total number of due events. This is `None` if `more` is false, or if the query that counts them failed.
     pub due: Option<u64>,
 }
 
-/// An event that is due, and what a run would do with it.
+/// One due event in a preview, and what the relay would do with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Previewed {
-    /// Its row.
+    /// The `id` of the event's row in the outbox table. This is 0 for a row that is still in a source table.
     pub id: i64,
-    /// Its id.
+    /// The event's unique id, from the `event_id` column.
     pub event_id: String,
-    /// Its type.
+    /// The event's type, such as `order.paid`.
     pub event_type: String,
-    /// Its ordering key.
+    /// The event's ordering key, if it has one. Events that share a key are published in order.
     pub ordering_key: Option<String>,
-    /// What would become of it.
+    /// Says whether the relay would publish the event, and if not, why not.
     pub plan: Plan,
 }
 
-/// What a run would do with an event.
+/// The action that the relay would take for an event, as predicted by a preview.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plan {
-    /// It would be published there. What the broker says of it, nobody knows before.
+    /// The relay would publish the event to this exchange with this routing key. A preview cannot predict whether the
+    /// broker would accept the message.
     Publish {
-        /// Empty for the default exchange.
+        /// The name of the exchange. An empty name means RabbitMQ's default exchange.
         exchange: String,
-        /// Its routing key.
+        /// The routing key that the message would have.
         routing_key: String,
     },
-    /// It would be refused unsent, and due again later.
+    /// The relay could not build a message from the event, for the given reason. It would try the event again later.
     Refuse(String),
-    /// It would become DEAD.
+    /// The relay would mark the event DEAD without sending it, for the given reason.
     Dead(String),
-    /// It would become EXPIRED.
+    /// The relay would mark the event EXPIRED without sending it, for the given reason.
     Expire(String),
 }
 
 impl Preview {
-    /// How many of the events are of each type.
+    /// Returns the number of listed events for each event type.
     pub fn types(&self) -> BTreeMap<&str, usize> {
         let mut types = BTreeMap::new();
         for event in &self.events {
@@ -73,21 +77,22 @@ impl Preview {
     }
 }
 
-/// Looks at the first `limit` events that are due, under their locks, and gives them back. Speaks to no broker.
+/// Returns the first `limit` due events, and what the relay would do with each. The rows are locked briefly and left
+/// unchanged. The broker is not contacted.
 ///
 /// # Errors
-/// The database cannot be reached, refuses, or does not hold the table.
+/// Fails if the database cannot be reached, rejects the login or a statement, or has no outbox table.
 pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
     preview_with(&config.clone().into(), limit).map(|(seen, _)| seen)
 }
 
 /// Runs [`preview`] with the options of a [`Builder`](crate::config::Builder).
 ///
-/// The pending rows of sources are listed after the outbox's events, with the id 0. The findings say what is wrong with
-/// the sources.
+/// These options may name sources, which are an application's own outbox tables. Their pending rows are listed after
+/// the outbox's events, with the id 0. The returned findings describe any problems with those tables.
 ///
 /// # Errors
-/// As [`preview`].
+/// Fails in the same cases as [`preview`].
 pub fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };

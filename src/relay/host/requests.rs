@@ -1,5 +1,5 @@
-//! The cursor of stage 1. It tracks the events that callers want published at once, tells the drain to claim them by
-//! event id, and sends each caller its answers. This file talks to neither server.
+//! Keeps track of the events that callers of `Stage1::publish_now` want published at once. It tells the drain which
+//! event ids to claim, and sends each caller its answers. This file talks to neither the database nor the broker.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -14,8 +14,8 @@ use super::stage1::Answer;
 use crate::relay::cursor::Cursor;
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
-/// A drain accepts further requests for this long. Each event is tried only once per drain, so a drain must not go on
-/// for ever.
+/// Stage 1 adds new requests to a running drain for at most this long, and then starts a new drain. The limit is needed
+/// because a drain tries each event only once.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// One caller's request to publish these events at once.
@@ -50,7 +50,8 @@ pub(crate) struct Requests {
     /// key first.
     to_claim: BTreeMap<u64, String>,
     last_number: u64,
-    /// The keys that open claims held when the latest claim was requested.
+    /// The ordering keys that stage 1's own open claims held when it last asked for a claim. An event with such a key
+    /// is tried again after the next settle, instead of being answered as held back or locked.
     busy_keys: HashSet<String>,
     /// The ids of events that were not claimed because an open claim holds their key. They are queued again when a
     /// claim is settled.
@@ -193,7 +194,8 @@ impl Cursor for Requests {
             }
             Settlement::Expired { .. } => Answer::Finished("EXPIRED".into()),
             Settlement::Unconfirmed { reason, .. } => Answer::Unknown(reason.clone()),
-            // Do not answer yet: the event may be sent on a new connection before the drain ends.
+            // The event was released without being sent. Do not answer yet, because it may still be sent on a new
+            // broker connection before the drain ends.
             Settlement::Released => return,
         };
         self.answer(&event.event_id, &answer);
@@ -207,8 +209,8 @@ impl Cursor for Requests {
         for (event_id, awaited) in &mut self.awaited {
             match awaited.claimed_key.as_ref().and_then(|key| key_states.get(key)) {
                 Some(KeyState::Blocked) => held_back.push(event_id.clone()),
-                // The claim was settled before it had sent all events of this key, so queue this event for another
-                // claim.
+                // The claim ended before it had sent all events of this ordering key. This event is still unanswered,
+                // so queue it for another claim.
                 Some(KeyState::HasMore) => {
                     awaited.claimed_key = None;
                     self.to_claim.insert(awaited.number, event_id.clone());

@@ -18,8 +18,8 @@ const BUDGET_MIN: Duration = Duration::from_millis(50);
 /// The usual pause between two scans of the table. A failed purge is retried after this pause too.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// A scan that purged nothing may still have read many scheduled events, so its pause lasts at least 500 times its
-/// duration.
+/// After a scan that deleted nothing, the purge pauses for 500 times the scan's duration, and at least for [`PAUSE`].
+/// Such a scan can still be expensive, because it may read many events that are scheduled for later.
 const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, PAUSE);
 
 /// The longest pause between two scans of the table.
@@ -70,7 +70,8 @@ impl Retention {
         let purge_stop = stop.clone();
         let goes_on = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
-            // Stop at a nudge too: it means that there are events to publish, which matters more than the purge.
+            // Also stop when the relay is asked to poll at once (a nudge). Publishing new events matters more than the
+            // purge.
             !purge_stop.requested() && !purge_stop.nudged() && now.elapsed() < budget
         };
         let gives_up = || {
@@ -99,8 +100,8 @@ impl Retention {
                 if self.after.is_none() {
                     let pause =
                         if self.purged == 0 { EMPTY_SCAN_THROTTLE.pause_after(self.took) } else { PAUSE };
-                    // Pause one more second for each row that could not be deleted, because each such row causes failed
-                    // statements in PostgreSQL's log.
+                    // Pause one more second for each row that could not be deleted. Every scan tries those rows again,
+                    // and each failed DELETE writes an error to PostgreSQL's log.
                     self.paused_until = Some(now + (pause + Duration::from_secs(self.kept)).min(PAUSE_MAX));
                     if self.purged > 0 {
                         LogLine::new(Level::Info, "retention: purged").with("events", self.purged).log();

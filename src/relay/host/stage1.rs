@@ -1,8 +1,10 @@
 //! Stage 1 publishes an event right after the application has committed it, so that the event need not wait for a poll.
 //!
-//! Stage 1 has its own thread, database session and broker connection, so the relay's drains do not delay it. Calls that
-//! come at the same time share one claim. The relay publishes every event that stage 1 does not, so nothing is lost when
-//! stage 1 fails, is slow or dies, and none of its answers is a reason to roll anything back.
+//! Stage 1 has its own thread, database session and broker connection, so a busy relay does not delay it. Calls that
+//! come at the same time share one claim.
+//!
+//! Stage 1 is only a shortcut: the relay later publishes every event that stage 1 did not. So nothing is lost when
+//! stage 1 fails, is slow or dies, and the application never has to roll anything back.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -25,10 +27,11 @@ use crate::relay::report::LogScope;
 /// At most this many calls wait for the thread. Further callers are told at once that their events are left to the relay.
 const REQUESTS_MAX: usize = 1024;
 
-/// The idle thread wakes up this often, to write pending confirms and to check the broker's connection.
+/// The idle thread wakes up this often. It then checks the broker connection, and marks as PUBLISHED any confirmed
+/// events whose rows it could not update earlier.
 const WAKE_UP: Duration = Duration::from_millis(500);
 
-/// The idle thread pauses this long between two tries to write pending confirms.
+/// If the rows of confirmed events could not be marked PUBLISHED, the idle thread waits this long between two tries.
 const PENDING_WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Dropping the last handle waits at most this long for the thread to end.
@@ -36,18 +39,22 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 
 /// The result of [`Stage1::publish_now`] for one event.
 ///
-/// Only [`Answer::Published`] and [`Answer::AlreadyPublished`] say that the broker has the event. No other answer is an
-/// error of the caller's transaction, which is committed: there is nothing to roll back and nothing to try again. The
-/// relay sends the event when it is due.
+/// Only [`Answer::Published`] and [`Answer::AlreadyPublished`] guarantee that the broker has the event. Whatever the
+/// answer is, the caller need not roll back or call again: a committed event stays in the outbox, and the relay sends
+/// it when it is due.
 ///
-/// | answer | the event | what a caller does |
+/// | Answer | What it means | What the caller should do |
 /// |---|---|---|
-/// | `Published`, `AlreadyPublished` | the broker has it | nothing |
-/// | `BeingSent`, `HeldBack`, `NotDue`, `Left`, `Unknown` | is sent later | nothing; count them, if you like |
-/// | `Refused` | is tried again after its back-off, or is dead | tells the operator: a queue or a route is missing |
-/// | `Finished` | is over; never sent, or dead | nothing, or tells the operator |
-/// | `NotFound` | is not there | looks for a bug: it asked before the commit, or at another table |
-/// | `PublishedOrNotFound` | is not there, and `retention` is zero | nothing, if it asked after the commit |
+/// | `Published`, `AlreadyPublished` | The broker has the event. | Nothing. |
+/// | `BeingSent` | Another transaction has locked the event's row. | Nothing; the event is sent later. |
+/// | `HeldBack` | An earlier event with the same key must go first. | Nothing; the event is sent later. |
+/// | `NotDue` | The event is scheduled for a later time. | Nothing; the event is sent then. |
+/// | `Left` | Stage 1 was busy, too slow, or had an outage. | Nothing; the relay sends the event. |
+/// | `Unknown` | The event was sent, but no confirm came. | Nothing; the event is sent again. |
+/// | `Refused` | The event was rejected, and is FAILED or DEAD. | Alert the operator; a queue or a route may be missing. |
+/// | `Finished` | The event is DEAD, EXPIRED or SKIPPED. | Alert the operator if that is unexpected. |
+/// | `NotFound` | The outbox has no such event. | Check that the call follows the commit, and uses the right table. |
+/// | `PublishedOrNotFound` | The row is missing, and `retention` is zero. | Nothing, if the call followed the commit. |
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
@@ -60,8 +67,9 @@ pub enum Answer {
     Refused(String),
     /// The event was sent and no confirm came, for the given reason. It may have arrived, and will be sent again.
     Unknown(String),
-    /// An earlier event with the same key is not published, or was not published soon enough. For each key, one call
-    /// sends only the events that are confirmed within about a second, and no more than `batch_rows`.
+    /// The event must wait, because an earlier event with the same ordering key has not been published yet. The relay
+    /// sends it later. A call that names very many events of one key can get this answer too: it sends them for about a
+    /// second, and sends at most `batch_rows` of them.
     HeldBack,
     /// The event's `available_at` is in the future.
     NotDue,
@@ -73,8 +81,8 @@ pub enum Answer {
     NotFound,
     /// Stage 1 did not send the event, or not in time, for the given reason. The relay sends it.
     Left(String),
-    /// This answer replaces `NotFound` when `retention` is zero. A published event then leaves no row, so it cannot be
-    /// told from an event that was never committed.
+    /// The outbox has no row for the event, and `retention` is zero. With that setting, a row is deleted as soon as its
+    /// event is published. So the event was either published already or never committed, and stage 1 cannot know which.
     PublishedOrNotFound,
 }
 
@@ -88,7 +96,8 @@ pub struct Stage1 {
 
 #[derive(Debug)]
 struct Shared {
-    /// This becomes `None` when the last handle is dropped, which wakes the thread.
+    /// The channel that carries the callers' requests to the thread. Dropping the last handle sets this to `None`,
+    /// which closes the channel and so wakes the thread.
     requests: Option<Sender<Request>>,
     stop: Stop,
     thread: Thread,
@@ -178,7 +187,8 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     let (mut try_at, mut write_at) = (Instant::now(), Instant::now());
     while !stop.requested() {
         if !requests.wait(WAKE_UP) {
-            // Write pending confirms while idle; otherwise the relay would publish those events again.
+            // Use the idle time to mark as PUBLISHED the confirmed events whose rows could not be updated earlier.
+            // Otherwise the relay would publish those events again.
             if engine.has_pending_confirms() && Instant::now() >= write_at.max(try_at) {
                 write_at = clock::after(PENDING_WRITE_PAUSE);
                 if let Err(error) = engine.write_pending(stop) {

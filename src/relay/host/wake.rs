@@ -1,10 +1,10 @@
 //! Wakes the relay when PostgreSQL notifies it of a commit (LISTEN/NOTIFY). The listener has its own thread and
 //! database session.
 //!
-//! The listener only nudges the relay, so a missed notification merely delays an event until the next poll. A session
-//! can stop receiving notifications without any error, and behind a transaction pooler it never receives any. The
-//! listener therefore tests itself with a NOTIFY from another session. If that test fails, it logs one warning, closes
-//! its session, and tries again later.
+//! A notification only makes the relay poll early, so a missed one merely delays an event until the next poll. A
+//! session can stop receiving notifications without any error, and behind a transaction pooler it never receives any.
+//! The listener therefore tests itself with a NOTIFY from another session. If that test fails, it logs one warning,
+//! closes its session, and tries again later.
 
 use std::time::{Duration, Instant};
 
@@ -22,26 +22,30 @@ use crate::relay::Stop;
 /// The listening thread checks at this interval whether it should stop.
 const STOP_CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// The listener tests itself at this interval. The test opens a new session, which a server that is shutting down
-/// rejects. The listener then closes its own session too, so that the shutdown does not wait for it.
+/// At this interval, the listener sends itself a NOTIFY from a new session, to test that notifications still arrive.
+///
+/// The test also detects a server that is shutting down, because such a server rejects new sessions. The listener then
+/// closes its own session, so that the shutdown does not wait for it.
 const TEST_EVERY: Duration = Duration::from_secs(30);
 
-/// The test fails if its notification has not arrived after this long.
+/// The listener gives up its session if a test notification that it sent to itself has not arrived after this long.
 const TEST_MAX: Duration = Duration::from_secs(5);
 
-/// The payload of a test notification begins with this prefix. Every other notification counts as a commit.
+/// The listener tests itself with notifications whose payload begins with this prefix. Every other notification means
+/// that events were committed.
 const TEST: &str = "test ";
 
-/// The pause before the listener reconnects after an error, if its session had not passed a test.
+/// The listener waits this long before it reconnects, if its session failed before any test notification had arrived.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// The pause before the listener replaces a session that had passed a test.
+/// The listener waits this long before it reconnects, if the lost session had been receiving notifications.
 const PAUSE_AFTER_WORKING: Duration = Duration::from_millis(500);
 
 /// Dropping a [`WakeUp`] waits at most this long for its thread. The wait is also limited to a fifth of `grace`, so
 /// that a frozen server cannot use up the time for the shutdown.
 const DROP_MAX: Duration = Duration::from_secs(1);
 
-/// Nudges a [`Stop`] whenever an event is committed, until the `WakeUp` is dropped or the stop is requested.
+/// Listens for commits of events, and calls [`Stop::nudge`] for each so that the relay polls at once. It listens until
+/// the `WakeUp` is dropped or the stop is requested.
 ///
 /// [`Relay::run`](crate::relay::Relay::run) starts a `WakeUp` by itself when `listen` is set. Start your own if you
 /// call [`Relay::tick`](crate::relay::Relay::tick) in your own loop, and wait with [`Stop::wait_for_nudge`].
@@ -96,9 +100,10 @@ impl Drop for WakeUp {
 struct ListenLoop {
     listener: Listener,
     interval: Duration,
-    /// The relay's signal, which the listener nudges.
+    /// The signal that the relay waits on between polls. The listener calls [`Stop::nudge`] on it to start a poll at
+    /// once.
     stop: Stop,
-    /// This stop is requested when the [`WakeUp`] is dropped.
+    /// A second signal, which ends only the listening thread. Dropping the [`WakeUp`] triggers it.
     ended: Stop,
     /// The state that was logged last. It keeps the listener from logging one state twice in a row.
     logged: Option<ListenState>,
@@ -155,7 +160,7 @@ impl ListenLoop {
             let init = shell::outboxd("init --notify", table);
             log::warn!("listening on {channel}, but the table has no NOTIFY trigger: run {init}");
         }
-        // Nudge once now, because events may have been committed while no session was listening.
+        // Make the relay poll once now, because events may have been committed while no session was listening.
         self.stop.nudge();
         let mut test: Option<(String, Instant)> = None;
         let mut test_at = Instant::now();

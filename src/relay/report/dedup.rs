@@ -1,5 +1,5 @@
-//! Log de-duplication: the first failure of a group is logged at once and in full, and its repeats are logged as one
-//! count a minute.
+//! Keeps repeated failures from flooding the log. Failures with the same kind, event type and reason form a group. The
+//! first failure of a group is logged at once and in full, and the later ones are logged as one count a minute.
 //!
 //! This file does no I/O and reads no clock. The caller passes the time and writes the lines.
 
@@ -14,8 +14,8 @@ use crate::{shell, text};
 /// Repeats of a failure are counted for this long before their count is logged.
 pub(crate) const WINDOW: Duration = Duration::from_secs(60);
 
-/// At most this many distinct failures are tracked at a time. Further failures are counted in one overflow group for
-/// each [`FailureKind`].
+/// At most this many distinct failures are counted separately, which bounds both memory and log volume. Any further
+/// failures share one overflow count for each [`FailureKind`], whatever their reasons are.
 const GROUPS_MAX: usize = 32;
 
 /// Two reasons count as equal if they agree in this many leading characters.
@@ -32,13 +32,14 @@ pub(crate) enum FailureKind {
     Expired,
     /// The broker connection was lost during a drain.
     ConnectionLost,
-    /// No database session was available for a second claim.
+    /// The relay could not get another database session, which it needs to hold several claims at once.
     NoSecondSession,
     /// The table rejected the update that marks a confirmed event PUBLISHED.
     ConfirmRejected,
-    /// The table rejected the update for an outcome other than a confirm.
+    /// The database rejected the update that records an outcome other than PUBLISHED, such as FAILED or DEAD.
     OutcomeRejected,
-    /// The table rejected an update of several rows, and there was no time to find the bad row.
+    /// The database rejected one update of several rows, and the relay ran out of time before it found the row that
+    /// caused the error.
     RowsRejected,
 }
 
@@ -65,8 +66,8 @@ pub(crate) struct LogDedup {
 #[derive(Debug)]
 struct RepeatGroup {
     kind: FailureKind,
-    /// The event type and the reason that the group's failures share. This is `None` in an overflow group; see
-    /// [`GROUPS_MAX`].
+    /// The event type and the reason that the group's failures share. This is `None` for the catch-all group, which
+    /// counts mixed failures once [`GROUPS_MAX`] groups exist.
     key: Option<(Option<String>, String)>,
     /// When the group's last line was logged.
     since: Instant,
@@ -115,8 +116,8 @@ impl LogDedup {
 
 impl RepeatGroup {
     fn add(&mut self, row: Option<i64>) {
-        // The relay retries the write of a pending confirm again and again. A retry for the row that was logged is not
-        // a further failure.
+        // When a confirmed event cannot be marked PUBLISHED, the relay keeps retrying the update. Do not count those
+        // retries as new failures if the log has already named that row.
         if self.kind == FailureKind::ConfirmRejected && row.is_some() && row == self.logged_row {
             return;
         }
@@ -226,7 +227,8 @@ mod tests {
                         see=\"outboxd list --status failed,dead\"";
         assert_eq!(shown(&dedup.lines(start + WINDOW, false)), [expected]);
         assert_eq!(shown(&dedup.lines(start + WINDOW, true)), Vec::<String>::new(), "counted once");
-        // A further repeat is logged when the next minute is over.
+        // The same failure happens again in the second minute. It is only counted, and the count is logged when that
+        // minute ends.
         assert!(!dedup.add(failed_event("t", "312 NO_ROUTE", 20), start + WINDOW + WINDOW / 2));
         let line = shown(&dedup.lines(start + WINDOW * 2, false));
         assert!(line[0].contains(" count=1 first_id=20 last_id=20 "), "{line:?}");
@@ -262,7 +264,8 @@ mod tests {
     fn no_number_of_reasons_fills_the_memory_or_the_log() {
         let (mut dedup, start) = (LogDedup::default(), Instant::now());
         let logged = (0..10_000).filter(|n| dedup.add(failed_event("t", &format!("reason {n}"), *n), start));
-        // The first failure of the overflow group is logged in full too, hence the one extra.
+        // The first `GROUPS_MAX` reasons are each logged in full. All further reasons share one group, and only the
+        // first of them is logged, which explains the `+ 1`.
         assert_eq!(logged.count(), GROUPS_MAX + 1);
         assert_eq!(dedup.groups.len(), GROUPS_MAX + 1);
         let lines = shown(&dedup.lines(start + WINDOW, false));

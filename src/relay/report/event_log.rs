@@ -47,8 +47,8 @@ impl EventLog {
         });
     }
 
-    /// Logs the rows whose update the table rejected. If the settle had no time to find the one bad row in a group, the
-    /// whole group shares one line.
+    /// Logs the rows whose outcome could not be written, because the database rejected the update. A row that is known
+    /// to cause the error gets its own line. Rows that failed together in one statement share a line.
     pub(crate) fn writes_rejected(&mut self, rejected: &[Unsettled]) {
         let mut together = BTreeMap::<String, Vec<i64>>::new();
         for Unsettled { row, settlement, error, alone } in rejected {
@@ -78,7 +78,7 @@ impl EventLog {
         self.failed(LoggedFailure { kind, event_type: None, reason, row: None }, |line| line);
     }
 
-    /// Logs a failure with its `details` if it is the first of its group, and only counts it otherwise.
+    /// Logs a failure with its `details`. If an equal failure was logged recently, this one is only counted.
     fn failed(&mut self, failure: LoggedFailure<'_>, details: impl FnOnce(LogLine) -> LogLine) {
         let now = Instant::now();
         let kind = failure.kind;

@@ -15,8 +15,8 @@ use crate::policy::Settlement;
 #[non_exhaustive]
 #[doc(alias = "event")]
 pub enum Happening<'a> {
-    /// The relay has decided what becomes of an event. The decision is not written yet: if the write fails, the event
-    /// is decided again later.
+    /// The relay has decided an event's outcome, such as PUBLISHED or FAILED. The outcome is not written to the table
+    /// yet. If that write fails, the same event may be reported again later.
     Decided {
         /// The event, without its payload.
         event: &'a Event,
@@ -49,8 +49,8 @@ pub enum Happening<'a> {
         /// How long it took to write and commit the outcomes.
         took: Duration,
     },
-    /// A tick has ended. A long drain is reported in parts, one after each `interval`. During an outage this is emitted
-    /// after each retry.
+    /// A tick, which is one round of claiming and publishing due events, has ended. A long backlog takes several ticks,
+    /// of about one `interval` each. During an outage, each retry counts as a tick.
     Ticked {
         /// The number of events that the tick settled with each outcome.
         tally: &'a Tally,
@@ -59,8 +59,8 @@ pub enum Happening<'a> {
         /// The error that ended the tick, if the tick failed.
         trouble: Option<&'a Error>,
     },
-    /// Counts the events that the broker has confirmed, but whose update to PUBLISHED the table rejects. This is
-    /// emitted with each tick.
+    /// Reports how many events the broker has confirmed but the relay cannot mark PUBLISHED, because the database
+    /// rejects the update. This is emitted with each tick, even if the number is zero.
     Unmarked {
         /// The current number of confirmed events that cannot be marked.
         events: u64,
@@ -79,7 +79,8 @@ pub enum Happening<'a> {
         /// How the server's state has changed.
         contact: Contact<'a>,
     },
-    /// A nudge has ended the wait for the next poll.
+    /// The relay polls early, because [`Stop::nudge`](crate::relay::Stop::nudge) was called, for example after a
+    /// NOTIFY.
     Woken,
     /// The relay is alive, whether busy or idle. This is emitted at least once a second, except while the relay waits
     /// for a server to answer.
@@ -97,16 +98,19 @@ pub enum Happening<'a> {
     /// Another relay on this table publishes to another broker, so each broker gets only a part of the events. This is
     /// emitted each time the other relay is seen.
     OtherBroker {
-        /// This is false if the two brokers may be nodes of one unnamed cluster.
+        /// True if the other relay certainly uses another broker or virtual host. False if the two relays may only be
+        /// connected to different nodes of one cluster, which cannot be ruled out unless the cluster was given a name.
         is_certain: bool,
         /// A text that names the other relay, says how the brokers differ, and gives the remedy.
         reason: &'a str,
     },
     /// The relay that published to another broker is no longer seen.
     OtherBrokerGone,
-    /// Lists all current problems of one subject. The list replaces the earlier findings on that subject.
+    /// The relay has checked either the outbox table or the source tables, and reports all problems that it found. An
+    /// observer should discard the previous list that had the same `about`.
     Findings {
-        /// The subject of the findings: `table` or `sources`.
+        /// Says what was checked: `"table"` for the outbox table, or `"sources"` for the application's own tables from
+        /// which the relay moves rows into the outbox.
         about: &'static str,
         /// The problems that were found. The list is empty if there are none.
         findings: &'a [Finding],

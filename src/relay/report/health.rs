@@ -39,7 +39,8 @@ pub(crate) struct Health {
     failures_in_a_row: u32,
 }
 
-/// The state of one server, its current outage, and the record of what was logged about that outage.
+/// The state of one server and its current outage. It also remembers which errors were logged, so that they are not
+/// repeated.
 #[derive(Debug, Default)]
 struct ServerHealth {
     state: ServerState,

@@ -34,8 +34,9 @@ use happening::{Contact, Happening};
 use health::Health;
 use line::LogLine;
 
-/// A relay that publishes to another broker counts as gone once it has not been seen for this long. A single check can
-/// miss that relay, because the check may fall between two of its database sessions.
+/// The relay warns when another relay on the same table publishes to a different broker. The warning ends once that
+/// relay has not been seen for this long. One check is not enough, because the other relay is invisible while it has no
+/// database session.
 const SPLIT_GONE_AFTER: Duration = Duration::from_secs(45);
 
 /// The log repeats its warning about a relay with another broker at this interval.
@@ -54,11 +55,13 @@ pub(super) struct Reporter {
     node: Option<ConnectedNode>,
     /// This is set while another relay on the table seems to publish to another broker.
     split: Option<SplitSighting>,
-    /// The latest findings for each subject, such as `table` or `sources`.
+    /// The problems that the latest checks found in the outbox table (key `table`) and in the source tables (key
+    /// `sources`). They are kept so that a lasting problem is logged only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
     /// The outcomes that the current tick has settled so far.
     tally: Tally,
-    /// The number of unconfirmed events in the current tick that were given a back-off.
+    /// The number of events in the current tick that got no confirm from the broker, and must wait for a back-off
+    /// before they are sent again.
     backing_off: u64,
 }
 
@@ -78,7 +81,8 @@ pub(super) enum LogScope {
 /// Records that another relay on this table publishes to another broker, which splits the events between two brokers.
 #[derive(Clone, Copy)]
 struct SplitSighting {
-    /// This is false if the two brokers may be nodes of one unnamed cluster.
+    /// False if the two relays may only be connected to different nodes of one cluster. That cannot be ruled out unless
+    /// the cluster was given a name.
     is_certain: bool,
     seen: Instant,
     logged: Instant,
@@ -91,7 +95,8 @@ impl Reporter {
         report
     }
 
-    /// Replaces the findings on the subject `about`, and logs each finding that is new.
+    /// Reports the problems that a check has found, and logs those that the previous check had not found. `about` says
+    /// what was checked: `"table"` or `"sources"`.
     pub(super) fn found(&mut self, about: &'static str, findings: Vec<Finding>) {
         self.emit(Happening::Findings { about, findings: &findings });
         let known = self.findings.entry(about).or_default();
@@ -113,7 +118,8 @@ impl Reporter {
         }
     }
 
-    /// Reports the settlement that was decided for an event. The settlement is not written to the table yet.
+    /// Reports the outcome that the relay has decided for an event, such as PUBLISHED or FAILED. The outcome is not
+    /// written to the table yet.
     pub(super) fn decided(&mut self, event: &Event, settlement: &Settlement, reason: Option<Reason>) {
         self.backing_off += u64::from(matches!(settlement, Settlement::Unconfirmed { backoff: Some(_), .. }));
         self.emit(Happening::Decided { event, settlement });
@@ -128,7 +134,8 @@ impl Reporter {
         self.emit(Happening::Completed { events: events as u64, took: clock::since(claimed_at) });
     }
 
-    /// Reports a committed settle. `rejected` lists the rows whose update the table rejected.
+    /// Reports that a claim's outcomes are committed to the table. `rejected` lists the rows whose update the database
+    /// rejected.
     pub(super) fn settled(&mut self, tally: &Tally, rejected: &[Unsettled], took: Duration) {
         self.tally += *tally;
         self.event_log.writes_rejected(rejected);
@@ -155,8 +162,9 @@ impl Reporter {
             return;
         }
         let before = std::mem::replace(&mut self.node, node.cloned()).and_then(|old| old.choice());
-        // Skip a node that has not changed. The comparison also reports a change from several hosts to one, which
-        // happens when the URL is read again from its file.
+        // Report the node only if the URL leads to several nodes and this one differs from the last. Also report it
+        // once if the URL used to lead to several nodes and now leads to one, which can happen when the URL is read
+        // again from its file.
         let Some(node) = node.filter(|it| it.choice() != before) else { return };
         let address = node.node.to_string();
         self.emit(Happening::BrokerNode(&address));
@@ -169,8 +177,9 @@ impl Reporter {
             .log();
     }
 
-    /// Warns if another relay on this table publishes to another broker. Each entry of `peers` names a relay, and says
-    /// which facts about its broker are equal to this relay's.
+    /// Warns if another relay on this table publishes to another broker. `peers` has one entry for each relay that was
+    /// seen: its name, and flags that say whether its virtual host, cluster name and so on equal ours (see
+    /// [`split::facts`]).
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
@@ -213,8 +222,8 @@ impl Reporter {
         true
     }
 
-    /// Reports that no database session was available for a second claim, so the drain continues with one claim at a
-    /// time.
+    /// Logs that the relay could not get another database session. Each open claim needs its own session, so the drain
+    /// continues with one claim at a time.
     pub(super) fn no_second_session(&mut self, error: &Error) {
         self.event_log.server_failed(FailureKind::NoSecondSession, &error.to_string());
     }
@@ -224,9 +233,9 @@ impl Reporter {
         self.tally.unconfirmed + self.tally.released > 0
     }
 
-    /// Reports that the tick continues on a new broker connection. The tick will claim its released and unconfirmed
-    /// events again, except for those that back off. This method removes those events from the tally, so that they
-    /// count only once, and returns their number.
+    /// Reports that the broker connection was lost, and that the tick continues on a new one. Returns the number of
+    /// events that the tick will claim again: those that were not sent, and those without a confirm that need no
+    /// back-off. They are removed from the tick's counts here, so that they are not counted twice.
     pub(super) fn reconnecting(&mut self, reason: &str) -> u64 {
         self.event_log.server_failed(FailureKind::ConnectionLost, reason);
         let unconfirmed = self.tally.unconfirmed.saturating_sub(self.backing_off);

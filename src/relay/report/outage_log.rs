@@ -10,8 +10,8 @@ use crate::error::{Error, Kind, Server};
 use super::dedup::WINDOW;
 use super::line::{LogLine, rounded};
 
-/// At most this many reasons are logged for one outage. Some error texts contain a growing number, so each would count
-/// as new.
+/// At most this many different error texts are logged for one outage. Without a limit, an error text that contains a
+/// changing number would be logged as a new reason at every retry.
 const REASONS_MAX: usize = 8;
 
 pub(crate) const BEGAN: &str = "outage began: nothing is claimed and no attempt is spent until that is over";

@@ -44,8 +44,9 @@ impl Summary {
     pub(crate) fn line(&mut self, now: Instant) -> Option<LogLine> {
         self.due().filter(|due| *due <= now)?;
         let began = self.began.take()?;
-        // A relay that stayed busy measures from the previous line. After an idle minute it measures from the first
-        // counted tick.
+        // Choose the start of the period that this line covers. Normally that is the time of the previous line. If the
+        // relay was idle for over a minute after that line, start when work resumed, so that the idle time does not
+        // lower the rate.
         let since = self.logged.filter(|logged| *logged + PERIOD >= began).unwrap_or(began);
         let seconds = now.saturating_duration_since(since).as_secs_f64();
         self.logged = Some(now);

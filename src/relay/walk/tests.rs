@@ -1,5 +1,5 @@
-//! Tests where a walk claims next. The tests in this file script each claim's result; `simulation` runs several walks
-//! on one table.
+//! Tests which rows `Walk` chooses for the next claim. The tests in this file make up each claim's result by hand. The
+//! `simulation` module runs several relays against a model of the table.
 
 mod simulation;
 
@@ -7,15 +7,15 @@ use super::*;
 use crate::event::Event;
 use crate::outbox::Chain;
 
-/// A poll interval so long that no pass in these tests outlasts it.
+/// A poll interval so long that it never elapses in these tests, and so never restarts a scan of the table.
 const INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Returns the scope of a claim that continues a pass after the row `after`.
+/// Returns the expected scope for a claim that continues a scan of the table after the row id `after`.
 fn walked(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
     Some(ClaimScope::Walk { after, fresh: false, blocked_keys: strings(blocked_keys) })
 }
 
-/// Returns the scope of the first claim of a pass that starts after the row `after`.
+/// Returns the expected scope for the first claim of a new scan, which starts after the row id `after`.
 fn began(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
     Some(ClaimScope::Walk { after, fresh: true, blocked_keys: strings(blocked_keys) })
 }
@@ -49,7 +49,8 @@ fn batch_of(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
 /// Wraps a walk with helpers that keep the tests short.
 struct TestWalk {
     walk: Walk,
-    /// The scope that the walk chose last.
+    /// The part of the table that the walk chose for its latest claim. The helpers report that claim's result for this
+    /// scope.
     scope: Option<ClaimScope>,
 }
 
@@ -79,18 +80,20 @@ impl TestWalk {
         self.scope.clone()
     }
 
-    /// Reports that the claim in the last scope returned `batch` after `took`.
+    /// Tells the walk that its latest claim returned `batch` and lasted `took`.
     fn claimed(&mut self, batch: Batch, took: Duration) {
         let scope = self.scope.take().expect("a scope was chosen");
         self.walk.claimed(&scope, &batch, took);
     }
 
-    /// Reports that the claim in the last scope returned events of `keys`, starting at the row `first`.
+    /// Tells the walk that its latest claim returned events with the ordering keys `keys`, starting at the row id
+    /// `first`.
     fn took(&mut self, first: i64, keys: &[&str], more_after: Option<i64>) {
         self.claimed(batch_of(Some((first, keys)), more_after), Duration::ZERO);
     }
 
-    /// Works like `took`, but the claim also found `blocked_keys`, and had no room for the keys in `overflow`.
+    /// Tells the walk that its latest claim returned events with the ordering keys `keys`. The claim also found that
+    /// `blocked_keys` cannot be sent now, and had no room for the keys in `overflow`.
     fn took_with(
         &mut self,
         first: i64,
@@ -104,7 +107,7 @@ impl TestWalk {
         self.claimed(batch, Duration::ZERO);
     }
 
-    /// Reports that the claim in the last scope returned no events.
+    /// Tells the walk that its latest claim returned no events.
     fn found_nothing(&mut self) {
         self.claimed(batch_of(None, None), Duration::ZERO);
     }
@@ -141,7 +144,8 @@ fn a_pass_continues_after_the_last_row_and_is_repeated_at_the_tables_end() {
     walk.took(8, &[], Some(9));
     assert_eq!(walk.next_scope_beside(&[]), walked(9, &[]));
     walk.took(10, &[], None);
-    // A second pass starts, because events that were committed during the first pass must not wait for the next poll.
+    // The table is scanned a second time, so that events committed during the first scan need not wait for the next
+    // poll.
     assert_eq!(walk.next_scope_beside(&[]), began(4, &[]));
     assert!(!walk.is_over());
     walk.found_nothing();
@@ -170,7 +174,7 @@ fn keys_in_open_claims_and_blocked_keys_are_skipped() {
     walk.took(8, &["b"], Some(9));
     walk.settled(held("a"), false);
     assert_eq!(walk.next_scope_beside(&["b"]), walked(9, &["a", "b", "x"]));
-    // A new pass forgets the blocked keys, because they may be free by now.
+    // A new scan of the table no longer skips the keys that were blocked, because they may be free by now.
     walk.took(10, &[], None);
     assert_eq!(walk.next_scope_beside(&["b"]), began(0, &["b"]));
 }
@@ -182,7 +186,8 @@ fn resumed_keys_and_the_pass_take_turns() {
     walk.took(1, &["a", "b"], Some(7));
     walk.settled([next("a"), next("b")].concat(), false);
     assert_eq!(walk.next_scope_idle(), keys(&["a", "b"]));
-    // A claim of resumed keys does not move the position of the pass.
+    // This claim asked for two keys by name, so it does not move the scan of the table, which still continues after row
+    // 7.
     walk.took(3, &["a", "b"], None);
     assert_eq!(walk.next_scope_beside(&["a", "b"]), walked(7, &["a", "b"]));
     walk.took(8, &[], Some(9));
@@ -205,7 +210,7 @@ fn keys_are_resumed_after_the_pass_has_ended() {
         assert_eq!(walk.next_scope_beside(&[]), keys(&["a"]));
     }
     walk.settled(vec![("a".into(), KeyState::Finished)], false);
-    // Another pass must follow, because the key may have got new events while the pass skipped it.
+    // The table must be scanned again, because the key may have got new events while the previous scan was skipping it.
     assert!(!walk.is_over());
     assert_eq!(walk.next_scope_idle(), began(START, &[]));
     walk.found_nothing();
@@ -217,7 +222,8 @@ fn not_more_keys_are_asked_for_than_a_claim_has_rows() {
     let mut walk = TestWalk::new();
     walk.settled(["a", "b", "c"].map(next).concat(), false);
     assert_eq!(walk.next_scope_with(INTERVAL, 2, false, &[]), keys(&["a", "b"]));
-    // A key that did not fit into `batch_bytes` is asked for again, after the other resumed keys.
+    // Key "b" did not fit into the claim's `batch_bytes`. It goes to the back of the queue, so it is asked for again
+    // after "c".
     walk.took_with(1, &["a"], &[], &["b"], None);
     assert_eq!(walk.next_scope_beside(&["a"]), began(START, &["a"]));
     assert_eq!(walk.next_scope_beside(&["a"]), keys(&["c", "b"]));
@@ -260,7 +266,7 @@ fn a_long_pass_starts_over_after_each_poll_interval() {
     walk.took_with(5, &[], &["x"], &[], Some(7));
     std::thread::sleep(Duration::from_millis(2));
     assert_eq!(walk.next_scope_with(Duration::from_millis(1), 100, true, &[]), began(START, &[]));
-    // The next poll interval counts from the start of the new pass.
+    // The scan has just restarted, so it now continues for a whole poll interval before it restarts again.
     walk.took(3, &[], Some(5));
     assert_eq!(walk.next_scope_idle(), walked(5, &[]));
 }
@@ -306,7 +312,8 @@ fn after_a_failed_settle_the_pass_finishes_and_is_not_repeated() {
     assert_eq!(walk.next_scope_idle(), walked(9, &[]));
     walk.took(10, &[], None);
     assert!(walk.is_at_its_end());
-    // The ban on further passes lasts only for one drain, so the next drain starts a new pass.
+    // The failed settle prevented further scans of the table only in its own drain. The next drain scans from the start
+    // again.
     walk.walk.begin();
     assert_eq!(walk.next_scope_idle(), began(START, &[]));
 }
@@ -336,8 +343,8 @@ fn a_slow_search_from_the_tables_start_is_throttled() {
     assert_eq!(walk.next_scope_idle(), began(START, &[]), "it was cheap");
 }
 
-/// If the search started over in each tick, a relay with a short poll interval would never get past a long stretch of
-/// events whose keys are blocked.
+/// A scan that has found no due event yet keeps its position from one tick to the next. If it restarted in each tick, a
+/// relay with a short poll interval would never get past a long stretch of events whose keys are blocked.
 #[test]
 fn a_search_that_has_found_nothing_yet_continues_in_the_next_tick() {
     let mut walk = Walk::new();

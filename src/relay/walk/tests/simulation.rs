@@ -1,6 +1,5 @@
-//! Simulates several relays that walk one in-memory table, in the interleavings that 4,000 seeds produce. The model of
-//! the table enforces the order per key. The test checks that every walk ends, and leaves behind no event that could be
-//! sent.
+//! Simulates up to three relays that claim from one in-memory table. Each of 4,000 random seeds runs their steps in a
+//! different order. The test checks that every relay finishes, and that no event that could be sent is left behind.
 
 use super::*;
 use crate::testing::simulated::Chance;
@@ -41,13 +40,14 @@ struct WalkedChain {
     stopped: bool,
 }
 
-/// A simulated relay: a walk and its open claims.
+/// A simulated relay. It consists of the real `Walk`, which chooses the rows to claim, and a model of the open claims.
 struct Walker {
     walk: Walk,
     claims: Vec<WalkedClaim>,
     over: bool,
     batch: usize,
-    /// The number of rows that the table had when this relay last started a pass.
+    /// The number of rows that the table had when this relay last began a scan. The relay may miss rows that were
+    /// inserted later.
     seen: usize,
 }
 
@@ -135,8 +135,9 @@ impl WalkSimulation {
         let (walked, mut after, mut blocked_keys, asked) = match scope.clone() {
             ClaimScope::Walk { after, blocked_keys, .. } => (true, after, blocked_keys, vec![]),
             ClaimScope::Keys(keys) => (false, 0, vec![], keys),
-            // A walk chooses the newest end only after a second of real time, so this model returns no rows for it. The
-            // simulation in `relay/tests` covers that scope.
+            // The relay claims the newest events out of turn only after a second of real time, which a run of this
+            // model hardly ever takes. So the model returns no rows here; the simulation in `relay/tests` covers such
+            // claims.
             ClaimScope::Newest { .. } => (false, 0, vec![], vec![]),
             ClaimScope::Events(_) => panic!("a walk names no events"),
         };
@@ -192,8 +193,8 @@ impl WalkSimulation {
         locked
     }
 
-    /// Builds a claim from the locked rows. For each key, the claim may send only the locked events that no other
-    /// unfinished event precedes.
+    /// Builds a claim from the locked rows, keeping the order per key. For example, if a key has the unfinished rows 1,
+    /// 2, 3 and 4, and the rows 1, 2 and 4 are locked, the claim may send only 1 and 2.
     fn sendable_claim(&mut self, locked: &[i64], blocked_keys: &mut Vec<String>) -> Option<WalkedClaim> {
         let is_mine = |row: &&WalkedRow| locked.contains(&row.id);
         let mut chains = Vec::new();
@@ -219,16 +220,19 @@ impl WalkSimulation {
         (ours > 0).then_some(WalkedClaim { number, keyless, chains, withheld, settled: vec![] })
     }
 
-    /// Gives one event of a random open claim its outcome, or settles that claim if all its events have one.
+    /// Picks one of the relay's open claims at random, and lets its next event be published or fail. If the claim has
+    /// no event left, settles the claim instead.
     fn receive_outcome(&mut self, number: usize) {
         if self.relays[number].claims.is_empty() {
             return;
         }
         let which = self.below(self.relays[number].claims.len());
-        let (is_published, hands_back) = (self.below(25) > 0, self.below(40) == 0);
+        let (is_published, ends_early) = (self.below(25) > 0, self.below(40) == 0);
         let claim = &mut self.relays[number].claims[which];
         let status = if is_published { WalkedStatus::Done } else { WalkedStatus::Held };
-        if hands_back {
+        if ends_early {
+            // Model a claim that is settled early: it keeps only the next event of each key, and leaves the key's
+            // later events to another claim.
             for chain in &mut claim.chains {
                 chain.more |= chain.ids.len() > 1;
                 chain.ids.truncate(1);
@@ -270,7 +274,8 @@ impl WalkSimulation {
             .settled(KeysLeft { keys: key_states, withheld: claim.withheld }, &Tally::default());
     }
 
-    /// Returns the rows that could still be sent, although they existed when each relay started its last pass.
+    /// Returns the rows that the relays wrongly left unsent. Two kinds of row do not count: a row behind a DEAD or
+    /// backing-off event of its key, and a row that was inserted after some relay had begun its last scan.
     fn left_behind(&self) -> Vec<i64> {
         let seen = self.relays.iter().map(|it| it.seen).min().unwrap_or_default();
         let mut held = HashSet::new();
