@@ -35,8 +35,8 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
     /// that a confirm which arrives after its drain has ended is not attributed to a newer claim.
     pub(super) last_claim_number: u64,
     pub(super) report: Reporter,
-    /// A random id of this relay. Relays compare their brokers' host names through the database. If the broker is on
-    /// localhost, this id replaces the host name, because localhost is a different broker on each machine.
+    /// A random id of this relay. To check that all relays use the same broker, each looks at the database sessions of
+    /// the others. This id lets the relay recognise its own sessions and skip them.
     pub(super) id: String,
 }
 
