@@ -1,4 +1,5 @@
-//! The ledger of one channel in confirm mode, which gives each message published on the channel exactly one verdict.
+//! A ledger is the list of messages that were published on one channel and still wait for the broker's confirm. It
+//! matches each confirm to its messages, so that every message gets exactly one verdict: confirmed, returned or nacked.
 //!
 //! This file does no I/O, and knows neither the AMQP client nor the outbox table. It relies on these promises of
 //! RabbitMQ ("Publisher Confirms" in its manual):
@@ -63,16 +64,16 @@ impl<T> Ledger<T> {
     /// Records that the broker returned a message. A return carries no delivery tag, so the predicate `is_it` has to
     /// recognise the message.
     ///
-    /// If the predicate matches several messages, all of them count as returned, so that the returned one cannot
-    /// count as published.
+    /// If the predicate matches several messages, all of them count as returned. Guessing one of them could mark the
+    /// message that really was returned as published.
     pub fn returned(&mut self, is_it: impl Fn(&T) -> bool, reason: &str) {
         for entry in self.outstanding.values_mut().filter(|entry| is_it(&entry.item)) {
             entry.returned = Some(reason.into());
         }
     }
 
-    /// Records an ack of `tag`, and returns the messages that it covers with their verdicts. Tags that are unknown or
-    /// already have a verdict are skipped.
+    /// Records the broker's ack of the delivery tag `tag`, or of all tags up to `tag` if `multiple` is set. Returns the
+    /// acked messages with their verdicts. Tags that are unknown or already have a verdict are skipped.
     pub fn ack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple)
             .into_iter()
@@ -86,8 +87,8 @@ impl<T> Ledger<T> {
             .collect()
     }
 
-    /// Records a nack of `tag`, and returns the messages that it covers with their verdicts. Tags that are unknown or
-    /// already have a verdict are skipped.
+    /// Records the broker's nack of the delivery tag `tag`, or of all tags up to `tag` if `multiple` is set. Returns
+    /// the nacked messages with their verdicts. Tags that are unknown or already have a verdict are skipped.
     pub fn nack(&mut self, tag: u64, multiple: bool) -> Vec<(T, Verdict)> {
         self.take(tag, multiple).into_iter().map(|entry| (entry.item, Verdict::Nacked)).collect()
     }
@@ -127,18 +128,19 @@ impl<T> Ledger<T> {
 mod tests {
     use super::*;
 
-    enum Step {
+    enum BrokerReply {
         Ack(u64),
         AckUpTo(u64),
         Nack(u64),
         NackUpTo(u64),
         Returned(u32),
     }
-    use Step::*;
+    use BrokerReply::*;
 
-    /// Publishes items 1 to `published`, applies the steps, and writes each verdict as `3+` (confirmed), `3-`
-    /// (nacked) or `3r` (returned), in the order in which they came.
-    fn verdicts(published: u32, steps: &[Step]) -> (String, usize) {
+    /// Publishes items 1 to `published`, then applies the broker's replies in `steps`. Returns the verdicts as text,
+    /// and the number of items still without one. For item 3, the text is `3+` if confirmed, `3-` if nacked and `3r` if
+    /// returned.
+    fn verdicts(published: u32, steps: &[BrokerReply]) -> (String, usize) {
         let mut ledger = Ledger::default();
         (1..=published).for_each(|item| ledger.sent(item));
         let mut seen = Vec::new();
@@ -167,7 +169,7 @@ mod tests {
 
     #[test]
     fn each_message_gets_exactly_one_verdict() {
-        let cases: &[(&str, u32, &[Step], &str, usize)] = &[
+        let cases: &[(&str, u32, &[BrokerReply], &str, usize)] = &[
             ("in order", 3, &[Ack(1), Ack(2), Ack(3)], "1+ 2+ 3+", 0),
             ("out of order", 3, &[Ack(3), Ack(1), Ack(2)], "3+ 1+ 2+", 0),
             ("multiple", 5, &[AckUpTo(3)], "1+ 2+ 3+", 2),

@@ -18,26 +18,29 @@ use super::{Job, JobId, JobResult};
 pub(super) struct Dispatcher {
     /// True while the connection is neither blocked by an alarm nor lost.
     is_open: bool,
-    /// True once the broker has answered a message on this connection. Until then only one message is sent, because
-    /// the broker reports its alarms only to a connection that has published.
+    /// True once the broker has answered a message on this connection. Until then only one message is sent, as a test:
+    /// RabbitMQ reports a memory or disk alarm only after a connection has published, and then stops reading, so any
+    /// further messages would be stuck in the socket.
     has_answered: bool,
     /// True while the connection's first message has been dispatched and the broker has not answered yet.
     is_first_job_in_flight: bool,
-    /// True while a suspect that may have ended an earlier connection waits or is being resent. No ordinary job is
-    /// dispatched during that time.
+    /// True while a message that may have ended an earlier connection waits or is being resent. Ordinary jobs are
+    /// paused during that time, so that they are not in flight if the connection ends again.
     is_suspects_only: bool,
-    /// True while a worker is resending suspects on the separate channel.
+    /// True while a worker is resending suspects (messages that may be faulty) on a separate channel.
     is_resending: bool,
     /// The ordinary jobs that wait to be dispatched, in sending order.
     backlog: VecDeque<Job>,
     /// The jobs that wait to be sent on a separate channel, because one of them may close its channel or end the
     /// connection.
     suspects: VecDeque<Job>,
-    /// The window with which the next isolated resend of suspects begins.
+    /// The limit on unconfirmed messages for the next worker that resends suspects. It is kept here so that the search
+    /// for a faulty message can go on after the broker has closed the previous worker's channel.
     suspect_window: SuspectWindow,
     /// The ids of all jobs that have no outcome yet, whether they wait here or have been dispatched.
     outstanding: BTreeSet<JobId>,
-    /// The ids of abandoned jobs. Their outcome was reported as unknown, but the broker may still confirm them.
+    /// The ids of the jobs that the relay has stopped waiting for. Their outcome was reported as unknown, but the
+    /// broker may still confirm them.
     late: BTreeSet<JobId>,
     /// The outcomes and late confirms that the caller has not received yet.
     results: VecDeque<JobResult>,
@@ -48,7 +51,8 @@ impl Dispatcher {
         Self { is_open: true, ..Self::default() }
     }
 
-    /// Queues new jobs. Suspects and jobs that must be sent alone are queued for the separate channel.
+    /// Queues new jobs. A job that may be faulty (a suspect) or must be sent alone is queued for a separate channel,
+    /// and all others for the ordinary workers.
     pub(super) fn accept(&mut self, jobs: Vec<Job>) {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
         let (suspects, others): (Vec<_>, Vec<_>) =
@@ -58,8 +62,8 @@ impl Dispatcher {
         self.backlog.extend(others);
     }
 
-    /// Returns whether a job passed its preflight check. If the check gave a `failure`, that becomes the job's
-    /// outcome.
+    /// Takes the result of a check made before sending, such as whether the job's exchange exists, and returns whether
+    /// the job may be sent. If the check gave a `failure`, that is reported as the job's outcome.
     pub(super) fn admits(&mut self, id: JobId, failure: Option<Attempt>) -> bool {
         let Some(attempt) = failure else { return true };
         self.results.push_back(JobResult::Attempt(id, attempt));
@@ -71,8 +75,9 @@ impl Dispatcher {
         self.is_open = is_open;
     }
 
-    /// Returns the next job for the ordinary workers, if one may be sent now. A job for whose exchange `refusal`
-    /// returns an outcome is skipped, and gets that outcome.
+    /// Returns the next job for the ordinary workers, if one may be sent now. `refusal` takes an exchange name, and
+    /// returns a failure if that exchange is known to be unusable. Jobs for such an exchange get that failure and are
+    /// skipped.
     pub(super) fn next_job(&mut self, refusal: impl Fn(&str) -> Option<Attempt>) -> Option<Job> {
         while self.is_open && !self.is_suspects_only && (self.has_answered || !self.is_first_job_in_flight) {
             let job = self.backlog.pop_front()?;
@@ -85,19 +90,23 @@ impl Dispatcher {
         None
     }
 
-    /// Starts an isolated resend if suspects are waiting and may be sent now. Returns the suspects and their window.
+    /// Hands out the waiting suspects (messages that may be faulty) for a resend on a separate channel, together with
+    /// the limit on how many may be unconfirmed. Returns `None` if there are none, or if they may not be sent yet.
     pub(super) fn begin_isolated_resend(&mut self) -> Option<(Vec<Job>, SuspectWindow)> {
         // A message that may end the connection waits until no other message is in flight.
         if !self.is_open || self.is_resending || (self.is_suspects_only && self.is_sending()) {
             return None;
         }
-        // The window is reset even if there are no suspects, so that future suspects begin with a window of one.
+        // Taking the window resets it to one message. That is done even if nothing waits, so that a later, unrelated
+        // resend starts with a single message.
         let window = std::mem::take(&mut self.suspect_window);
         self.is_resending = !self.suspects.is_empty();
         self.is_resending.then(|| (std::mem::take(&mut self.suspects).into(), window))
     }
 
-    /// Ends the current isolated resend. The next resend begins with `unsent_suspects` and with `window`.
+    /// Records that the resend of possibly faulty messages on a separate channel has ended. The messages that were not
+    /// published, `unsent_suspects`, go first in the next resend, which starts with `window` as its limit on
+    /// unconfirmed messages.
     pub(super) fn end_isolated_resend(&mut self, unsent_suspects: Vec<Job>, window: SuspectWindow) {
         self.is_resending = false;
         self.suspect_window = window;
@@ -105,7 +114,7 @@ impl Dispatcher {
         self.is_suspects_only &= !self.suspects.is_empty();
     }
 
-    /// Queues `suspects` ahead of the suspects that are already waiting, and keeps their order.
+    /// Puts `suspects` at the front of the jobs that wait for the separate channel, and keeps their order.
     fn prepend_suspects(&mut self, suspects: Vec<Job>) {
         self.is_suspects_only |= suspects.iter().any(|job| job.risky);
         for job in suspects.into_iter().rev() {
@@ -115,8 +124,8 @@ impl Dispatcher {
 
     /// Puts dispatched jobs that no worker has published back at the front of the backlog.
     pub(super) fn put_back(&mut self, unsent: Vec<Job>) {
-        // If the connection's first message is among these jobs, it is not in flight, so a job may be dispatched
-        // again.
+        // A new connection sends one job and waits for the broker's answer before it sends more. If that job is put
+        // back, no answer will come, so the wait must end.
         self.is_first_job_in_flight &= unsent.is_empty();
         for job in unsent.into_iter().rev() {
             self.backlog.push_front(job);
@@ -131,8 +140,8 @@ impl Dispatcher {
         }
     }
 
-    /// Records a job's outcome, unless the job already has one. For an abandoned job, an ack is reported as a late
-    /// confirm, and any other outcome is dropped.
+    /// Records a job's outcome, unless the job already has one. If the relay has stopped waiting for the job, an ack is
+    /// still reported, as a late confirm, and any other outcome is dropped.
     pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
         if self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
@@ -145,17 +154,20 @@ impl Dispatcher {
 
     /// Handles a channel that the broker closed because of one of the jobs `in_flight`.
     ///
-    /// If only one job was in flight, that job fails with the broker's error. Otherwise the jobs become suspects. If
-    /// the error names an exchange, only the jobs for that exchange do, and the others are sent again as ordinary
-    /// jobs. The cache `exchanges` records an exchange that proved unusable, and forgets exchanges that may have been
-    /// deleted.
+    /// If only one job was in flight, that job fails with the broker's error. Otherwise the faulty job is not known, so
+    /// the jobs become suspects, to be resent in small groups on a separate channel. If the error names an exchange,
+    /// only the jobs for that exchange become suspects, and the others are resent normally.
+    ///
+    /// The cache `exchanges` is updated too: it records an exchange that proved unusable, and forgets exchanges that
+    /// may have been deleted.
     pub(super) fn on_channel_closed(
         &mut self,
         in_flight: Vec<Job>,
         error: &ChannelError,
         exchanges: &mut ExchangeCache,
     ) {
-        self.has_answered = true; // A broker that blocks publishers would not have closed the channel.
+        // During an alarm the broker reads no messages, so closing the channel over one shows that there is no alarm.
+        self.has_answered = true;
         let is_named = |job: &Job| error.is_about(&job.message.exchange);
         let unusable = || Presence::Unusable(error.reason(), error.to_string());
         if let [job] = in_flight.as_slice() {
@@ -175,8 +187,9 @@ impl Dispatcher {
                 self.backlog.push_back(job.into_resend());
             } else {
                 let exchange = job.message.exchange.clone();
-                // A passive declare shows whether an exchange exists, but not whether the user may write to it. So a
-                // denied write is cached, while any other exchange is checked again before the resend.
+                // The broker can be asked whether an exchange exists, but not whether the user may write to it. So a
+                // denied write is remembered in the cache. In all other cases the cache entry is removed, so that the
+                // broker is asked about the exchange again before the resend.
                 match names_an_exchange && error.reason() == Reason::Denied {
                     true => exchanges.known.insert(exchange, unusable()),
                     false => exchanges.known.remove(&exchange),
@@ -187,8 +200,8 @@ impl Dispatcher {
         self.prepend_suspects(suspects);
     }
 
-    /// Cancels the jobs that wait in the dispatcher, and the `unsent_suspects` taken back from a worker.
-    /// `Job::cancelled` gives each its outcome, which is `Unsent` unless the job was published before.
+    /// Cancels the jobs that wait in the dispatcher, and also `unsent_suspects`, the jobs that waited elsewhere for a
+    /// resend. Each gets the outcome `Unsent`, unless it was published before (see `Job::cancelled`).
     pub(super) fn cancel_unsent(&mut self, unsent_suspects: Vec<Job>) {
         let mut jobs = std::mem::take(&mut self.backlog);
         jobs.append(&mut self.suspects);
@@ -232,12 +245,13 @@ impl Dispatcher {
         !self.outstanding.is_empty()
     }
 
-    /// Returns whether the broker may still confirm an abandoned job.
+    /// Returns whether the broker may still confirm a job that the relay has stopped waiting for.
     pub(super) fn awaits_late(&self) -> bool {
         !self.late.is_empty()
     }
 
-    /// Returns whether ordinary jobs are paused until the suspects that may end the connection have been resent.
+    /// Returns whether ordinary jobs are paused, because a message that may have ended an earlier connection has to be
+    /// resent first.
     pub(super) fn is_suspects_only(&self) -> bool {
         self.is_suspects_only
     }

@@ -61,7 +61,8 @@ use crate::policy::{self, Suspicion};
 /// How long [`Session::close`] should wait for the broker to acknowledge the close.
 pub const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-/// Identifies a job by the claim and the row that its event comes from.
+/// Identifies a job, which is one message to publish. The id names the event's outbox row, and the claim (the batch of
+/// rows that the relay took from the table) that the row belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId {
     /// The number of the claim. A relay numbers its claims in rising order.
@@ -80,11 +81,12 @@ pub struct Job {
     /// If true, the message is published only while no other message is unconfirmed on its channel.
     #[doc(alias = "isolated")]
     pub alone: bool,
-    /// If true, all other channels pause while this message is in flight, because the message may have ended an
-    /// earlier connection. The flag has an effect only on a job that is `alone` or a suspect.
+    /// If true, all other channels pause while this message is in flight, because the message may have ended an earlier
+    /// connection. The flag has an effect only if `alone` or `is_suspect` is set too.
     #[doc(alias = "exclusive")]
     pub risky: bool,
-    /// If true, the message may be faulty, and is published on the separate channel for suspects (see `suspects.rs`).
+    /// If true, the message is a suspect: it may be the reason why a channel closed, a connection ended or a confirm
+    /// never came. Suspects are published on a separate channel, so that they cannot disturb other messages.
     is_suspect: bool,
     /// If true, the message was published before on this connection, and may already be in a queue.
     in_doubt: bool,
@@ -95,7 +97,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// Creates an ordinary job, which shares a channel's window with other jobs.
+    /// Creates an ordinary job, whose message may be in flight together with other messages on the same channel.
     pub fn new(id: JobId, message: Message) -> Self {
         Self {
             id,
@@ -109,8 +111,9 @@ impl Job {
         }
     }
 
-    /// Creates the job for an event of `claim`. The job is a suspect if the event's earlier attempts went unconfirmed
-    /// in a way that `policy::suspicion` blames on the event.
+    /// Creates the job for an event of `claim`. If the event's last confirm timed out, or the event was in flight on
+    /// several lost connections in a row, its message may be the cause. The job is then marked as a suspect, so that it
+    /// is published on a separate channel.
     pub(crate) fn of(claim: u64, event: &Event, message: Message) -> Self {
         let job = Self::new(JobId { claim, row: event.id }, message);
         match policy::suspicion(event) {
@@ -122,7 +125,8 @@ impl Job {
 
     /// Returns whether this job may be published on a channel whose unconfirmed messages are in `ledger`.
     fn may_join(&self, ledger: &Ledger<Self>) -> bool {
-        // A job that is `alone` never shares a ledger, so checking the first entry is enough.
+        // A job that is `alone` is always the only unconfirmed message on its channel, so if the ledger holds such a
+        // job, that job is the first entry.
         ledger.outstanding().next().is_none_or(|first| !first.alone && !self.alone)
     }
 
@@ -133,11 +137,13 @@ impl Job {
         self
     }
 
-    /// Returns `refusal` as this job's outcome. If an earlier publish of the message may have reached a queue, the
-    /// error text says so, because the row must remember that the next attempt may be a duplicate.
+    /// Returns the outcome for a message that the broker did not accept, given that failure as `refusal`. If the
+    /// message was published before and that copy may be in a queue, a note is added to the error text. The text is
+    /// stored in the row, so the next attempt is known to be a possible duplicate.
     fn refused(&self, mut refusal: Attempt) -> Attempt {
-        // Only a route can vanish between two publishes. With any other error, such as a message that is too large,
-        // the broker did not accept the first publish either.
+        // An exchange or a binding may have been deleted after the first publish, so with these two errors the first
+        // copy may be in a queue. Any other error, such as a message that is too large, would have stopped the first
+        // copy too.
         let lost_its_route = matches!(refusal.reason, Some(Reason::Unroutable | Reason::NoExchange));
         let may_have_arrived = self.was_nacked || (self.in_doubt && lost_its_route);
         if let (true, Outcome::Refused(why)) = (may_have_arrived, &mut refusal.outcome) {
@@ -163,17 +169,17 @@ impl Job {
 pub(crate) enum JobResult {
     /// The outcome of a job, with its reason. Each job gets exactly one.
     Attempt(JobId, Attempt),
-    /// The broker confirmed a job after the job was abandoned and its outcome was reported as unknown.
+    /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
 }
 
 /// A result that [`Session::wait`] returns.
 #[derive(Debug)]
-#[doc(alias = "JobResult")]
+#[doc(alias = "PublishResult")]
 pub enum News {
     /// The outcome of a job. Each job gets exactly one.
     Outcome(JobId, Outcome),
-    /// The broker confirmed a job after the job was abandoned and its outcome was reported as unknown.
+    /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
 }
 

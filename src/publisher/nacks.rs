@@ -1,13 +1,14 @@
-//! Replaces a channel that nacks every message, and gives the nacked jobs a second try.
+//! Replaces a channel that nacks every message, and publishes the nacked messages once more on a new channel.
 //!
-//! RabbitMQ 3.10 nacks every message on a channel whose first message to a quorum queue arrived while that queue had
-//! no leader. A new channel works. To the publisher this looks the same as a full queue, so nacked jobs are held back
-//! at first. If their channel acks nothing for their destination within a second, all channels are replaced and the
-//! held jobs are published once more. Only a second nack then becomes the job's outcome.
+//! RabbitMQ 3.10 nacks every message on a channel whose first message to a quorum queue arrived while that queue had no
+//! leader. A new channel works. A full queue causes nacks too, and the publisher cannot see which cause it is. So a
+//! nacked job is *held*: its nack is not reported yet. If the channel acks nothing for the same exchange and routing
+//! key within a second, all channels are replaced and the held jobs are published once more. Only a second nack then
+//! becomes the job's outcome.
 //!
-//! If the old leader's node is silent, such a channel takes 7 s for each nack, so a window of messages would take
-//! many minutes. A worker that is being replaced therefore waits only briefly for its last nacks, and then the
-//! connection is killed.
+//! If the node of the queue's former leader does not respond, such a channel takes 7 s for each nack. Waiting for all
+//! of its messages would take many minutes. A worker that is being replaced therefore waits only briefly for its last
+//! nacks, and then the connection is killed.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -21,38 +22,43 @@ use crate::confirm::Verdict;
 use super::worker::attempt;
 use super::{Job, Session};
 
-/// How long nacked jobs are held back, waiting for an ack that would show that their channel works.
+/// How long to wait after a nack for an ack with the same exchange and routing key, which would show that the channel
+/// works. Without such an ack, the nacked job is published again on a new channel.
 const HOLD: Duration = Duration::from_secs(1);
 
-/// After a job is nacked a second time, no new destination's jobs are held for this long, because a held job delays
-/// its whole claim. A channel that keeps nacking is still replaced at this interval, because the queue may have had
-/// no leader at the second try either.
+/// If a job is nacked on a new channel too, its queue is probably just full. Holding jobs for a resend delays their
+/// whole claim, so for this long, nacks for other destinations are reported at once. A channel that keeps nacking is
+/// still replaced at this interval, in case the queue was still without a leader.
 const HOLD_PAUSE: Duration = Duration::from_secs(10);
 
-/// At most this many destinations are tracked, not counting destinations that have held jobs.
+/// Nacks are tracked for at most this many destinations (pairs of exchange and routing key), to limit memory use. A
+/// destination whose jobs wait to be published again is tracked even beyond the limit.
 const DESTINATIONS_MAX: usize = 4096;
 
 /// A hash of a message's destination, which is its exchange and routing key.
 type DestinationHash = u64;
 
-/// A run of nacks for one destination on one worker's channel, with no ack in between.
+/// Consecutive nacks on one channel for one exchange and routing key. Unless an ack arrives before `due`, the channels
+/// are replaced and the nacked jobs in `held` are published again.
 struct Streak {
     due: Instant,
     held: Vec<Job>,
 }
 
-/// Decides which nacks become outcomes, and when to replace the channels. It does no I/O and reads no clock.
+/// Decides whether a nack is reported at once, or its job is first published again on a new channel. It also decides
+/// when the channels are replaced. It does no I/O and reads no clock.
 #[derive(Default)]
 pub(super) struct Nacks {
     streaks: HashMap<(u64, DestinationHash), Streak>,
-    /// The destinations that have had their second try and no ack since. The value is the number of the last worker
-    /// that was started before that try.
+    /// The destinations whose nacked jobs were already published again on new channels, and that have had no ack since.
+    /// A nack for them on a new channel is reported at once. Workers are numbered in starting order, and the value is
+    /// the highest number of a worker that still had an old channel.
     retried: HashMap<DestinationHash, u64>,
     holds_paused_until: Option<Instant>,
-    /// The earliest time at which a streak may require the channels to be replaced.
+    /// The next time to check whether a channel has sent only nacks for some destination, and so has to be replaced.
     pub(super) due: Option<Instant>,
-    /// True after the caller has cancelled the unsent jobs. No job is then held for a second try until new jobs are
-    /// submitted.
+    /// True from when the relay cancels its unsent jobs until it submits new ones. The relay wants nothing more
+    /// published during that time, so a nack is reported at once and its job is not resent.
     pub(super) is_cancelled: bool,
     hasher: RandomState,
 }
@@ -62,7 +68,8 @@ impl Nacks {
         self.hasher.hash_one((&job.message.exchange, &job.message.routing_key))
     }
 
-    /// Records a nack. Returns the job if the nack is its outcome, or `None` if the job is held for a second try.
+    /// Records that the broker nacked `job`. Returns the job if the nack should be reported now. Returns `None` if the
+    /// job is kept here, to be published again on a new channel.
     fn nacked(&mut self, worker: u64, mut job: Job, now: Instant) -> Option<Job> {
         let destination = self.destination(&job);
         let is_second = std::mem::replace(&mut job.was_nacked, true);
@@ -88,8 +95,9 @@ impl Nacks {
         None
     }
 
-    /// Records an ack, which shows that the worker's channel works for this destination. Returns the jobs that were
-    /// held for the destination, whose nacks now become their outcomes.
+    /// Records an ack, which shows that the worker's channel works for this exchange and routing key. A new channel
+    /// would then not help the jobs that were nacked there earlier, so they are returned, for their nacks to be
+    /// reported.
     fn acked(&mut self, worker: u64, job: &Job) -> Vec<Job> {
         if self.streaks.is_empty() && self.retried.is_empty() {
             return Vec::new();
@@ -99,7 +107,8 @@ impl Nacks {
         self.streaks.remove(&(worker, destination)).map(|it| it.held).unwrap_or_default()
     }
 
-    /// If it is time to replace the workers numbered up to `last_worker`, returns the held jobs to publish again.
+    /// Checks whether a channel has sent only nacks for some destination for too long. If so, returns the nacked jobs
+    /// to publish again, and the caller must replace the channels. `last_worker` is the number of the newest worker.
     fn take_due(&mut self, last_worker: u64, now: Instant) -> Option<Vec<Job>> {
         self.due.filter(|due| *due <= now)?;
         self.due = self.streaks.values().map(|it| it.due).min();
@@ -116,7 +125,7 @@ impl Nacks {
         Some(jobs)
     }
 
-    /// Removes and returns all held jobs, and stops holding further jobs.
+    /// Removes and returns the nacked jobs that wait to be published again. Further nacks are reported at once.
     pub(super) fn cancel_held(&mut self) -> Vec<Job> {
         self.is_cancelled = true;
         self.streaks.values_mut().flat_map(|it| it.held.drain(..)).collect()
@@ -124,7 +133,8 @@ impl Nacks {
 }
 
 impl Session {
-    /// Returns the job if `verdict` is its outcome, or `None` if the job was nacked and is held for a second try.
+    /// Returns the job if the broker's `verdict` should be reported now. Returns `None` if the job was nacked and is
+    /// kept, to be published again on a new channel.
     pub(super) fn unless_held(&mut self, worker: u64, job: Job, verdict: &Verdict) -> Option<Job> {
         if *verdict != Verdict::Nacked {
             for held in self.nacks.acked(worker, &job) {
@@ -136,8 +146,9 @@ impl Session {
         Some(job)
     }
 
-    /// Replaces all channels if a streak of nacks is due, and returns whether it did. Closing the job queue makes
-    /// each worker exit after its last confirm, and a new worker then starts on the new queue.
+    /// Replaces all channels if one of them has sent only nacks for some destination for too long, and returns whether
+    /// it did. Closing the job queue makes each worker exit after its last confirm, and a new worker then starts on the
+    /// new queue.
     pub(super) fn replace_nacking_workers(&mut self) -> bool {
         let Some(jobs) = self.nacks.take_due(self.last_worker, Instant::now()) else { return false };
         log::debug!("a channel only nacks; replacing the channels, and sending {} events again", jobs.len());
@@ -146,9 +157,11 @@ impl Session {
         self.job_sender = Some(job_sender);
         self.job_receiver = job_receiver;
         self.last_update = Instant::now();
-        // The suspects that have not been resent yet move to a new channel too.
+        // The worker that resends suspects (possibly faulty messages) has a job queue of its own. Its waiting jobs are
+        // taken back, so that they get a new channel too.
         self.dispatcher.accept(self.suspect_queue.iter().flat_map(|it| it.try_iter()).collect());
-        // The broker nacked these jobs without closing the channel or the connection, so they are no longer suspects.
+        // The broker nacked these jobs without closing the channel or the connection. They are therefore harmless to
+        // other messages, and can be published on the ordinary channels.
         let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.into_resend() };
         self.dispatcher.accept(jobs.into_iter().map(cleared).collect());
         self.dispatch();
@@ -166,7 +179,8 @@ mod tests {
         Job::new(JobId { claim: 1, row: 1 }, Message { routing_key: queue.into(), ..Message::probe() })
     }
 
-    /// Returns the state after worker 1 and then worker 2 had the same job nacked, and the time of the second nack.
+    /// Lets the broker nack a job on worker 1, and again after its resend on worker 2. Returns the resulting state and
+    /// the time of the second nack.
     fn nacked_twice() -> (Nacks, Instant) {
         let (mut nacks, start) = (Nacks::default(), Instant::now());
         assert!(nacks.nacked(1, job("q"), start).is_none());

@@ -86,7 +86,8 @@ pub(super) fn no_thread(error: impl fmt::Display) -> Error {
     Error::new(Kind::Internal, format!("failed: no thread could be started: {error}"))
 }
 
-/// The state of one pass over the nodes, in which each node is tried at most once.
+/// The state of one attempt to connect to the cluster: which nodes are still to be tried, and which have failed. Each
+/// node is tried at most once.
 pub(super) struct Nodes {
     untried: VecDeque<Node>,
     order: NodeOrder,
@@ -154,8 +155,8 @@ impl Nodes {
                 Node { host: host.clone(), address: Some(*address), has_siblings: addresses.len() > 1 };
             match &self.order {
                 NodeOrder::Last(lost) if lost.address == node.address => self.untried.push_back(node),
-                // The other addresses of the lost node's host may lead to the same machine, so other hosts are tried
-                // first.
+                // The previous connection went to another address of this host, and was lost. Both addresses may lead
+                // to the same machine, so other hosts are tried first.
                 NodeOrder::Last(lost) if lost.host == *host => {
                     let place = self.untried.iter().take_while(|it| it.host != *host).count();
                     self.untried.insert(place, node);
@@ -178,8 +179,8 @@ impl Nodes {
         self.failed
     }
 
-    /// Combines the failures of all nodes into one error. A failed login decides the error's kind. Otherwise the
-    /// error is transient if any node's error is transient.
+    /// Combines the failures of all nodes into one error. If a node denied the login, only that failure is reported.
+    /// Otherwise the error counts as transient (worth a retry) if any node's error does.
     pub(super) fn error(self, broker: &BrokerAddress) -> Error {
         let mut failures = self.failures();
         let is_denied = |(_, error): &(Node, Error)| matches!(error.kind(), Kind::Denied(_));

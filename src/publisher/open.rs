@@ -35,7 +35,8 @@ pub(crate) struct ConnectedNode {
 }
 
 impl ConnectedNode {
-    /// Returns the node's name if the URL leads to several nodes, and `None` if there was no choice.
+    /// Returns the node's host and port if the URL leads to several nodes. Returns `None` if there is only one node,
+    /// because naming it would add nothing.
     pub(crate) fn choice(&self) -> Option<String> {
         (self.hosts.len() > 1 || self.node.has_siblings).then(|| self.node.to_string())
     }
@@ -81,8 +82,8 @@ impl Session {
         Ok(NodeSurvey { session, usable, failed: nodes.failures() })
     }
 
-    /// Connects to the first node that works. Also returns the untried nodes and the login data, for
-    /// [`Session::survey`].
+    /// Connects to the first node that works. Also returns the untried nodes and the login data, so that
+    /// [`Session::survey`] can go on to test those nodes.
     fn open_first(config: &Settings, order: NodeOrder) -> Result<(Self, Nodes, Handshake)> {
         let began = Instant::now();
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
@@ -116,7 +117,8 @@ impl Session {
             cluster,
             vhost: address.vhost.clone(),
         };
-        // The pool has one extra thread, because suspects are resent by a worker of their own.
+        // The pool has a thread for each ordinary worker, and one more for the worker that resends possibly faulty
+        // messages on a separate channel.
         let pool = ThreadPoolBuilder::new()
             .num_threads(config.workers + 1)
             .thread_name(|n| format!("outboxd-lane-{n}"))
@@ -172,8 +174,9 @@ impl Session {
 
     /// Closes the connection gracefully. If that takes longer than `limit`, the connection is reset instead.
     pub fn close(mut self, limit: Duration) {
-        // Workers are stopped first only if confirms are pending. Idle channels end with the connection, which saves
-        // a round trip.
+        // If confirms are pending, the job queue is closed, so that the workers exit once they have their confirms.
+        // Otherwise the workers are not stopped: closing the connection closes their idle channels too, which saves a
+        // round trip.
         if self.dispatcher.has_outstanding() || self.dispatcher.awaits_late() {
             self.job_sender = None;
         }

@@ -22,7 +22,8 @@ pub(crate) enum Presence {
 }
 
 impl Presence {
-    /// Returns the outcome of a message for this exchange or queue, if the message cannot be published there.
+    /// Returns the failure to report for a message to this exchange or queue, or `None` if the message may be
+    /// published.
     pub(super) fn refusal(&self) -> Option<Attempt> {
         match self {
             Self::Unusable(reason, text) => Some(Attempt::refused(*reason, text)),
@@ -43,7 +44,8 @@ pub(super) struct ExchangeCache {
 }
 
 impl ExchangeCache {
-    /// Returns the outcome of every message for `exchange`, if that exchange is known to be unusable.
+    /// Returns the failure to report for a message to `exchange`, if that exchange is known to be missing or not
+    /// writable.
     pub(super) fn refusal(&self, exchange: &str) -> Option<Attempt> {
         self.known.get(exchange)?.refusal()
     }
@@ -73,8 +75,8 @@ impl Session {
         });
     }
 
-    /// Removes from `jobs` each job whose headers do not fit this broker's frame size, and records that job's
-    /// outcome. Also isolates jobs that could not be told apart if the broker returned one of them.
+    /// Removes from `jobs` each job whose headers do not fit this broker's frame size, and records that job's outcome.
+    /// Also marks a job to be sent alone if, once returned as unroutable, it could be mistaken for another job.
     pub(super) fn preflight_headers(&mut self, jobs: &mut Vec<Job>) {
         let frame_max = self.client.frame_max;
         // The headers were checked against `FRAME_MAX` when the message was built, so only a lower limit needs a new
@@ -106,14 +108,15 @@ impl Session {
         self.ask_broker(|client| client.declare_queue_passively(queue).map(drop))
     }
 
-    /// Returns whether the broker's auth backend is able to check permissions. If it is not, the connection is
-    /// killed. The probe message has short names, so the broker does not truncate an error about that message.
+    /// Returns whether the broker's auth backend (an LDAP server, for example) is able to check permissions, and kills
+    /// the connection if it is not. The broker truncates long error texts, which can hide a backend failure. So this
+    /// publishes a test message with short names, whose error text would arrive whole.
     pub(super) fn auth_backend_works(&mut self) -> bool {
         self.ask_broker(Client::publish_probe).is_ok()
     }
 
-    /// Makes a request and interprets the broker's answer. If the request ends the connection, every job gets its
-    /// outcome and an error is returned.
+    /// Sends `request` to the broker, and converts the answer into whether the exchange or queue exists. If the
+    /// connection ends instead, every job gets its outcome and an error is returned.
     fn ask_broker(
         &mut self,
         request: impl FnOnce(&mut Client) -> Result<(), Closed>,
@@ -178,9 +181,9 @@ impl Session {
 pub(super) fn preflight_failure(found: Result<Presence, Error>, was_open: bool) -> Option<Attempt> {
     match found {
         Ok(presence) => presence.refusal(),
-        // The lookup itself may have ended the connection. An unknown outcome makes the event back off if that
-        // happens repeatedly. Reaching the broker's channel limit is not the event's fault, so that job counts as
-        // unsent.
+        // The connection ended during the lookup, so this event's exchange name may be the cause. An unknown outcome
+        // delays the event's retries if that keeps happening. But if the broker closed the connection because of its
+        // limit on channels, the event is not at fault, and its job counts as unsent.
         Err(error) if was_open && !convert::names_limit(error.what()) => {
             Some(Attempt::unknown(Reason::Connection, format!("asking for its exchange: {error}")))
         }

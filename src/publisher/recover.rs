@@ -1,6 +1,9 @@
-//! Recovers from a confirm that never comes, a closed channel and a lost connection. This file gives the affected
-//! jobs their outcomes. It never reconnects and never decides when an event is retried: the relay and `policy` do
-//! that.
+//! Recovers from a confirm that never comes, a closed channel and a lost connection. This file gives the affected jobs
+//! their outcomes. It never reconnects and never decides when an event is retried: the relay and `policy` do that.
+//!
+//! Two public methods here have other names in the relay. [`Session::forsake`] is the method that the relay calls
+//! `abandon`: it stops waiting for confirms. [`Session::recall`] is the one that the relay calls `cancel_unsent`: it
+//! cancels the jobs that wait to be published.
 //!
 //! # A confirm that never comes
 //!
@@ -52,7 +55,8 @@ use super::{Job, Session, State};
 const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 impl Session {
-    /// Returns whether the broker may still confirm a job that [`Session::forsake`] abandoned.
+    /// Returns whether a late confirm may still arrive. That is a confirm for a job whose outcome was already reported
+    /// as unknown, because the caller stopped waiting with [`Session::forsake`].
     pub fn awaits_late(&self) -> bool {
         self.dispatcher.awaits_late()
     }
@@ -100,8 +104,8 @@ impl Session {
             WorkerRole::IsolatedResend(window) => {
                 let window = match cause {
                     ExitCause::Closed(_) => window.after_close(in_flight.len()),
-                    // A queue that confirms nothing can hold up the connection, so the window starts again at one
-                    // message.
+                    // No confirm came, so a destination queue may be stuck. Many messages for such a queue can hold up
+                    // the whole connection, so the next resend starts with a single message.
                     ExitCause::Stalled => SuspectWindow::default(),
                     _ => window,
                 };
@@ -120,13 +124,15 @@ impl Session {
                     return; // The connection is lost, and every job has its outcome.
                 }
                 self.dispatcher.on_channel_closed(in_flight, &error, &mut self.exchanges);
-                // The queued jobs were dispatched before this error was known, and could close the next channel too.
+                // Jobs in the workers' queue may go to the exchange that has just failed, and would close the next
+                // channel too. They are taken back, so that they are checked again before sending.
                 self.take_back_unsent();
                 if role == WorkerRole::Ordinary {
                     self.add_worker(role, self.job_receiver.clone());
                 }
             }
-            // Only suspects are missing their confirms, so the connection is kept for the other messages.
+            // Only the separate channel for possibly faulty messages has timed out. Its jobs get an unknown outcome,
+            // and the connection stays open for the other channels.
             (ExitCause::Stalled, WorkerRole::IsolatedResend(_)) => {
                 let why = format!("no confirm within {:?}, on a separate channel", 2 * timeout);
                 for job in in_flight {
@@ -145,12 +151,14 @@ impl Session {
         }
     }
 
-    /// Starts a worker for an isolated resend, if suspects are waiting and the dispatcher allows them to be sent.
+    /// Starts a worker that publishes the waiting suspects (messages that may be faulty) on a separate channel. Does
+    /// nothing if there are none, or if the dispatcher does not allow them to be sent yet.
     pub(super) fn resend_suspects(&mut self) {
         let Some((suspects, window)) = self.dispatcher.begin_isolated_resend() else { return };
         let (job_sender, job_receiver) = unbounded();
         for job in suspects {
-            // A passive declare detects a missing exchange, so such a job fails without being resent.
+            // The broker is first asked whether the job's exchange exists. If it does not, the job fails here, instead
+            // of closing another channel.
             match self.find_exchange(&job.message.exchange).map(|presence| presence.refusal()) {
                 Ok(None) => drop(job_sender.send(job)),
                 Ok(Some(refusal)) => self.dispatcher.record_outcome(job.id, job.refused(refusal)),

@@ -20,16 +20,18 @@ use super::amiquip::convert;
 /// including a returned one.
 const BCC: &str = "BCC";
 
-/// Marks as returned the unconfirmed message that is most similar to `returned`. If several are equally similar, all
-/// of them are marked, so that a returned message never counts as published.
+/// Finds the unconfirmed message that the broker has returned, and marks it in `ledger`. A return carries no delivery
+/// tag, so the most similar message is chosen. If several are equally similar, all of them are marked, so that a
+/// returned message never counts as published.
 pub(super) fn mark(ledger: &mut Ledger<Job>, returned: &Return) {
     let best = ledger.outstanding().map(|job| similarity(returned, &job.message)).max();
     let reply = format!("{} ({})", returned.reply_text, returned.reply_code);
     ledger.returned(|job| Some(similarity(returned, &job.message)) == best, &reply);
 }
 
-/// Scores from 0 to 4 how closely `message` matches the returned message, by counting the comparisons that pass
-/// before one fails. Headers are compared last, because the broker may add some.
+/// Scores from 0 to 4 how closely `message` matches the returned message. It compares the id, then the destination,
+/// then type and body, then the headers, and stops at the first difference. Headers come last, because the broker may
+/// add some.
 fn similarity(returned: &Return, message: &Message) -> u8 {
     let properties = &returned.properties;
     if !message.mandatory || properties.message_id().as_ref() != Some(&message.message_id) {
@@ -48,8 +50,9 @@ fn similarity(returned: &Return, message: &Message) -> u8 {
     if returned_headers == sent_headers { 4 } else { 3 }
 }
 
-/// Sets `alone` on each job that has a `BCC` header and shares its id, exchange and routing key with another job.
-/// Such jobs may differ only in that header, which a returned message lacks, so a return could not tell them apart.
+/// Sets `alone` on each job that has a `BCC` header and shares its message id, exchange and routing key with another
+/// job, so that it is the only unconfirmed message on its channel. The broker strips `BCC` from a returned message, so
+/// with both in flight we could not see which one was returned.
 pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
     let has_bcc = |job: &Job| job.message.mandatory && job.message.headers.contains_key(BCC);
     if !jobs.iter().any(has_bcc) {
@@ -71,8 +74,8 @@ pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
     let text = if exchange.is_empty() {
         format!("{reply}: there is no queue \"{routing_key}\"; declare it, or route the type to an exchange")
     } else if message.headers.contains_key("x-delay") {
-        // A delayed-message exchange returns a message and still delivers it later. AMQP offers no way to ask for an
-        // exchange's type, so the message may have been accepted.
+        // An exchange of type `x-delayed-message` returns a message as unroutable, and still delivers it later. AMQP
+        // offers no way to ask for an exchange's type, so the error says that a queue may get this message after all.
         last_error::in_doubt(&format!(
             "{reply}: it has an x-delay header; set unroutable = \"accept\" on its route if exchange \"{exchange}\" \
              is of type x-delayed-message, else bind a queue for routing key \"{routing_key}\""

@@ -52,10 +52,12 @@ pub struct Session {
     pub(super) job_sender: Option<Sender<Job>>,
     /// The receiving end of the job queue. The session uses it to take back jobs that no worker has started.
     pub(super) job_receiver: Receiver<Job>,
-    /// The job queue of the worker that resends suspects, while such a worker is running.
+    /// The job queue of the worker that resends suspects (messages that may be faulty) on a separate channel, while
+    /// such a worker is running.
     pub(super) suspect_queue: Option<Receiver<Job>>,
     pub(super) updates: Receiver<WorkerUpdate>,
-    /// The time of the workers' last sign of life, from which `stuck_at` counts.
+    /// The time of the last report from any worker, or of the last reason to restart that wait, such as the end of an
+    /// alarm. If jobs wait too long after this time, the workers count as stuck and the connection is reset.
     pub(super) last_update: Instant,
     /// The confirm latencies that [`Session::answers`] has not collected yet.
     pub(super) answers: Vec<Duration>,

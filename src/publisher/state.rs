@@ -13,7 +13,8 @@ use crate::message::Message;
 use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
 use super::{Job, JobId, News, Session};
 
-/// How long to wait for the confirm of a probe message. The broker reports an alarm within milliseconds.
+/// How long to wait for the confirm of the test message that [`Session::probe`] publishes. If the broker has a memory
+/// or disk alarm, it reports that within milliseconds of the publish.
 const PROBE_MAX: Duration = Duration::from_secs(2);
 
 /// The last known state of the connection to the broker.
@@ -77,7 +78,8 @@ impl Session {
     /// # Errors
     /// Fails if the broker blocks publishers, does not answer in time, or the connection is lost.
     pub fn probe(&mut self) -> Result<Alarms> {
-        // Claims are numbered from 1, so no event has this id.
+        // The test message needs a job id. Claims are numbered from 1, so claim 0 cannot clash with the id of a real
+        // event.
         self.send(vec![Job::new(JobId { claim: 0, row: 0 }, Message::probe())]);
         let answer = self.wait(Instant::now() + PROBE_MAX);
         match self.state() {
@@ -103,7 +105,7 @@ impl Session {
             (Some(Blocked(reason)), State::Blocked { since, .. }) => State::Blocked { since: *since, reason },
             (Some(Blocked(reason)), _) => State::Blocked { since: Instant::now(), reason },
         };
-        self.last_update = Instant::now(); // Time spent blocked does not count towards `stuck_at`.
+        self.last_update = Instant::now(); // Workers that waited for an alarm to end are not stuck.
         let blocked = self.state != State::Open;
         self.shared.blocked.store(blocked, Ordering::Relaxed);
         self.dispatcher.set_open(!blocked);

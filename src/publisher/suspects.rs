@@ -1,4 +1,4 @@
-//! Decides how many suspects may be unconfirmed at once. This file does no I/O.
+//! Decides how many messages are resent at once while the publisher looks for a faulty one. This file does no I/O.
 //!
 //! A suspect is a message that was in flight when a channel or a connection ended, or whose confirm never came. Most
 //! suspects are harmless, so their window starts at one message and doubles with each round trip. When the broker
@@ -8,11 +8,12 @@
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SuspectWindow {
-    /// The window holds `size` messages. It grows by one for each ack or nack, and so doubles with each round trip.
+    /// No faulty message is being searched for, and up to `size` messages may be unconfirmed. Each ack or nack adds one
+    /// to `size`, so the limit doubles with each round trip.
     Doubling { size: usize },
-    /// The next `among` suspects probably include a faulty message, so half of them are sent at a time. Afterwards
-    /// the window doubles again, starting at `size`.
-    Halving { among: usize, size: usize },
+    /// The next `candidates` messages probably include one that makes the broker close the channel. To find it, half of
+    /// them are sent at a time. `size` is the limit on unconfirmed messages to go on with after the search.
+    Halving { candidates: usize, size: usize },
 }
 
 impl Default for SuspectWindow {
@@ -22,35 +23,40 @@ impl Default for SuspectWindow {
 }
 
 impl SuspectWindow {
-    /// Returns how many suspects may be unconfirmed. The limit is at most half of an `ordinary` window, so that all
-    /// steps of a bisection together cause no more duplicates than one ordinary window holds.
+    /// Returns how many resent messages may be unconfirmed at once. Each step of the search for a faulty message can
+    /// duplicate the messages in flight. The result is therefore at most half of `ordinary`, the limit of an ordinary
+    /// channel, so that the halving steps add up to about that limit at most.
     pub(super) fn limit(self, ordinary: usize) -> usize {
         let wanted = match self {
             Self::Doubling { size } => size,
-            Self::Halving { among, .. } => among.div_ceil(2),
+            Self::Halving { candidates, .. } => candidates.div_ceil(2),
         };
         wanted.min(ordinary / 2).max(1)
     }
 
-    /// Returns the window to use after the broker has acked or nacked `count` suspects.
+    /// Returns the new limit after the broker has acked or nacked `count` resent messages. Those messages did not close
+    /// the channel, so they are ruled out as the faulty one.
     pub(super) fn after_answers(self, count: usize) -> Self {
         match self {
             Self::Doubling { size } => Self::Doubling { size: size.saturating_add(count) },
-            Self::Halving { among, size } if among > count => Self::Halving { among: among - count, size },
-            // The broker answered every suspect of the bisected group, so none of them was faulty.
+            Self::Halving { candidates, size } if candidates > count => {
+                Self::Halving { candidates: candidates - count, size }
+            }
+            // The broker answered all candidates without closing the channel, so none was faulty and the search ends.
             Self::Halving { size, .. } => Self::Doubling { size },
         }
     }
 
-    /// Returns the window to use after the broker has closed the channel while `in_flight` suspects were unconfirmed.
+    /// Returns the new limit after the broker has closed the channel while `in_flight` resent messages were
+    /// unconfirmed. One of those messages is probably faulty, so the search narrows to them.
     pub(super) fn after_close(self, in_flight: usize) -> Self {
         let (Self::Doubling { size } | Self::Halving { size, .. }) = self;
         if in_flight > 1 {
-            return Self::Halving { among: in_flight, size };
+            return Self::Halving { candidates: in_flight, size };
         }
-        // The only message in flight was the faulty one. Faulty messages often come in runs, so the next suspect is
-        // sent alone. The size is halved because, when many messages are faulty, smaller groups close fewer channels.
-        Self::Halving { among: 1, size: size.div_ceil(2) }
+        // The only message in flight was the faulty one. Faulty messages often follow each other, so the next message
+        // is sent alone. `size` is halved because, when many messages are faulty, smaller groups close fewer channels.
+        Self::Halving { candidates: 1, size: size.div_ceil(2) }
     }
 }
 
@@ -62,7 +68,7 @@ mod tests {
 
     const WINDOW: usize = 2000;
 
-    /// The cost of resending one full window of suspects.
+    /// The cost of resending `WINDOW` messages, of which some may be faulty and make the broker close the channel.
     #[derive(Debug, Default)]
     struct Cost {
         groups: usize,
@@ -71,8 +77,8 @@ mod tests {
         refused: Vec<usize>,
     }
 
-    /// Resends a window of suspects to a modelled broker. That broker enqueues the messages ahead of a faulty one,
-    /// then closes the channel without confirming them.
+    /// Resends `WINDOW` messages to a modelled broker; `is_guilty` says which are faulty. The broker enqueues the
+    /// messages ahead of a faulty one, then closes the channel without confirming them.
     fn send_suspects(is_guilty: impl Fn(usize) -> bool) -> Cost {
         let mut suspects: VecDeque<usize> = (0..WINDOW).collect();
         let (mut window, mut cost) = (SuspectWindow::default(), Cost::default());

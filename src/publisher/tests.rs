@@ -6,7 +6,7 @@ pub(crate) mod connection;
 pub(crate) mod session;
 
 impl super::ConnectedNode {
-    /// Returns a `ConnectedNode` for the first host of `url`.
+    /// Describes a connection to the first host of `url`, for tests that have no real broker.
     pub(crate) fn of(url: &str, cluster: &str) -> Self {
         let super::BrokerAddress { hosts, vhost, .. } = super::BrokerAddress::parse(url).unwrap();
         Self { node: hosts[0].clone().into(), hosts, cluster: cluster.into(), vhost }

@@ -18,8 +18,8 @@ pub(crate) struct TokenExpiry {
 }
 
 impl TokenExpiry {
-    /// Schedules the renewal after two thirds of the token's remaining life. The last third leaves time for the
-    /// current drain to end, and for failed attempts.
+    /// Schedules the replacement of the connection after two thirds of the token's remaining life. The last third
+    /// leaves time for the relay to finish the events that it is publishing, and to try again if connecting fails.
     pub(super) fn new(now: Instant, expires: Instant) -> Self {
         let left = expires.saturating_duration_since(now).max(PAUSE_MIN);
         Self { renew_at: now + (left / 3 * 2).max(PAUSE_MIN), ends: now + left }

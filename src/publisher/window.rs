@@ -5,17 +5,20 @@ use std::time::Duration;
 
 use crate::config::Settings;
 
-/// A window never grows beyond this many messages. The limit bounds the number of duplicates after a closed channel.
+/// A channel's window (its limit on unconfirmed messages) never grows beyond this size. When a channel closes, its
+/// unconfirmed messages are sent again, so this also limits the number of duplicates.
 const GROWN_MAX: usize = 2000;
 
-/// The window grows by this many messages for each quick confirm. It shrinks by one message for each slow confirm.
+/// The limit on unconfirmed messages grows by this much for each confirm that arrives within `ROUND_TRIPS_MAX` round
+/// trips. It shrinks by one for each slower confirm.
 const GROWTH_STEP: usize = 4;
 
-/// The window does not grow if the round trip to the broker is shorter than this.
+/// A broker whose round trip is shorter than this counts as near. Few messages are then in the network at a time, so
+/// the limit on unconfirmed messages is not raised.
 const NEAR_ROUND_TRIP: Duration = Duration::from_millis(3);
 
-/// A confirm that takes more than this many round trips has mostly waited inside the broker, so a larger window would
-/// not help.
+/// A confirm that takes more than this many round trips has mostly waited inside the broker. The broker is then the
+/// bottleneck, and sending more messages at once would not help.
 const ROUND_TRIPS_MAX: u32 = 8;
 
 pub(super) struct Window {
@@ -28,8 +31,8 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) fn new(config: &Settings) -> Self {
-        // An application's `Config` does not record whether a field was set, so any value but the default counts as
-        // set.
+        // A window size that the user has chosen must not grow. An application's `Config` does not record whether a
+        // field was set, so any value but the default counts as chosen.
         let is_fixed = config.is_window_given || config.window != Settings::defaults().window;
         let size_max = if is_fixed { config.window } else { GROWN_MAX };
         Self { size: config.window, size_min: config.window, size_max, round_trip: Duration::MAX }
@@ -58,8 +61,8 @@ impl Window {
 mod tests {
     use super::*;
 
-    /// Returns the window's size after each run of 3,000 confirms. `runs` gives each run's confirm latency in
-    /// milliseconds.
+    /// Feeds the window 3,000 confirms for each entry of `runs`, which gives their latency in milliseconds. Returns the
+    /// window's size after each entry.
     fn sizes(config: &Settings, round_trip_ms: u64, runs: &[u64]) -> Vec<usize> {
         let mut window = Window::new(config);
         window.answered(Duration::from_millis(round_trip_ms));

@@ -1,5 +1,6 @@
-//! A channel worker is a thread that owns one channel in confirm mode. It takes jobs from a queue, publishes them
-//! while its window has room, and reports the broker's ack, nack or return for each.
+//! A channel worker is a thread that owns one channel in confirm mode. It takes jobs (messages to publish) from a
+//! queue, publishes them, and reports the broker's ack, nack or return for each. Its window is the number of messages
+//! that may be unconfirmed at once.
 //!
 //! A worker never retries and never ends the connection. When its channel is closed or a confirm is overdue, the
 //! worker exits and hands its unfinished jobs back to the session. `recover.rs` explains what happens to those jobs.
@@ -24,8 +25,8 @@ use super::{Job, Session, returns};
 /// How often a waiting worker wakes up to check whether a confirm is overdue.
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// While other workers keep receiving confirms, a worker waits up to this many times its timeout for a confirm of its
-/// own.
+/// On a slow link, a worker's messages can wait behind those of other workers. So while other workers keep receiving
+/// confirms, a worker waits up to this many times its timeout for a confirm of its own.
 const STALL_TIMEOUTS_MAX: u32 = 8;
 
 /// The kind of jobs that a worker publishes.
@@ -33,7 +34,8 @@ const STALL_TIMEOUTS_MAX: u32 = 8;
 pub(super) enum WorkerRole {
     /// The worker publishes ordinary jobs from the queue that all ordinary workers share.
     Ordinary,
-    /// The worker resends suspects, from a queue and with a window of its own.
+    /// The worker publishes only suspects, which are messages that may have closed a channel or gone unconfirmed
+    /// before. It has its own job queue, and its own limit on unconfirmed messages.
     IsolatedResend(SuspectWindow),
 }
 
@@ -62,8 +64,8 @@ pub(super) enum ExitCause {
     Closed(Closed),
     /// A confirm did not arrive in time; see `ChannelWorker::is_stalled`.
     Stalled,
-    /// The worker is being replaced, and the nacks for its remaining messages arrive too slowly to wait for (see
-    /// `nacks.rs`).
+    /// The worker was asked to finish so that its channel can be replaced, but the broker takes too long to nack the
+    /// remaining messages. That can take 7 s for each message (see `nacks.rs`), so the worker gives up.
     SlowNacks,
     /// The worker panicked, because of a bug in this crate or in the client library.
     Panicked,
@@ -75,7 +77,8 @@ pub(super) struct WorkerShared {
     /// True while the broker blocks the connection because of an alarm. No confirm counts as overdue during that
     /// time.
     pub(super) blocked: AtomicBool,
-    /// Claims with a number below this one have been abandoned, so the workers must not publish their jobs.
+    /// The relay has stopped waiting for the claims with a number below this one. Their jobs already have an outcome,
+    /// so the workers must not publish them.
     pub(super) abandoned_below: AtomicU64,
     /// The maximum number of unconfirmed messages on an ordinary worker's channel.
     pub(super) window: AtomicUsize,
@@ -116,13 +119,14 @@ struct ChannelWorker {
     ledger: Ledger<Job>,
     /// The total size of the message bodies in `ledger`.
     unconfirmed_bytes: usize,
-    /// A job that was taken from the queue and waits for room in the window.
+    /// A job that was taken from the queue, and waits until enough of the channel's earlier messages are confirmed.
     next_job: Option<Job>,
     /// How long the worker waits for the next confirm before it counts as stalled.
     timeout: Duration,
     /// The start of the wait for the next confirm.
     waiting_since: Instant,
-    /// The total time that the worker has waited for nacks since its job queue was closed (see `nacks.rs`).
+    /// The total time that the worker has waited for nacks since it was asked to finish. If this exceeds
+    /// `ANSWER_LIMIT`, the worker exits without waiting for the remaining nacks (see `nacks.rs`).
     slow_nack_time: Duration,
 }
 
@@ -136,7 +140,8 @@ impl Session {
     ) -> amiquip::Result<()> {
         let timeout = match role {
             WorkerRole::Ordinary => self.config.publish_timeout,
-            // Suspects get twice the time, so that a message that is merely slow is not mistaken for the faulty one.
+            // This worker resends messages that may be faulty. It waits twice as long for a confirm, so that a message
+            // that is merely slow is not blamed.
             WorkerRole::IsolatedResend(_) => 2 * self.config.publish_timeout,
         };
         self.last_worker += 1;
@@ -147,8 +152,8 @@ impl Session {
             // and returned message that has no listener.
             let confirms = channel.listen_for_publisher_confirms()?;
             let returns = channel.listen_for_returns()?;
-            // Not waiting for the answer saves a round trip. The broker handles a channel's frames in order, so
-            // confirm mode is on before the first message arrives.
+            // Confirm mode is switched on without waiting for the broker's reply, which saves a round trip. The broker
+            // handles a channel's frames in order, so the mode is on before the first message arrives.
             channel.enable_publisher_confirms_nowait()?;
             Ok(ChannelWorker {
                 number: self.last_worker,
@@ -186,8 +191,8 @@ impl ChannelWorker {
             cause
         }));
         let mut cause = worked.unwrap_or(ExitCause::Panicked);
-        // The client library reports only once why a channel was closed. If no publish received that error, `close`
-        // returns it.
+        // So far it looks as if the whole connection has ended, but the broker may have closed only this channel. The
+        // client library gives the real reason to just one call. If no publish has received it, `close` returns it now.
         if let ExitCause::Closed(closed @ Closed::Connection(_)) = &mut cause {
             match catch_unwind(AssertUnwindSafe(|| self.channel.close())) {
                 Ok(Ok(()) | Err(amiquip::Error::EventLoopDropped)) => {}
@@ -233,20 +238,22 @@ impl ChannelWorker {
         ExitCause::Stalled
     }
 
-    /// Returns whether a confirm is overdue on this channel. While the broker blocks the connection, the wait starts
-    /// over.
+    /// Returns whether a confirm is overdue on this channel. During a memory or disk alarm the broker reads no
+    /// messages, so the timeout starts again when the alarm ends.
     fn is_stalled(&mut self) -> bool {
         if self.shared.blocked.load(Ordering::Relaxed) {
             self.waiting_since = Instant::now();
         }
         let waited = self.waiting_since.elapsed();
-        // On a slow link this worker's messages queue behind those of other workers, so any worker's confirm counts
-        // as progress. That allowance is limited, because the queue that this worker publishes to may never confirm.
+        // On a slow link this worker's messages wait behind those of other workers, so a confirm for any worker shows
+        // that the broker is alive. The wait still has an upper limit, because one broken queue may never confirm while
+        // the other queues do.
         let is_silent = waited > self.timeout && self.shared.last_confirm().elapsed() > self.timeout;
         !self.ledger.is_empty() && (is_silent || waited > STALL_TIMEOUTS_MAX * self.timeout)
     }
 
-    /// Publishes jobs until the job queue is empty or the window is full.
+    /// Publishes jobs until the job queue is empty, or the channel has reached its limit on unconfirmed messages or
+    /// bytes.
     fn fill_window(&mut self) -> amiquip::Result<()> {
         loop {
             if self.can_take_job() {
@@ -319,8 +326,8 @@ impl ChannelWorker {
     }
 }
 
-/// Converts the broker's verdict into the job's outcome. `policy::settlement` later decides how the outcome changes
-/// the row.
+/// Converts the broker's ack, nack or return of a message into the job's outcome. The relay later passes the outcome to
+/// `policy::decide`, which decides how the event's row is updated.
 pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
     match verdict {
         Verdict::Confirmed(receipt) => Attempt::confirmed(receipt),

@@ -88,12 +88,14 @@ impl Client {
     pub(in crate::publisher) fn publish_probe(&mut self) -> Result<(), Closed> {
         self.on_temporary_channel(|channel| {
             convert::publish(channel, &Message::probe())?;
-            // The broker does not answer a publish, so a request that it does answer follows.
+            // The broker does not reply to a publish. Switching on confirms is only a way to get a reply: that call
+            // fails if the broker has closed the channel because of the message.
             channel.enable_publisher_confirms()
         })
     }
 
-    /// Makes `request` on a channel of its own, because the broker answers "no" by closing the channel.
+    /// Makes `request` on a channel of its own, because the broker closes the channel when a request fails, for example
+    /// when the exchange that was asked for does not exist.
     fn on_temporary_channel<T>(
         &mut self,
         request: impl FnOnce(&Channel) -> amiquip::Result<T>,
@@ -122,8 +124,9 @@ impl Client {
         closed.recv_timeout(REASON_LIMIT).ok()?.err()
     }
 
-    /// Closes the connection after opening a channel failed with `error`, and returns the error to report. At its limit
-    /// on channels the broker closes the whole connection, and only the error of that close names the limit.
+    /// Closes the connection after opening a channel failed with `error`, and returns the most helpful error. When its
+    /// limit on channels is reached, the broker closes the whole connection. The client library reveals that reason
+    /// only when we close the connection too.
     pub(in crate::publisher) fn root_cause(&mut self, error: amiquip::Error) -> amiquip::Error {
         match self.end_reason() {
             Some(closed @ amiquip::Error::ServerClosedConnection { .. }) => closed,

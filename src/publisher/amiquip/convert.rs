@@ -85,8 +85,9 @@ pub(crate) enum Closed {
 impl Closed {
     pub(in crate::publisher) fn of(error: &amiquip::Error) -> Self {
         match error {
-            // A failing auth backend is not the fault of any event, so it counts as a connection error. Older brokers
-            // send the same error when the connection's token has expired.
+            // The broker's auth backend (an LDAP server, for example) could not check the permission. No event is at
+            // fault, so this counts as a connection error. Older brokers send the same error when the connection's
+            // token has expired.
             amiquip::Error::ServerClosedChannel { code: 403, message, .. }
                 if names_backend_error(message) =>
             {
@@ -117,8 +118,8 @@ impl ChannelError {
         }
     }
 
-    /// Returns whether this is an access error whose text was truncated, and so may hide a failure of the auth
-    /// backend. The broker cuts the text at 255 bytes, and mentions the backend last.
+    /// Returns whether this is an access error whose text the broker has cut off at 255 bytes. If the real cause is a
+    /// failure of the broker's auth backend, the text says so only at its end, so that part may be missing.
     pub(in crate::publisher) fn is_truncated_denial(&self) -> bool {
         self.code == 403 && self.text.ends_with("...")
     }
@@ -144,7 +145,8 @@ pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
     match error {
         amiquip::Error::ServerClosedConnection { code, message } => format!("{message} ({code})"),
         amiquip::Error::ServerClosedChannel { code, message, .. } => format!("{message} ({code})"),
-        // This error comes from the frame filter, whose text needs no prefix.
+        // Our `FrameFilter` raises this error when the server sends an invalid frame. Its text is already a full
+        // explanation, so it is used as it is.
         amiquip::Error::IoErrorReadingSocket { source }
             if source.kind() == std::io::ErrorKind::InvalidData =>
         {

@@ -91,7 +91,8 @@ pub(super) struct FrameFilter {
     socket: TcpStream,
     heartbeat_s: u16,
     progress: Arc<HandshakeProgress>,
-    /// The number of bytes still to come of a large frame that is passed to the client in parts.
+    /// A large frame is passed to the client library in parts, as they arrive. This is the number of bytes of that
+    /// frame that are still to come, after which the next frame begins.
     left: usize,
     /// The start of an incomplete frame, which has been read from the stream but not yet passed to the client.
     buffered: Vec<u8>,
@@ -125,8 +126,8 @@ impl FrameFilter {
             if head.size > FRAME_MAX {
                 return invalid("a frame is larger than was agreed on");
             }
-            // `connection.start` is recognised by its first bytes, because the frame may be too long to be buffered
-            // whole.
+            // The bytes `0, 10, 0, 10` mark `connection.start`, with which the broker asks for the login. Only the
+            // start of the frame is matched, because the frame may be too long to be buffered whole.
             if let [METHOD, _, _, _, _, _, _, 0, 10, 0, 10, ..] = rest {
                 self.progress.checks_login.store(true, Ordering::Relaxed);
             }
@@ -156,8 +157,9 @@ impl FrameFilter {
                 if (1..FRAME_MAX).contains(&offered) {
                     self.progress.frame_max.store(offered, Ordering::Relaxed);
                 }
-                // RabbitMQ's own clients use the larger heartbeat when either side proposes 0, and this patch does
-                // the same.
+                // If the broker proposes a heartbeat of 0, the client library would switch heartbeats off. So our own
+                // interval is written into the frame instead. RabbitMQ's own clients also ignore a 0 from only one
+                // side.
                 if heartbeat == [0, 0] {
                     heartbeat.copy_from_slice(&self.heartbeat_s.to_be_bytes());
                 }
@@ -238,15 +240,17 @@ enum UnwrittenPart {
 struct MessageCompleter {
     /// The unwritten part of the current message, for each channel that is in the middle of a message.
     unwritten: HashMap<u16, UnwrittenPart>,
-    /// The number of the client's next bytes that have been checked and may be written unchanged.
+    /// How many of the bytes that the client library writes next have already been inspected, and need no filler frame
+    /// before them.
     checked: usize,
-    /// The bytes of a filler frame that the stream has not accepted yet.
+    /// The bytes of a filler frame that the stream has not accepted yet. A filler frame is a dummy header or body that
+    /// completes a half-written message.
     inserted: Vec<u8>,
 }
 
 impl MessageCompleter {
-    /// Writes any filler frames that are due, then as much of `bytes` as the stream accepts. Returns how many of
-    /// `bytes` were written.
+    /// Writes as much of `bytes` as the stream accepts, and returns how many were written. If the bytes would close a
+    /// channel in the middle of a message, dummy frames that complete the message are written first.
     fn write(&mut self, bytes: &[u8], stream: &mut impl Write) -> io::Result<usize> {
         while self.checked == 0 {
             while !self.inserted.is_empty() {
@@ -260,13 +264,15 @@ impl MessageCompleter {
         Ok(count)
     }
 
-    /// Returns how many of `bytes` may be written unchanged. Returns 0 if a filler frame has to be written first.
+    /// Returns how many of `bytes` may be written unchanged. Returns 0 if a half-written message has to be completed
+    /// first; the next dummy frame for that message is then in `self.inserted`.
     fn check(&mut self, bytes: &[u8]) -> usize {
         let mut at = 0;
         while let Some((head, payload)) = bytes.get(at..).and_then(FrameHead::read) {
             let unwritten = self.unwritten.get(&head.channel).copied();
             match (head.kind, payload, unwritten) {
-                // The client answers `channel.close-ok` in the middle of a message.
+                // The client is about to send `channel.close-ok` in the middle of a message. The broker would end the
+                // whole connection for that, so the message is first completed with dummy frames.
                 (METHOD, [0, 20, 0, 41, ..], Some(unwritten)) => {
                     if at == 0 {
                         let frame = unwritten.frame(head.channel);
@@ -303,7 +309,7 @@ impl MessageCompleter {
 }
 
 impl UnwrittenPart {
-    /// Builds the next filler frame for this unwritten part.
+    /// Builds a dummy frame that stands in for the missing header, or for the next piece of the missing body.
     fn frame(self, channel: u16) -> Vec<u8> {
         /// The largest payload of a filler frame. Every broker accepts frames of 4,096 bytes, of which 8 are framing.
         const PIECE: usize = 4_096 - 8;

@@ -21,19 +21,20 @@ use super::tls;
 use crate::config::url::broker::{BrokerAddress, Host};
 use crate::publisher::nodes::{TimeShare, no_thread, unavailable};
 
-/// How many frames a worker may queue for the client's I/O thread. The limit allows three frames for each message of
-/// a default window. With the client's default of 16, the two threads wake each other every five messages, which
-/// costs a quarter of the relay's CPU time.
+/// How many frames a worker may queue for the client's I/O thread. That is enough for the 256 messages that a channel
+/// may have unconfirmed by default, at three frames each. With the client's default of 16, the two threads wake each
+/// other every five messages, which costs a quarter of the relay's CPU time.
 const FRAMES_QUEUED_MAX: usize = 1024;
 
 /// The highest channel number to use. Without a low limit the client would hang once its channel numbers overflowed.
 const CHANNEL_MAX: u16 = 64;
 
-/// The client's own connection timeout is set this much later than our deadline, so that ours expires first.
+/// The client library's own connection timeout is set this much later than our deadline. Ours must expire first,
+/// because the library would report a silent broker as a failed login.
 const CLIENT_MARGIN: Duration = Duration::from_secs(5);
 
-/// RabbitMQ answers a failed login by staying silent for three seconds and then closing the connection. These two
-/// bounds enclose that delay.
+/// RabbitMQ answers a failed login by staying silent for three seconds and then closing the connection. A close sooner
+/// than the minimum is therefore no failed login, and a failed login is expected to show by the maximum.
 const LOGIN_FAILURE_DELAY_MIN: Duration = Duration::from_millis(2500);
 const LOGIN_FAILURE_DELAY_MAX: Duration = Duration::from_secs(4);
 
@@ -55,8 +56,8 @@ impl Handshake {
         })
     }
 
-    /// Logs in to one node. The login runs on a thread of its own, and its socket is killed when the node's share of
-    /// the time runs out.
+    /// Logs in to one node. The client library's login cannot be interrupted, so it runs on a thread of its own. The
+    /// socket is shut down if the time allowed for this node, `share`, runs out.
     pub(in crate::publisher) fn run(
         &self,
         host: &Host,
@@ -73,9 +74,9 @@ impl Handshake {
         };
         let connected = spawn_with_result("outboxd-broker-open", work).map_err(no_thread)?;
         let mut result = connected.recv_deadline(share.until);
-        // With many nodes, a node's share can be shorter than the broker's delay after a failed login. The wait is
-        // then extended; otherwise the failed login would look like a hang, and the wrong password would be tried on
-        // every node.
+        // RabbitMQ waits three seconds before it refuses a login. With many nodes, the time allowed for each can be
+        // shorter than that, so the wait is extended. Otherwise a wrong password would look like a hanging node, and
+        // would be tried on every node.
         if result.is_err() && progress.checks_login.load(Ordering::Relaxed) && login_fails_by < share.deadline
         {
             share.until = login_fails_by;
@@ -96,8 +97,8 @@ impl Handshake {
     ) -> Result<Client> {
         let (address, began) = (&self.address, Instant::now());
         let stream: Box<dyn ByteStream> = Box::new(socket.try_clone().map_err(broken)?);
-        // The frame filter needs plain text, so we do the TLS handshake instead of the client. The socket is still
-        // blocking here.
+        // We do the TLS handshake ourselves, because our `FrameFilter` has to see the AMQP frames unencrypted. The
+        // socket is still in blocking mode here, so the handshake completes in one call.
         #[cfg(feature = "tls")]
         let stream = match &self.connector {
             Some(connector) => {
@@ -121,8 +122,9 @@ impl Handshake {
         Connection::insecure_open_stream(filter, options, tuning)
             .and_then(|connection| Client::new(connection, kill, progress.frame_max.load(Ordering::Relaxed)))
             .map_err(|error| match error {
-                // The connection ended too soon for a failed login. This node is probably shutting down, and another
-                // may work.
+                // The client library reports any close during the login as invalid credentials. But RabbitMQ waits
+                // three seconds before it refuses a login, and this close came sooner. So the node is probably shutting
+                // down, and another node may work.
                 amiquip::Error::InvalidCredentials
                     if !share.is_only_node && began.elapsed() < LOGIN_FAILURE_DELAY_MIN =>
                 {

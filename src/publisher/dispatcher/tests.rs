@@ -7,12 +7,12 @@ use crate::message::Message;
 use crate::publisher::tests::broker::Nature;
 use scenario::Scenario;
 
-/// The number of random histories to play. Each has a few hundred steps, so that all together take a second or two.
+/// The number of random scenarios to run. Each has a few hundred steps, so that all together take a second or two.
 const SEEDS: u64 = 20_000;
 
-/// Plays one random history. Claims are submitted while the broker blocks and unblocks the connection, and while the
-/// caller cancels and abandons jobs. At the end, either the connection is lost or the remaining jobs run to
-/// completion.
+/// Runs the random scenario that `seed` selects. Batches of jobs are submitted while the broker blocks and unblocks the
+/// connection, and while the caller cancels jobs or stops waiting for them. At the end, either the connection is lost
+/// or the remaining jobs run to completion.
 fn play(seed: u64) -> Scenario {
     let mut scenario = Scenario::new(seed);
     let disturbed = scenario.chance.one_in(2);

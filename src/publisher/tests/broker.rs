@@ -6,7 +6,8 @@ use std::collections::HashMap;
 use crate::message::Message;
 use crate::testing::simulated::Chance;
 
-/// `GONE` names an exchange that may be missing. The constants after it are routing keys that trigger a fault.
+/// `GONE` names an exchange that may be missing. The constants after it are routing keys that make the modelled broker
+/// misbehave: it nacks a message for `FULL`, for example, and closes the connection for `KILLER`.
 pub(crate) const GONE: &str = "gone";
 pub(crate) const FULL: &str = "full";
 pub(crate) const UNBOUND: &str = "unbound";
@@ -103,7 +104,8 @@ impl ModelledBroker {
         }
     }
 
-    /// Returns the number of messages that the slow queue is holding back.
+    /// Returns the number of messages for the routing key [`SLOW`] that the broker has read, but will not enqueue until
+    /// that queue recovers.
     pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
@@ -117,7 +119,8 @@ impl ModelledBroker {
         !(self.is_slow && routing_key == SLOW)
     }
 
-    /// Either delivers one message of an ended connection, or drops all such messages that remain.
+    /// Models messages that were still in the network when their connection ended. At random, either one of them
+    /// reaches the broker now, or all of them are lost.
     pub(crate) fn deliver_in_transit(&mut self) {
         if self.chance.one_in(6) {
             self.in_transit.clear();

@@ -28,7 +28,8 @@ pub(crate) struct ModelledWorker {
     /// The confirms that the broker has not sent yet, each as delivery tag, whether it is an ack, and routing key.
     verdicts: Vec<(u64, bool, String)>,
     returns: Vec<(u64, String)>,
-    /// The window of the worker that resends suspects, or `None` for an ordinary worker.
+    /// For the worker that resends possibly faulty messages, its limit on unconfirmed messages. `None` for an ordinary
+    /// worker.
     suspect_window: Option<SuspectWindow>,
     waiting_since: u64,
 }
@@ -111,7 +112,8 @@ impl ModelledConnection {
                 || self.workers.iter().any(|it| !it.ledger.is_empty()))
     }
 
-    /// Returns whether a job is queued, or the broker has a message to read or a confirm to send without delay.
+    /// Returns whether the connection has work that needs no waiting: a queued job, or a message that the broker can
+    /// read or confirm right now.
     pub(crate) fn is_quick(&self, broker: &ModelledBroker) -> bool {
         let can_confirm = |it: &ModelledWorker| it.verdicts.iter().any(|(_, _, key)| broker.answers_to(key));
         let is_quick = |it: &ModelledWorker| can_confirm(it) || (!it.wire.is_empty() && !broker.has_alarm);
@@ -142,7 +144,8 @@ impl ModelledConnection {
         self.dispatcher.put_back(unsent);
     }
 
-    /// Models `Session::dispatch`: starts an isolated resend if one is due, and queues the jobs that may be sent now.
+    /// Models `Session::dispatch`. If possibly faulty messages wait, it starts their resend on a separate channel. Then
+    /// it queues the ordinary jobs that may be sent now.
     pub(crate) fn dispatch(&mut self, broker: &mut ModelledBroker, now: u64) {
         while let Some((jobs, window)) = self.dispatcher.begin_isolated_resend() {
             let mut queue = VecDeque::new();
@@ -181,7 +184,7 @@ impl ModelledConnection {
     }
 
     /// Advances the connection by one random step. On each channel the worker may publish, or the broker may read a
-    /// message or send a confirm. If the relay is frozen, only the broker acts.
+    /// message or send a confirm. `is_frozen` means that the relay's process is paused, so only the broker acts.
     pub(crate) fn step(&mut self, broker: &mut ModelledBroker, now: u64, is_frozen: bool) {
         if self.is_lost() {
             return;
@@ -397,7 +400,8 @@ impl ModelledConnection {
         self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(reason));
     }
 
-    /// Ends the connection. A random prefix of each channel's unread messages may still reach the broker, in order.
+    /// Ends the connection. As on a real network, messages that were already sent may still arrive: on each channel, a
+    /// random number of the oldest unread messages may reach the broker later, in order.
     pub(crate) fn lose(&mut self, broker: &mut ModelledBroker, reason: &str) {
         if self.is_lost() {
             return;

@@ -36,7 +36,8 @@ impl BrokerHub {
     }
 }
 
-/// A relay that polls this many times without waiting is in a busy loop. A healthy drain needs far fewer calls.
+/// If a relay calls `receive` this many times without simulated time passing, it is in a busy loop and the test fails.
+/// A healthy relay needs far fewer calls.
 const SPINS_MAX: u32 = 10_000;
 
 /// Opens modelled connections for one relay.

@@ -14,7 +14,7 @@ use crate::testing::simulated::Chance;
 const WORKERS: usize = 2;
 const WINDOW: usize = 4;
 
-/// The clock stands still in these tests, so that no worker ever stalls.
+/// The clock stands still in these tests, so that no wait for a confirm ever times out.
 const NOW: u64 = 0;
 const TIMEOUT: u64 = 1;
 
@@ -75,8 +75,8 @@ impl Scenario {
         self.receive();
     }
 
-    /// Steps until every job has an outcome. The number of steps is limited, so that a stuck job fails the test
-    /// instead of hanging it.
+    /// Advances the modelled connection until every job has an outcome. The number of steps is limited, so that a stuck
+    /// job fails the test instead of hanging it.
     pub(super) fn run_until_idle(&mut self) {
         for _ in 0..5_000 {
             if !self.connection.dispatcher.has_outstanding() {

@@ -50,8 +50,8 @@ fn open(channel: u16) -> Vec<u8> {
     frame(METHOD, channel, &[0, 20, 0, 10, 0])
 }
 
-/// Returns the bytes that reach the broker when the client writes `parts`, and asserts that they do not depend on how
-/// many bytes the stream accepts at a time. Each part is queued while earlier parts may still be partly unwritten.
+/// Returns the bytes that reach the broker when the client writes `parts` one after the other. The writing is repeated
+/// with streams that accept different numbers of bytes at a time, and the results must be equal.
 fn written(parts: &[Vec<u8>]) -> Vec<u8> {
     let through = |takes: usize| {
         let mut stream = ShortWriter { takes, is_full: false, taken: Vec::new() };
