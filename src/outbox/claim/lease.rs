@@ -36,7 +36,7 @@ pub(crate) enum Lease {
 /// An open transaction that has locked a batch of events. No other relay can send these events while the claim exists.
 ///
 /// Settling consumes the claim. If the claim is dropped instead, its session closes and the server releases the rows.
-#[doc(alias = "OpenClaim")]
+#[doc(alias = "ClaimTransaction")]
 pub struct Claim {
     pub(in crate::outbox) pooled: PooledSession,
     /// The time just after the rows were locked.

@@ -34,7 +34,7 @@ const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy)]
 pub(in crate::outbox) struct Hints {
     /// True if some key may be blocked, so that listing the blocked keys is worth a statement.
-    may_hold: bool,
+    may_have_blocked_keys: bool,
     /// True if so many events are scheduled or backing off that the claim should look up the due rows by their due
     /// time.
     are_many_scheduled: bool,
@@ -43,10 +43,15 @@ pub(in crate::outbox) struct Hints {
 impl Hints {
     /// Opens a claim's transaction. `held` asks for the hint `may_hold`, and `due` asks for `are_many_scheduled`. A
     /// hint that is not asked for is false.
-    pub(super) fn begin(client: &mut Client, sql: &Statements, held: bool, due: bool) -> Result<Self> {
-        let are_many = (due && sql.fit.has_due_indexes).then_some(sql::scheduled::ARE_MANY);
+    pub(super) fn begin(
+        client: &mut Client,
+        sql: &Statements,
+        asks_blocked: bool,
+        asks_scheduled: bool,
+    ) -> Result<Self> {
+        let are_many = (asks_scheduled && sql.fit.has_due_indexes).then_some(sql::scheduled::ARE_MANY);
         // None of these statements has parameters, so they can share one round trip.
-        let all = [Some(sql::claim::BEGIN), held.then_some(sql::order::MAY_HOLD), are_many];
+        let all = [Some(sql::claim::BEGIN), asks_blocked.then_some(sql::order::MAY_HOLD), are_many];
         let all = sql.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
         let answers = client.simple_query(&all).map_err(|error| failure(WHAT, &error))?;
         let says = |column: &str| {
@@ -54,7 +59,7 @@ impl Hints {
                 |answer| matches!(answer, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))),
             )
         };
-        Ok(Self { may_hold: says("may_hold"), are_many_scheduled: says("are_many") })
+        Ok(Self { may_have_blocked_keys: says("may_hold"), are_many_scheduled: says("are_many") })
     }
 }
 
@@ -70,7 +75,7 @@ pub(super) struct PostgresQueries<'a> {
     pub(super) few_scheduled_until: Instant,
     /// The lowest id that may be due, and the ids of all due rows if they were looked up. Each claim asks for these at
     /// most once.
-    due: Option<(i64, Option<Vec<i64>>)>,
+    due_rows: Option<(i64, Option<Vec<i64>>)>,
     /// The rows that the locking statement has already returned in full, so that `fetch` need not read them again.
     fetched: Vec<Row>,
     /// The client's original error for the last query that failed. `unreadable.rs` reads the cause from it.
@@ -187,7 +192,7 @@ impl<'a> PostgresQueries<'a> {
             request,
             begun: None,
             few_scheduled_until: Instant::now(),
-            due: None,
+            due_rows: None,
             fetched: Vec::new(),
             failed: None,
             met_duplicate_ids: false,
@@ -201,20 +206,20 @@ impl<'a> PostgresQueries<'a> {
             .request
             .scope
             .first_id()
-            .filter(|_| self.due.is_none() && Instant::now() >= self.few_scheduled_until);
-        self.due.get_or_insert((i64::MIN, None));
+            .filter(|_| self.due_rows.is_none() && Instant::now() >= self.few_scheduled_until);
+        self.due_rows.get_or_insert((i64::MIN, None));
         let hints = match self.begun.take() {
             Some(hints) => hints,
             None => Hints::begin(self.client, self.statements, is_fresh, walk.is_some())?,
         };
         if let Some(first_id) = walk.filter(|_| hints.are_many_scheduled) {
             let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
-            self.due =
+            self.due_rows =
                 self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = DUE_IDS_MAX], read)?.pop();
         } else if walk.is_some() {
             self.few_scheduled_until = Instant::now() + FEW_SCHEDULED_TTL;
         }
-        Ok(hints.may_hold && matches!(self.due, Some((_, None))))
+        Ok(hints.may_have_blocked_keys && matches!(self.due_rows, Some((_, None))))
     }
 
     /// Returns each of `ids` that belongs to more than one unfinished row.
@@ -236,10 +241,13 @@ impl<'a> PostgresQueries<'a> {
         let skipped = &self.request.excluded.rows;
         let (lock, values) = match scope {
             ClaimScope::Walk { blocked_keys, fresh, .. } => {
-                let (first_due, among) = self.due.clone().unzip();
-                let (first_id, among) = (scope.first_id().max(first_due), among.flatten());
+                let (first_due, due_ids) = self.due_rows.clone().unzip();
+                let (first_id, due_ids) = (scope.first_id().max(first_due), due_ids.flatten());
                 let lock = if *fresh { sql::claim::WALK } else { sql::claim::BACKLOG };
-                (lock, values![rows_max = integer(rows_max), first_id, among, blocked_keys, skipped])
+                (
+                    lock,
+                    values![rows_max = integer(rows_max), first_id, among = due_ids, blocked_keys, skipped],
+                )
             }
             ClaimScope::Newest { blocked_keys } => {
                 (sql::claim::NEWEST, values![rows_max = integer(rows_max), blocked_keys, skipped])

@@ -18,7 +18,7 @@ use crate::error::{Error, Kind, Result, Server};
 
 use super::failure::failure;
 use super::login;
-use super::target::{ServerFacts, is_usable_as_fallback, skip_reason};
+use super::target::{LoginFacts, is_usable_as_fallback, skip_reason};
 use crate::outbox::sql::{self, limits_begin};
 
 /// The longest time that a caller waits for one call. The server cancels a statement after 15 s at most, so a call that
@@ -38,7 +38,7 @@ pub(crate) struct SessionOpener {
 /// An attempt to connect that is still running on its session's thread.
 struct Connecting {
     server: DatabaseServer,
-    opened: Receiver<Result<ServerFacts>>,
+    opened: Receiver<Result<LoginFacts>>,
     calls: Sender<Call>,
 }
 
@@ -112,7 +112,7 @@ impl SessionOpener {
         server: &DatabaseServer,
         limit: Duration,
         what: &str,
-    ) -> Result<Option<(Sender<Call>, ServerFacts)>> {
+    ) -> Result<Option<(Sender<Call>, LoginFacts)>> {
         let attempt = match self.pending.iter().position(|it| it.server == *server) {
             Some(at) => self.pending.swap_remove(at),
             None => spawn(address, server, limit, what)?,
@@ -170,7 +170,7 @@ fn spawn(
         .spawn(move || match login::connect(&address, &thread_server, limit, &what) {
             Ok(mut client) => {
                 let _ =
-                    report_opened.send(ServerFacts::run(&mut client).map_err(|error| failure(&what, &error)));
+                    report_opened.send(LoginFacts::run(&mut client).map_err(|error| failure(&what, &error)));
                 queued_calls.into_iter().for_each(|call| call(&mut client));
             }
             Err(error) => {
@@ -194,7 +194,7 @@ pub(crate) struct DatabaseSession {
 }
 
 impl DatabaseSession {
-    fn new(calls: Sender<Call>, address: &DatabaseAddress, database: &Database, facts: ServerFacts) -> Self {
+    fn new(calls: Sender<Call>, address: &DatabaseAddress, database: &Database, facts: LoginFacts) -> Self {
         let mut begin = limits_begin(database);
         if facts.has_transaction_timeout {
             begin = format!("{begin};\n{}", sql::session::NO_TRANSACTION_TIMEOUT);

@@ -24,13 +24,13 @@ pub(super) enum Access {
 
 /// The facts about its server that a new session queries right after the login.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct ServerFacts {
+pub(super) struct LoginFacts {
     pub(super) access: Access,
     pub(super) has_transaction_timeout: bool,
     pub(super) round_trip: Duration,
 }
 
-impl ServerFacts {
+impl LoginFacts {
     pub(super) fn run(client: &mut Client) -> Result<Self, postgres::Error> {
         let asked = Instant::now();
         let row = client.row(sql::session::FACTS, values![])?;
