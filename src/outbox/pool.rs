@@ -1,6 +1,6 @@
-//! The pool of PostgreSQL sessions. It reuses a session for a limited time, pre-opens sessions during a backlog, and
-//! lends its sessions to a background thread for work that the caller cannot wait for. The pool does not know what the
-//! work does.
+//! The pool of PostgreSQL sessions. It reuses a session for a limited time, and opens further sessions ahead of need
+//! during a backlog. It can also lend its sessions to a background thread, so that the caller does not block on the
+//! database. The pool does not know what the sessions are used for.
 
 use std::sync::{Arc, Weak};
 use std::thread;
@@ -24,15 +24,17 @@ use super::{Outbox, table};
 /// has a new address.
 const SESSION_LIFE: Duration = Duration::from_secs(30);
 
-/// Sessions are pre-opened until the pool has this number in all, which is one for each claim that can be open at a
-/// time.
+/// During a backlog, the pool opens sessions ahead of need until it has this number, idle or in use. That is one for
+/// each claim that can be open at a time.
 const SESSIONS_MAX: usize = 4;
 
-/// The maximum number of times that work is repeated because it met a row that had just moved to another partition.
-/// Each such failure means that another transaction has made progress.
+/// PostgreSQL fails a statement that tries to lock a row which another transaction has just moved to another partition.
+/// The work is then repeated, at most this number of times. The limit can be high, because each such failure means that
+/// another transaction has made progress.
 const REPEATS_MAX: usize = 64;
 
-/// The time between two calls of `gives_up` while [`Outbox::interruptible`] waits.
+/// While [`Outbox::interruptible`] waits for background work, it asks its caller at this interval whether to stop
+/// waiting.
 const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The idle sessions of an outbox, and the sessions that are being pre-opened for it.
@@ -47,24 +49,28 @@ pub(crate) struct Pool {
     preopen_failed: Option<Instant>,
     /// Each session holds a weak reference to this value, so the weak count is the number of sessions, idle or in use.
     members: Arc<()>,
-    /// The facts about this relay that each new session shows to the other relays on the table.
+    /// The relay's id and the description of its broker, which each new session makes visible to other relays. Relays
+    /// on one table compare these facts to notice that they publish to different brokers.
     pub(super) facts: Vec<String>,
-    /// The other relays that the newest session has found, until the relay reads them.
+    /// The other relays on the same table, as found by the newest session. The list stays here until the relay takes
+    /// it.
     pub(super) peers: Option<Vec<Peer>>,
 }
 
-/// A session that has checked the table's columns, together with the statements that were fitted to those columns.
+/// A database session, together with the SQL statements that were adapted to the table's columns when the session was
+/// opened.
 pub(crate) struct PooledSession {
     pub(crate) session: DatabaseSession,
     pub(crate) statements: Arc<Statements>,
     opened: Instant,
     pub(super) has_met_peers: bool,
-    /// The other relays that this session has found, until the pool takes the list.
+    /// The other relays on the same table, as found by this session. The list stays here until the pool takes it.
     pub(super) peers: Option<Vec<Peer>>,
-    /// Receives the hints of a transaction that this session is opening in advance for the next claim. See
-    /// `claim/ahead.rs`.
+    /// Set while this session opens a transaction in advance for the next claim (see `claim/ahead.rs`). The claim takes
+    /// the transaction over by receiving from this channel.
     pub(super) ahead: Option<Receiver<Hints>>,
-    /// The hints of a transaction that was opened in advance, once the current claim has taken the transaction over.
+    /// Set if the current claim has taken over a transaction that was opened in advance, and so need not send BEGIN.
+    /// The value has the facts about the table that were read together with that BEGIN.
     pub(super) begun: Option<Hints>,
     _member: Weak<()>,
 }
@@ -120,8 +126,8 @@ impl Outbox {
         }
     }
 
-    /// Moves one idle session into a second outbox, for work that runs beside this outbox's. Returns `None` unless at
-    /// least two sessions are idle.
+    /// Moves one idle session into a second `Outbox`, so that background work can use the database while this `Outbox`
+    /// goes on claiming. Returns `None` unless at least two sessions are idle.
     pub(crate) fn split_off(&mut self) -> Option<Self> {
         if !self.pool.has_session() || self.pool.idle.len() < 2 {
             return None;
@@ -171,8 +177,8 @@ impl Outbox {
         pooled: &mut PooledSession,
         work: impl Fn(&mut PooledSession) -> Result<T>,
     ) -> Result<T> {
-        // Dropping the receiver makes the session roll back a transaction that it opened in advance and no claim took
-        // over.
+        // The session may have opened a transaction in advance for a claim that did not come. Dropping this receiver
+        // makes the session roll that transaction back before `work` runs.
         pooled.ahead = None;
         pooled.meet_peers(&self.database, &self.pool.facts)?;
         self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
@@ -253,8 +259,8 @@ impl PooledSession {
         work(self)
     }
 
-    /// Opens a session, checks the table, and fits the statements to it. `claim` has the relay's settings; a session
-    /// that is opened without them must not be used for claims.
+    /// Opens a session, checks the table's columns, and adapts the SQL statements to them. `claim` has the relay's
+    /// settings; a session that is opened without them must not be used for claims.
     pub(crate) fn open(
         database: &Database,
         claim: Option<&Settings>,

@@ -37,8 +37,8 @@ pub(crate) trait Store {
         until: Instant,
     ) -> Option<Result<ClaimResult<Self::Claim>>>;
 
-    /// Keeps the server from ending an open claim as idle, and returns the state of its lease. Fails if the claim is
-    /// lost.
+    /// Keeps the server from ending the claim's transaction for being idle, and returns whether the claim is known to
+    /// still hold its row locks. Fails if the claim is lost.
     fn keep_alive(claim: &mut Self::Claim) -> Result<Lease>;
 
     /// Starts writing the claim's outcomes and committing, and returns without waiting.
@@ -48,14 +48,17 @@ pub(crate) trait Store {
     /// an error it is unknown whether the settle has committed.
     fn settled(&mut self, task: &mut Self::Settling, until: Instant) -> Option<Result<(Settled, Duration)>>;
 
-    /// Writes pending confirms outside a claim, and waits for the result. Returns `None` if `gives_up` returns true
-    /// first.
+    /// Marks events as published whose confirms could not be written during their claim, and waits for the result.
+    /// `gives_up` is called regularly during the wait; if it returns true, this method stops waiting and returns
+    /// `None`.
     fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
-    /// Sets the facts about this relay that each new session shows to the other relays on the table.
+    /// Sets the relay's id and the description of its broker, which each new database session makes visible to other
+    /// relays. Relays on one table compare these facts to notice that they publish to different brokers.
     fn show_to_peers(&mut self, _facts: Vec<String>) {}
 
-    /// Returns the other relays on the table, if a new session has looked for them since the last call.
+    /// Returns the other relays that work on the same table. Only a newly opened session looks for them, so the result
+    /// is `None` if no session has looked since the last call.
     fn peers(&mut self) -> Option<Vec<Peer>>;
 }
 

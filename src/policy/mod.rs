@@ -43,8 +43,8 @@ pub(crate) use rules::{Suspicion, end_unsent, suspicion};
 #[doc(hidden)]
 pub use rules::{frees_key, frees_key_when_written, unwritten};
 
-/// An event backs off once this many attempts in a row have ended without a confirm, unless the last attempt shared a
-/// lost connection with other messages.
+/// An event backs off once this many attempts in a row have ended without a confirm. It does not if the last attempt
+/// ended in a lost connection that carried other messages too, because any of them may have caused the loss.
 const BACKOFF_AFTER: u32 = 3;
 
 /// The change that the relay writes to an event's row.
@@ -111,16 +111,17 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
             Settlement::Failed { fail_count, backoff: backoff.min(config.backoff_max), reason: text(why) }
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
-        // No confirm came, so the broker may or may not have the message. The event spends no attempt, and the text in
-        // `last_error` makes the next send carry the duplicate header.
+        // No confirm came, so the broker may or may not have the message. `fail_count` is not raised, and the text in
+        // `last_error` makes the next send carry the header `x-outboxd-possible-duplicate`.
         Outcome::Unknown(why) => {
             let in_a_row = unconfirmed_in_a_row(before).saturating_add(1);
-            // Events that shared a lost connection do not back off. They are resent at once in smaller groups, until
-            // the event that breaks the connection is in flight alone.
+            // If several messages were in flight when the connection was lost, any of them may have caused the loss, so
+            // none backs off. They are resent at once in smaller groups, until the one that breaks the connection is in
+            // flight alone.
             let backs_off = in_a_row >= BACKOFF_AFTER && !attempt.is_shared;
-            // An event that backs off may be the one that breaks the connection. Even if `backoff_base` is tiny, its
-            // back-off is a second for each unconfirmed attempt, up to ten, so that other events get time on a new
-            // connection.
+            // This event may break the connection each time it is sent. So even if `backoff_base` is tiny, its back-off
+            // is at least one second for each unconfirmed attempt, up to ten seconds. Other events can use the new
+            // connection meanwhile.
             let least = Duration::from_secs(in_a_row.min(10).into());
             Settlement::Unconfirmed {
                 backoff: backs_off.then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),

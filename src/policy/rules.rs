@@ -1,5 +1,6 @@
-//! The decisions before and after an attempt: which events end without being sent, which events are suspects, and when
-//! the next event of a key may be sent. This file does no I/O.
+//! Makes three decisions: which events expire or become DEAD without being sent, which events are resent apart from
+//! others because they may have caused a failure, and when the next event of an ordering key may be sent. This file
+//! does no I/O.
 
 use std::time::Duration;
 
@@ -41,42 +42,46 @@ pub fn frees_key(settlement: &Settlement) -> bool {
 
 /// Returns whether the next event with this ordering key may be sent once this settlement is committed.
 pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool {
-    // A DEAD event frees its key only after the commit. If the commit is lost, the event is tried again, and its
-    // successor must not have overtaken it.
+    // With `OnDead::Skip`, the next event of the key may follow a DEAD event, but only after DEAD is committed. If that
+    // commit is lost, the event is tried again, and its successor must not have overtaken it.
     frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
 }
 
-/// The reason why an event is a suspect. The publisher resends suspects on a separate channel, apart from other events.
+/// The reason why an event is a suspect, which is an event whose message may itself have caused a missing confirm or a
+/// lost connection. The publisher resends suspects on a separate channel, apart from other events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Suspicion {
-    /// The event's last confirm timed out. Its destination may confirm nothing at all, and its messages would then fill
-    /// the windows of the ordinary channels.
+    /// The event's last confirm timed out. Its queue may confirm nothing at all. A channel allows only a limited number
+    /// of unconfirmed messages, so such messages would hold up other events on an ordinary channel.
     NoConfirm,
     /// The event was in flight on three or more lost connections in a row, so it may be the message that breaks them.
     EndsConnection,
 }
 
-/// Returns why the event's earlier attempts make it a suspect, or `None` if they do not.
+/// Returns why the event must be resent apart from other events, judging by the earlier attempts that `last_error`
+/// records. Returns `None` if the event can be sent normally.
 pub(crate) fn suspicion(event: &Event) -> Option<Suspicion> {
     let last_error = event.last_error.as_deref();
     match last_error::unconfirmed_in_a_row(last_error) {
         0 => None,
         _ if last_error::timed_out(last_error) => Some(Suspicion::NoConfirm),
-        // One outage often ends two connections in a row, so the first two losses make no event a suspect. The events
-        // are resent at full speed.
+        // One broker outage often ends two connections in a row, so two lost connections are no reason to suspect the
+        // message. The event is resent together with others, at full speed.
         1 | 2 => None,
         _ => Some(Suspicion::EndsConnection),
     }
 }
 
-/// Returns the settlement for a confirmed event whose update to PUBLISHED the table rejects. The settlement has no
-/// back-off, because a back-off would block the event's key.
+/// Returns the settlement for an event that the broker has confirmed, but whose update to PUBLISHED the table rejects.
+/// The settlement records `why` in `last_error`. It has no back-off, because a back-off would hold up later events with
+/// the same ordering key.
 pub fn unwritten(why: &str) -> Settlement {
     Settlement::Unconfirmed { backoff: None, reason: last_error::unwritten(why) }
 }
 
 impl Reason {
-    /// Returns the reason that the settlement's error text names, or `None` if no attempt failed.
+    /// Classifies why the attempt failed, from the error text in the settlement. Returns `None` if the event was
+    /// published, has expired or was not sent.
     pub fn of(settlement: &Settlement) -> Option<Self> {
         match settlement {
             Settlement::Failed { reason, .. } | Settlement::Dead { reason, .. } => {
@@ -84,8 +89,8 @@ impl Reason {
                 // describe a missing confirm, which is not why the event died.
                 Some(last_error::reason(reason)).map(|it| if it.leaves_doubt() { Self::Other } else { it })
             }
-            // An unconfirmed message was sent and the broker did not reject it, so only two reasons are possible,
-            // whatever else the text mentions.
+            // The broker did not reject this message, so either the connection was lost or the confirm did not come.
+            // Any other reason that the text seems to name is reported as a missing confirm.
             Settlement::Unconfirmed { reason, .. } => {
                 let connection = last_error::reason(reason) == Self::Connection;
                 Some(if connection { Self::Connection } else { Self::NoConfirm })

@@ -141,8 +141,8 @@ fn only_a_finished_event_frees_its_key() {
     let Verdict::Confirmed(receipt) = verdict else { panic!("{verdict:?}") };
     let unconfirmed = Settlement::Unconfirmed { backoff: None, reason: "why".into() };
     let cases = [
-        // The three columns say whether the key is free at once, after the commit with `OnDead::Block`, and after the
-        // commit with `OnDead::Skip`.
+        // The three booleans say whether the next event of the ordering key may be sent: before the commit, after the
+        // commit with `OnDead::Block`, and after the commit with `OnDead::Skip`.
         (Settlement::Published(receipt), [true, true, true]),
         (Settlement::Expired { reason: "why".into() }, [true, true, true]),
         (dead(3), [false, false, true]),

@@ -15,16 +15,19 @@ use crate::outbox::pool::{Pool, PooledSession};
 use super::batch::ClaimScope;
 use super::queries::Hints;
 
-/// How long a transaction that was opened in advance waits for its claim, and how long a claim waits for that
-/// transaction. The wait is short because the open transaction holds up migrations and occupies a pooler's connection.
+/// A transaction that was opened in advance is rolled back if no claim uses it within this time. A claim also waits at
+/// most this long for such a transaction to open. The time is short because an open transaction holds up migrations and
+/// occupies a pooler's connection.
 const WAIT_MAX: Duration = Duration::from_millis(250);
 
-/// The round-trip times for which transactions are opened in advance. A shorter round trip is not worth saving, and
-/// with a longer one [`WAIT_MAX`] would run out.
+/// The next claim's BEGIN is sent in advance only if the round trip to the database is in this range. A shorter round
+/// trip is not worth saving, and with a longer one the transaction would be rolled back as unused (after [`WAIT_MAX`])
+/// before its claim starts.
 const ROUND_TRIPS: Range<Duration> = Duration::from_millis(5)..Duration::from_millis(200);
 
-/// Moves the session that the claim should use to the top of the idle list. If more claims are likely to follow, also
-/// makes a second idle session open the next claim's transaction.
+/// Chooses the idle session for the claim that is about to start, and prefers one that has already sent BEGIN. During a
+/// backlog on a distant database, also makes a second idle session send BEGIN for the following claim, which saves that
+/// claim a round trip.
 pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     pool.has_session();
     pool.idle.sort_by_key(|it| it.ahead.is_some());

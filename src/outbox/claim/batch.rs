@@ -10,21 +10,24 @@ use crate::event::{Identity, Row};
 pub(crate) struct ClaimRequest {
     pub(crate) scope: ClaimScope,
     pub(crate) rows_max: usize,
-    /// The start of the current drain. An event that was attempted after this time is left for the next drain.
+    /// The time at which the relay began its current drain of the table. An event that was attempted after this time is
+    /// left for the next drain, so that one drain does not keep retrying it.
     pub(crate) drain_began: Instant,
     pub(crate) excluded: ExcludedRows,
     pub(crate) write_probe: WriteProbe,
 }
 
-/// Says whether a claim runs the write probe, which checks that the table accepts confirms before any event is sent.
+/// Says whether a claim runs the write probe before its events are sent. The probe marks a row as published and rolls
+/// that back, to check that the table accepts such updates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WriteProbe {
-    /// The claim runs no probe.
+    /// The claim does not test whether the table accepts updates.
     None,
-    /// The claim runs the probe of `settle/probe.rs`. A row whose update times out counts as accepted.
+    /// The claim tests whether the table accepts updates (see `settle/probe.rs`). A test update that times out counts
+    /// as accepted, because the real update is allowed more time.
     Probe,
-    /// The claim runs the probe, and a row whose update times out counts as rejected. The relay asks for this after the
-    /// table has rejected many confirms.
+    /// The claim tests whether the table accepts updates, and a test update that times out counts as rejected. The
+    /// relay asks for this after it has failed to mark many confirmed events as published.
     Strict,
 }
 
@@ -47,7 +50,8 @@ pub(crate) enum ClaimScope {
     Walk {
         /// The claim looks only at ids above this one. `i64::MIN` means that it starts at the first row.
         after: i64,
-        /// True for the first claim of a walk. That claim also asks the server which keys are blocked.
+        /// True if this is the first of a series of claims that go along the table. Such a claim also asks the server
+        /// which ordering keys are blocked, so that the series can skip their events.
         fresh: bool,
         /// The claim leaves out the events that have one of these ordering keys.
         blocked_keys: Vec<String>,
@@ -57,7 +61,8 @@ pub(crate) enum ClaimScope {
     Newest { blocked_keys: Vec<String> },
     /// The claim takes the next due events of these ordering keys.
     Keys(Vec<String>),
-    /// The claim takes the events that have these event ids. Stage 1 uses this scope.
+    /// The claim takes the events that have these event ids. An application uses this scope to publish its own events
+    /// right after its commit (stage 1).
     Events(Vec<String>),
 }
 
@@ -76,8 +81,8 @@ pub(crate) struct ExcludedRows {
     pub(crate) rows: Vec<i64>,
     /// The excluded rows whose events the broker has confirmed. These rows do not block later events of their key.
     pub(crate) confirmed: Vec<i64>,
-    /// The event that an excluded row held when it was excluded, by row id. A row listed here stays excluded only while
-    /// it is unfinished and holds that event, because a restore or a failover can give its id to another event.
+    /// Records by row id which event each row held when it was excluded from claims. A restore or a failover can give
+    /// the id to another event, and that new event must not stay excluded.
     pub(crate) identities: HashMap<i64, Identity>,
 }
 
@@ -98,12 +103,13 @@ impl ExcludedRows {
 pub(crate) struct Batch {
     /// The claimed events, in id order.
     pub(crate) events: Vec<Row>,
-    /// The rows that no longer need to be excluded, as found by [`ExcludedRows::drop_stale`].
+    /// The rows that the request excluded from the claim, but that have since been finished, deleted or reused for
+    /// another event. The relay can stop excluding these rows.
     pub(crate) stale: HashMap<i64, Identity>,
     /// The claimed events that have an ordering key, grouped by key.
     pub(crate) chains: Vec<Chain>,
-    /// The first row that the claim has locked but may not send, because an earlier event of its key is not in the
-    /// claim. No other claim can take the row until this claim ends.
+    /// The first row that the claim has locked but may not send, because an earlier event with the same ordering key is
+    /// not in the claim. No other claim can take the row until this claim ends.
     pub(crate) withheld: Option<i64>,
     /// Keys that cannot be sent now, because their first unfinished event is locked by another claim, not yet due, or
     /// DEAD.

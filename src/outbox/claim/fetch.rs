@@ -1,5 +1,5 @@
-//! Converts the columns that the SQL part `fetched` selects into a [`Row`]. This file runs no statement.
-//! `docs/development.md` says how to add a column.
+//! Converts a result row from PostgreSQL into an event's [`Row`]. The columns are listed in `sql/claim.sql` under the
+//! name `fetched`, and `docs/development.md` says how to add one. This file runs no statement.
 
 use std::fmt::Display;
 use std::time::{Duration, SystemTime};
@@ -17,8 +17,8 @@ columns!(Columns:
     expires_in_ms, over_max_age, failed, fail_count, last_error, payload_length, payload, last_backoff, identity,
 );
 
-/// Returns a function that reads the result rows of one statement that selects `{fetched}`. It looks up the column
-/// positions only once.
+/// Returns a function that converts each result row of one statement into an event's [`Row`]. For speed, the function
+/// looks up the columns by name only for the first row.
 pub(crate) fn reader() -> impl FnMut(&postgres::Row) -> Queried<Row> {
     let mut columns = None;
     move |row| read(row, columns.get_or_insert_with(|| Columns::of(row)))

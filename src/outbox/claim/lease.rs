@@ -17,8 +17,9 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long `keep_alive` waits for the server's answer before it lets the relay go on with its other claims.
 const KEEP_ALIVE_WAIT: Duration = Duration::from_millis(50);
 
-/// A claim of this age checks whether it blocks a migration, so that the relay can end the claim. By then the claim has
-/// released the events that were waiting for their key, and only waits for the broker's confirms.
+/// Once a claim has been open this long, each keep-alive also checks whether a migration is waiting for the claim's
+/// locks. The relay can then end the claim early. A younger claim is not checked, because it usually ends soon by
+/// itself.
 const YIELD_TO_MIGRATION_AFTER: Duration = Duration::from_secs(2);
 
 /// The state of an open claim's row locks, as far as the relay knows.
@@ -41,7 +42,8 @@ pub struct Claim {
     pub(in crate::outbox) pooled: PooledSession,
     /// The time just after the rows were locked.
     pub(in crate::outbox) claimed: Instant,
-    /// The id of each claimed row, and the identity of the event in that row.
+    /// The id of each claimed row, and a number that identifies the event in that row. If the locks are lost, the
+    /// number shows whether the row still holds the same event.
     pub(in crate::outbox) rows: Vec<(i64, Identity)>,
     /// The time of the last keep-alive, or of the claim if there has been none.
     touched: Instant,
@@ -70,8 +72,8 @@ impl Claim {
         self.execute("giving events back", "rollback")
     }
 
-    /// Keeps the server from ending the claim as idle. Sends a statement if none has been sent for the duration
-    /// `after`.
+    /// Keeps the server from ending the claim's transaction for being idle. Sends a trivial statement, unless the claim
+    /// was taken or kept alive less than `after` ago.
     ///
     /// # Errors
     /// Fails if the session is lost. The row locks are then lost too, and other relays may send the events.
@@ -83,8 +85,9 @@ impl Claim {
         self.execute("keeping a claim alive", "select")
     }
 
-    /// Keeps the claim alive as [`Claim::touch`] does, and returns the state of its lease. Returns [`Lease::InDoubt`]
-    /// instead of waiting for a slow answer.
+    /// Sends a statement about once a second, so that the server does not end the claim's transaction for being idle,
+    /// and returns whether the claim still holds its locks. If the server is slow to answer, returns [`Lease::InDoubt`]
+    /// instead of waiting.
     pub(crate) fn keep_alive(&mut self) -> Result<Lease> {
         let mut until = Instant::now();
         if self.touching.is_none() && until >= self.touched + KEEP_ALIVE_INTERVAL {
@@ -101,7 +104,8 @@ impl Claim {
         let Some((lease, at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
         self.touching = None;
         self.touched = at;
-        // An old answer proves nothing, because the process may have been frozen since the answer arrived.
+        // An old answer does not prove that the locks are still held. This process may have been suspended since the
+        // answer arrived, and the server may have ended the idle transaction meanwhile.
         Ok(if at.elapsed() < KEEP_ALIVE_INTERVAL { lease } else { Lease::InDoubt })
     }
 

@@ -69,7 +69,8 @@ impl Outbox {
     }
 }
 
-/// Returns the identity of the event that each of `rows` holds now. Rows that are finished or deleted are left out.
+/// Looks up which event each of `rows` holds now, since a restore or a failover can give a row id to another event.
+/// Rows that are finished or deleted are left out of the result.
 fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identity>> {
     if rows.is_empty() {
         return Ok(HashMap::new());

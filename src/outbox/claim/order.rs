@@ -26,7 +26,8 @@ pub(crate) struct Sendable {
     pub(crate) chains: Vec<Chain>,
     /// The keys whose first unfinished event is not among the locked rows. None of their events may be sent.
     pub(crate) blocked_keys: Vec<String>,
-    /// The first row that is locked but may not be sent.
+    /// The first row that is locked but may not be sent, because it has to wait for an earlier event with the same
+    /// ordering key.
     pub(crate) withheld: Option<i64>,
 }
 
@@ -68,7 +69,8 @@ pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(u
         }
     }
     sendable.ids.sort_unstable();
-    // Rows with a duplicate id are settled together, so the id is listed only once.
+    // In a table without a unique index, two rows can have the same id. One update by id changes both, so the id is
+    // listed only once.
     sendable.ids.dedup();
     sendable.withheld = rows.iter().map(|row| row.id).find(|id| sendable.ids.binary_search(id).is_err());
     sendable
@@ -87,8 +89,8 @@ mod tests {
         let rows = [row(1, "a"), row(2, ""), row(3, "a"), row(5, "a"), row(6, "b"), row(7, "c")];
         let (keys, counts) = keys(&rows);
         assert_eq!((keys.join(""), &counts[..]), ("abc".into(), &[3, 1, 1][..]));
-        // The claim has not locked row 4 of key a, nor row 0 of key b. The server lists one row more for a key than is
-        // locked.
+        // Each pair is a key (0 is a, 1 is b, 2 is c) and the id of an unfinished row. Rows 4 and 0 are not locked, so
+        // key a may be sent only up to row 3, and key b not at all.
         let unfinished = [(0, 1), (0, 3), (0, 4), (0, 5), (1, 0), (1, 6), (2, 7)];
         let sendable = pick_sendable(&rows, keys, &unfinished);
         assert_eq!(sendable.ids, [1, 2, 3, 7]);

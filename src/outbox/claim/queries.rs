@@ -23,17 +23,21 @@ use super::steps::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
 
 const WHAT: &str = "claiming events";
 
-/// The maximum number of due rows that a claim looks up by id. If more rows are due, it is cheaper to go along the
-/// table and read the scheduled events between them too.
+/// When many events are scheduled for later, a claim first asks for the ids of the due rows, so that it need not read
+/// the scheduled ones. This constant limits that list. If more rows are due, it is cheaper to scan the table in id
+/// order.
 const DUE_IDS_MAX: i64 = 5000;
 
-/// How long to cache the answer "few events are scheduled". Asking each time would make a small claim a quarter slower.
+/// Once the server has said that few events are scheduled for later, claims do not ask again for this long. Asking each
+/// time would make a small claim a quarter slower.
 const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 
-/// Facts about the table that are read in the same round trip that opens a claim's transaction.
+/// Two facts about the table that tell a claim which optional queries are worth running. They are read in the round
+/// trip that opens the claim's transaction.
 #[derive(Clone, Copy)]
 pub(in crate::outbox) struct Hints {
-    /// True if some key may be blocked, so that listing the blocked keys is worth a statement.
+    /// True if some ordering key may be blocked, for example by an event that is backing off. If this is false, the
+    /// claim saves the query that lists the blocked keys.
     may_have_blocked_keys: bool,
     /// True if so many events are scheduled or backing off that the claim should look up the due rows by their due
     /// time.
@@ -41,8 +45,9 @@ pub(in crate::outbox) struct Hints {
 }
 
 impl Hints {
-    /// Opens a claim's transaction. `held` asks for the hint `may_hold`, and `due` asks for `are_many_scheduled`. A
-    /// hint that is not asked for is false.
+    /// Opens a claim's transaction. In the same round trip it can ask the server two questions: whether any ordering
+    /// key may be blocked, and whether many events are scheduled for later. A question that is not asked counts as
+    /// answered with no.
     pub(super) fn begin(
         client: &mut Client,
         sql: &Statements,
@@ -69,16 +74,19 @@ pub(super) struct PostgresQueries<'a> {
     statements: &'a Statements,
     config: &'a Settings,
     request: &'a ClaimRequest,
-    /// The hints of a transaction that `ahead.rs` has already opened for this claim, if there is one.
+    /// Set if `ahead.rs` has already opened this claim's transaction, so that the claim need not send BEGIN. The value
+    /// has the facts about the table that were read together with that BEGIN.
     pub(super) begun: Option<Hints>,
     /// Until this time the claim assumes that few events are scheduled, and does not ask the server.
     pub(super) few_scheduled_until: Instant,
-    /// The lowest id that may be due, and the ids of all due rows if they were looked up. Each claim asks for these at
-    /// most once.
+    /// Narrows down where the claim looks for due rows. The first value is the lowest id that may be due, and the
+    /// second lists all due rows if they were looked up. The field is set when the first transaction opens, so a claim
+    /// that starts over does not look them up again.
     due_rows: Option<(i64, Option<Vec<i64>>)>,
     /// The rows that the locking statement has already returned in full, so that `fetch` need not read them again.
     fetched: Vec<Row>,
-    /// The client's original error for the last query that failed. `unreadable.rs` reads the cause from it.
+    /// The `postgres` crate's error for the last query that failed. `unreadable.rs` needs its SQLSTATE to decide
+    /// whether a bad value in a row caused the failure.
     pub(super) failed: Option<postgres::Error>,
     /// True if `fetch` has failed because several unfinished rows have the same id.
     pub(super) met_duplicate_ids: bool,
@@ -199,8 +207,9 @@ impl<'a> PostgresQueries<'a> {
         }
     }
 
-    /// Opens the transaction. If many events are scheduled, also looks up the due rows for a walk. Returns true if the
-    /// caller should list the blocked keys.
+    /// Opens the claim's transaction. If the claim scans the table in id order and many events are scheduled for later,
+    /// also looks up the ids of the due rows. Returns true if some ordering keys may be blocked and that lookup has not
+    /// already left their rows out; the caller should then list those keys.
     fn open(&mut self, is_fresh: bool) -> Result<bool> {
         let walk = self
             .request
@@ -222,7 +231,8 @@ impl<'a> PostgresQueries<'a> {
         Ok(hints.may_have_blocked_keys && matches!(self.due_rows, Some((_, None))))
     }
 
-    /// Returns each of `ids` that belongs to more than one unfinished row.
+    /// Returns each of `ids` that belongs to more than one unfinished row. No query is needed if the table guarantees
+    /// unique ids.
     pub(super) fn duplicate_ids(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         if !self.statements.fit.loose_ids {
             return Ok(Vec::new());
@@ -230,7 +240,8 @@ impl<'a> PostgresQueries<'a> {
         self.query(sql::claim::DUPLICATE_IDS, values![ids], |row| row.try_get("id"))
     }
 
-    /// Runs the statement `outer`, after replacing `{lock}` in it with the statement that locks the rows of `scope`.
+    /// Locks up to `rows_max` due rows of `scope`, and converts each result row with `read`. `outer` is the SQL that
+    /// selects from the locked rows; its placeholder `{lock}` is replaced with the locking query.
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
@@ -261,8 +272,8 @@ impl<'a> PostgresQueries<'a> {
         self.query(&outer.replace("{lock}", lock), values, read)
     }
 
-    /// Runs a statement and converts each row with `read`. `own` has the statement's own parameters; the parameters of
-    /// the shared SQL parts come from the settings.
+    /// Runs a statement and converts each row with `read`. The caller passes the statement's specific parameters in
+    /// `own`. Parameters that many statements use, such as `$min_age` and `$max_failures`, are added here.
     pub(super) fn query<T>(
         &mut self,
         sql: &str,
@@ -271,8 +282,8 @@ impl<'a> PostgresQueries<'a> {
     ) -> Result<Vec<T>> {
         let drain_age = seconds(clock::since(self.request.drain_began));
         let values = own.or(&values![drain_age, min_age = self.min_age()]).or(&claim_values(self.config));
-        // Leave the `max_age` condition out unless that setting is used, because parsing the condition again slows a
-        // small claim.
+        // Unless the setting `max_age` is used, the SQL that tests whether an event is too old is replaced with a plain
+        // `false`. The server would otherwise parse that long expression for nothing, which slows a small claim.
         let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
         let sql = self.statements.with(sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
         let (sql, parameters) = values.bind(&sql);
@@ -288,8 +299,9 @@ impl<'a> PostgresQueries<'a> {
 
     fn min_age(&self) -> f64 {
         match self.request.scope {
-            // The application's clock may be ahead of the server's, so stage 1 also takes events created up to 60 s in
-            // the future.
+            // The application is publishing its own events right after its commit (stage 1). Its clock may be ahead of
+            // the server's, so a negative minimum age lets it claim events whose `created_at` is up to 60 s in the
+            // future.
             ClaimScope::Events(_) if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }

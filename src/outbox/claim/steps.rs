@@ -12,18 +12,21 @@ use crate::event::Row;
 use super::batch::{Batch, ClaimRequest, ClaimScope, Left};
 use super::order::{self, Locked, Sendable};
 
-/// The maximum number of blocked keys that a walk leaves out. A claim still locks the rows of further blocked keys,
-/// finds that it may not send them, and releases them.
+/// A claim passes the server a list of blocked ordering keys, whose events are to be skipped. This constant limits the
+/// length of that list. The rows of further blocked keys do get locked, but the claim then finds that it may not send
+/// them.
 pub(crate) const BLOCKED_KEYS_MAX: usize = 5000;
 
-/// A claim with more than this number of rows aims to use only a third of `batch_bytes`.
+/// A claim grows beyond this number of rows only as far as its rows are expected to fit into a third of `batch_bytes`.
+/// A larger claim would use more memory without being faster.
 const MANY_ROWS: usize = 256;
 
-/// The maximum number of tries for a claim that keeps locking only rows of blocked keys.
+/// If every row that a claim has locked must wait for an earlier event of its ordering key, the claim releases the rows
+/// and tries others. It gives up after this number of tries.
 const TRIES_MAX: usize = 4;
 
-/// After [`TRIES_MAX`] tries, a claim scans up to this number of rows without locking them, to find the next sendable
-/// event.
+/// A claim that repeatedly finds only events of blocked ordering keys stops locking rows. It scans up to this number of
+/// rows without locks instead, to find where the next claim should start.
 pub(crate) const SPAN_ROWS: i64 = 20_000;
 
 /// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
@@ -31,20 +34,22 @@ pub(crate) const SPAN_ROWS: i64 = 20_000;
 pub(crate) trait ClaimQueries {
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
-    /// Opens the transaction for the first claim of a walk, and returns the keys that are known to be blocked.
+    /// Opens the transaction for the first of a series of claims that go along the table in id order. Returns the
+    /// ordering keys that are known to be blocked, so that the claims can skip their events.
     fn begin_walk(&mut self) -> Result<Vec<String>>;
     fn rollback(&mut self) -> Result<()>;
     /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>>;
-    /// Lists the first unfinished rows of each key, one row more than the key's entry in `locked_counts`. Each result
-    /// is a pair of an index into `keys` and a row id.
+    /// Lists the oldest unfinished rows of each ordering key, so that the caller can see whether it has missed an
+    /// earlier event. If the claim has locked three rows of a key (`locked_counts`), up to four are listed; the fourth
+    /// shows that more follow. Each result is a pair of an index into `keys` and a row id.
     fn list_unfinished(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches rows that the claim has locked. `ids` must be in ascending order, and the result is in the same order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
     /// Returns for each of `event_ids` the reason why the claim did not take the event.
     fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
-    /// Returns the id after which a walk should continue, given that it found only rows of blocked keys up to the id
-    /// `last`. Returns `None` if no sendable event follows before the end of the table.
+    /// Returns the id after which the next claim should look, when this claim has found only events of blocked ordering
+    /// keys up to the id `last`. Returns `None` if no sendable event follows before the end of the table.
     fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>>;
 }
 
@@ -112,8 +117,9 @@ impl Search {
             let mut rows = queries.lock(&self.scope, asked)?;
             rows.sort_by_key(|row| row.id);
             let (fit, bytes) = count_fitting(&rows, self.bytes_max);
-            // A request for one row is accepted even if its result is too large: one event id may match several rows,
-            // and the request cannot get any smaller.
+            // Stop if all rows fit into the byte limit. Also stop if only one row was asked for, because the request
+            // cannot get any smaller. Such a request can still return too much, since one event id may match several
+            // rows.
             if fit == rows.len() || asked <= 1 {
                 rows.truncate(fit);
                 self.batch.rows_fitting = self.rows_fitting(fit, bytes);
@@ -182,7 +188,8 @@ impl Search {
         Ok(true)
     }
 
-    /// Records why requested events were not taken, so that stage 1 can report the reasons to its callers.
+    /// Records why events that were requested by event id were not taken. An application that publishes its own events
+    /// (stage 1) gets these reasons back.
     fn explain_left(&mut self, queries: &mut impl ClaimQueries) -> Result<()> {
         let ClaimScope::Events(event_ids) = &self.scope else { return Ok(()) };
         let taken: HashSet<&String> = self.batch.events.iter().map(|event| &event.event_id).collect();

@@ -1,8 +1,9 @@
 //! Repeats a claim that failed because the server cannot read or send a value in some row.
 //!
-//! The second try bisects the rows until it has found the unreadable ones. Those rows are claimed without their values,
-//! and the relay marks them as DEAD. Unfinished rows with a duplicate id become DEAD in the same way, because a confirm
-//! for one of them would mark them all. An error of the table or the server must never be handled here.
+//! The repeated claim reads ever smaller halves of its rows until it has found the unreadable ones. Those rows are
+//! claimed without their values, and the relay marks them as DEAD. Unfinished rows that share an id become DEAD in the
+//! same way, because a confirm for one of them would mark them all. An error of the table or the server must never be
+//! handled here.
 
 use std::collections::HashMap;
 
@@ -23,8 +24,8 @@ use super::order::Locked;
 use super::queries::{PostgresQueries, locked_reader};
 use super::steps::{ClaimQueries, Search, take};
 
-/// The maximum number of rows in a repeated claim. Each unreadable row costs a few round trips, and all of them must
-/// fit into the time limit of one call on the session.
+/// A claim that is repeated to find unreadable rows takes at most this number of rows. Each unreadable row costs a few
+/// round trips, and the whole search must fit into the time limit of one database call.
 const ROWS_MAX: usize = 32;
 
 /// Repeats the claim if it failed because of an unreadable value or a duplicate id. Otherwise returns `error`.
@@ -51,7 +52,8 @@ fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
         Cause::OutOfRange => words(failed.as_db_error()?).into_owned(),
         _ => return None,
     };
-    // Bad bytes that the client found have no SQLSTATE, so they are reported with the code that the server would use.
+    // If the `postgres` crate, and not the server, noticed the invalid UTF-8, the error has no SQLSTATE. Report 22021
+    // then, which is the server's code for invalid bytes.
     let code = failed.code().map_or("22021", SqlState::code);
     Some(format!(
         "its row cannot be read: {why} (SQLSTATE {code}); write the value anew and retry it, or skip it"
@@ -103,7 +105,8 @@ impl ClaimQueries for BisectingQueries<'_> {
         self.queries.begin()
     }
 
-    /// Lists no blocked keys. That list is only an optimisation, and the unreadable value may be one of the keys.
+    /// Opens the transaction, but skips the usual query for blocked ordering keys. That query is only an optimisation,
+    /// and it would fail if the unreadable value is one of the keys.
     fn begin_walk(&mut self) -> Result<Vec<String>> {
         self.begin().map(|()| Vec::new())
     }
@@ -135,8 +138,9 @@ impl ClaimQueries for BisectingQueries<'_> {
                 .iter()
                 .map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
         );
-        // An unreadable row is reported without a key, so the claim always takes it. The row then counts as a gap in
-        // its real key, which makes the later events of that key wait.
+        // Treat an unreadable row as having no ordering key, so that the claim always takes it and can mark it as DEAD.
+        // Later events with the row's real key still wait, because the order check sees an earlier unfinished row that
+        // is not locked under that key.
         rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
         self.unreadable.extend(bad);
         Ok(rows)
@@ -181,9 +185,9 @@ impl ClaimQueries for BisectingQueries<'_> {
     }
 }
 
-/// Fetches rows with a note in place of their unreadable `last_error`. The lost text may have recorded an earlier send,
-/// so the note marks the events as possible duplicates. The SQL part `confirmed` matches the end of the note, so change
-/// both together.
+/// Fetches rows whose `last_error` cannot be read, and puts a fixed note in its place. The lost text may have recorded
+/// an earlier send, so the note marks the events as possible duplicates. `sql/settle.sql` looks for the words
+/// "last_error cannot be read", so change both together.
 fn without_last_error(queries: &mut PostgresQueries<'_>, ids: &[i64]) -> Result<Vec<Row>> {
     let note = format!("{RESENT}, perhaps: last_error cannot be read");
     queries.query(sql::claim::FETCH_WITHOUT_LAST_ERROR, values![ids, note], fetch::reader())

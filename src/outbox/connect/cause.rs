@@ -1,5 +1,5 @@
-//! Decides whether a row, the table or the server caused a statement to fail. Claims, settles, sources, the operator's
-//! commands and the schema check all match on this one answer. This file does no I/O and writes no error texts.
+//! Decides from a PostgreSQL error whether a row, the table or the server caused a statement to fail. The decision is
+//! kept in one place so that all callers treat an error alike. This file does no I/O and writes no error texts.
 //!
 //! The classes of SQLSTATEs have the names from the appendix "PostgreSQL Error Codes" of the manual.
 
@@ -15,7 +15,8 @@ use super::words::{PARTITION_ROUTING, REPLICA_IDENTITY_CHECK, is_inside};
 pub(crate) enum Cause {
     /// A text in a row is not valid in an encoding, or cannot be converted to it (22021 and 22P05).
     Encoding,
-    /// A value in a row is damaged on disk (XX001, and XX000 outside a function; class XX, Internal Error).
+    /// A value in a row is damaged on disk. The server reports XX001 (data corrupted), or XX000 (internal error)
+    /// outside any user-defined function.
     Damaged,
     /// A number or a time in a row is out of range (22003 and 22008), or a value is too large or too deeply nested to be
     /// written out (54000 and 54001).
@@ -26,8 +27,9 @@ pub(crate) enum Cause {
     Unsupported,
     /// The table is in a publication but has no usable replica identity, so the server rejects every update.
     ReplicaIdentity,
-    /// A statement does not fit the definitions in the database: class 42 (Syntax Error or Access Rule Violation), class 3F
-    /// (Invalid Schema Name), and 0A000 inside a function.
+    /// The statement does not fit the database's schema, for example because a column is missing. This covers class 42
+    /// (Syntax Error or Access Rule Violation), class 3F (Invalid Schema Name), and 0A000 (Feature Not Supported)
+    /// inside a function.
     Definition,
     /// The role lacks a privilege (42501), or the server's state forbids the statement: classes 25 (Invalid Transaction
     /// State), 55 (Object Not In Prerequisite State) and 58 (System Error).
@@ -47,7 +49,8 @@ impl Cause {
     pub(crate) fn of(error: &postgres::Error) -> Self {
         match error.as_db_error() {
             Some(db) => Self::classify(db.code().code(), db.routine(), is_inside(db)),
-            // The server validates a text only if it has to convert the text. Otherwise the client notices bad bytes first.
+            // The server checks a text's encoding on output only if it has to convert the text. Otherwise it sends
+            // invalid bytes as they are, and the `postgres` crate fails to decode them as UTF-8.
             None if error.source().is_some_and(|it| it.is::<Utf8Error>()) => Self::Encoding,
             None => Self::Interrupted,
         }
@@ -61,13 +64,15 @@ impl Cause {
             _ if routine == Some(REPLICA_IDENTITY_CHECK) && !in_function => Self::ReplicaIdentity,
             ("22021" | "22P05", _) => Self::Encoding,
             ("XX001", _) => Self::Damaged,
-            // XX000 is also the code of every error that names no other, so inside a function it proves nothing about a row.
+            // PostgreSQL uses XX000 for any error that has no SQLSTATE of its own. Inside a function, such as a
+            // trigger's, it may be that function's bug, so it counts as a damaged row only outside functions.
             ("XX000", _) if !in_function => Self::Damaged,
             ("22003" | "22008" | "54000" | "54001", _) => Self::OutOfRange,
             ("P0001", _) | (_, "23") => Self::Constraint,
             ("0A000", _) if !in_function => Self::Unsupported,
             ("55P03", _) | (_, "40") => Self::Contention,
-            // On an open session, only a trigger that connects to another server can meet too many connections.
+            // 53300 means "too many connections". Our session is already connected, so the error must come from a
+            // trigger that connects to another server.
             ("53300", _) | (_, "08" | "57") => Self::Interrupted,
             (_, "53") => Self::Resources,
             ("42501", _) | (_, "25" | "55" | "58") => Self::Environment,

@@ -15,7 +15,7 @@ use crate::outbox::sql::{self, Run, values};
 use super::failure::{SCHEMA_AT_POOLER, failure, opening_failure};
 use super::passfile::{self, PasswordKey};
 
-/// The client's own result of connecting and logging in.
+/// The result of connecting and logging in, with the `postgres` crate's error not yet converted to ours.
 pub(super) type Connected = std::result::Result<Client, postgres::Error>;
 
 /// Connects to one server and logs in, on the calling thread. `limit` bounds only the TCP connect, and not the login.
@@ -36,8 +36,8 @@ pub(super) fn connect(
         let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
         Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
     };
-    // A pooler rejects or drops the `search_path` startup option. The schema `public` is usually the default already,
-    // so try without the option first.
+    // The URL's schema is set through the startup option `search_path`, which a pooler such as PgBouncer rejects or
+    // drops. The schema `public` is usually the default already, so for that schema try without the option first.
     let without_option = if path == "public" { with_path(options.clone())? } else { None };
     if let Some(client) = without_option {
         return Ok(client);
@@ -88,8 +88,8 @@ fn log_in(
             Err(why) => hint = Some(why),
         }
     }
-    // If the colon between user and password was percent-encoded, the user's name contains the password. The server's
-    // error quotes that name, so the error is replaced.
+    // If the URL has `user%3Apassword` instead of `user:password`, the password becomes part of the user's name. The
+    // server's error quotes that name, so the error is replaced to keep the password out of the log.
     let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
     connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
         (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => {

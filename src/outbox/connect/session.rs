@@ -51,8 +51,8 @@ impl SessionOpener {
         self.log_in(database, |address| address)
     }
 
-    /// Opens a session like [`SessionOpener::open`], with a startup option that reveals whether the session goes through a
-    /// pooler.
+    /// Opens a session like [`SessionOpener::open`], and sets `outboxd.direct=on` as a startup option. A pooler such as
+    /// PgBouncer rejects or drops that option, so the caller can find out whether the session goes through a pooler.
     pub(crate) fn open_with_pooler_marker(&mut self, database: &Database) -> Result<DatabaseSession> {
         self.log_in(database, DatabaseAddress::with_pooler_marker)
     }
@@ -136,8 +136,8 @@ fn thread_gone(what: &str) -> Error {
     Error::new(Kind::Internal, format!("{what} failed: the session's thread is gone"))
 }
 
-/// Returns the error for an attempt that timed out. The error names `open_timeout` if this server had nearly all of
-/// that time.
+/// Returns the error for an attempt to connect that timed out. The setting `open_timeout` is divided among the URL's
+/// servers, so the error names that setting only if this server had nearly all of the time.
 fn timed_out(what: &str, limit: Duration, open_timeout: Duration) -> Error {
     if limit + Duration::from_millis(500) > open_timeout {
         return unavailable(format!("{what} took longer than open_timeout {open_timeout:?}"));
@@ -251,8 +251,8 @@ impl DatabaseSession {
         PendingCall { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }
 
-    /// Runs `work` like [`DatabaseSession::within_limits`], in a transaction that may write even if the role is
-    /// read-only by default.
+    /// Runs `work` in a transaction of its own, with the server-side timeouts set. The transaction is READ WRITE, so it
+    /// may write even if the role is read-only by default.
     pub(crate) fn write_within_limits<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -263,8 +263,8 @@ impl DatabaseSession {
         })
     }
 
-    /// Runs `work` like [`DatabaseSession::write_within_limits`], for work that needs a [`Transaction`] and returns
-    /// this crate's errors.
+    /// Runs `work` in a READ WRITE transaction with the server-side timeouts set, and commits if it succeeds. Unlike in
+    /// [`DatabaseSession::write_within_limits`], `work` gets a [`Transaction`] and returns this crate's errors.
     pub(crate) fn transact<T: Send + 'static>(
         &mut self,
         what: &str,
@@ -330,7 +330,8 @@ fn unanswered(what: &str, limit: Duration, why: RecvTimeoutError) -> Error {
     }
 }
 
-/// Runs `work` like [`DatabaseSession::within_limits`], for code that is already on the session's thread.
+/// Runs `work` in a transaction of its own and commits. `begin` is the SQL that opens the transaction and sets its
+/// timeouts. This function blocks on the client, so call it only on the session's thread.
 pub(crate) fn within_limits<T>(
     client: &mut Client,
     begin: &str,

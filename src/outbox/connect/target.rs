@@ -39,8 +39,8 @@ impl LoginFacts {
         let access = match (row.try_get("is_standby")?, row.try_get("is_read_only")?) {
             (true, _) => Access::Standby,
             (false, false) => Access::Writable,
-            // Some roles are not allowed to read `pg_settings`. If the query fails, assume that the setting is
-            // server-wide.
+            // The server is a primary, but read-only by default. `pg_settings` shows whether that applies to the whole
+            // server. Some roles may not read that view, so if the query fails, assume that it does.
             (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
             (false, true) => Access::ReadOnlyByDefault,
         };
@@ -48,7 +48,8 @@ impl LoginFacts {
     }
 }
 
-/// Returns the reason to skip a server with this access, or `None` if the server can be used at once.
+/// Returns why a server does not suit the URL's `target_session_attrs`, for example because it is a standby. Returns
+/// `None` if the server suits, so that no further server needs to be tried.
 pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'static str> {
     match (wanted, access) {
         (SessionAttrs::ReadOnly, Access::Writable) => {
@@ -63,8 +64,9 @@ pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'stat
     }
 }
 
-/// Returns whether a skipped server may be used after all, because no better server was found. `all_answered` says that
-/// every listed server accepted a session.
+/// Returns whether a server that is read-only by default may be used after all, when the URL lists no better one.
+/// `all_answered` says that every listed server accepted a session. If one did not, that server may be the new primary
+/// after a failover.
 pub(super) fn is_usable_as_fallback(wanted: SessionAttrs, access: Access, all_answered: bool) -> bool {
     match access {
         Access::ReadOnlyByDefault => true,

@@ -15,21 +15,24 @@ use crate::policy::{self, Settlement};
 
 use super::{OutcomeArrays, Settle, Settled, Unsettled, WHAT, confirms, settle_error};
 
-/// A settle stops bisecting after this time, so that it can still commit within the default `grace` of 10 s.
+/// A settle stops searching for the rows that the table rejects after this time, so that it can still commit within the
+/// default shutdown `grace` of 10 s.
 const SETTLE_MAX: Duration = Duration::from_secs(8);
 
-/// The statement timeout for writing one part of the rows while bisecting.
+/// The statement timeout for each write while a settle retries ever smaller parts of a failed batch.
 const PART_MAX: Duration = Duration::from_secs(2);
 
-/// The statement timeout for writing a single row, once an earlier write has timed out.
+/// The statement timeout for writing a single row, once an earlier write of the same settle has timed out. It is
+/// shorter than usual, so that rows whose update hangs do not use up the settle's time.
 const AFTER_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
-/// Once a write has timed out, the timeout for several rows is this base plus [`AFTER_TIMEOUT_PER_ROW`] for each row,
-/// but at most [`AFTER_TIMEOUT_MAX`].
+/// Once a write has timed out, the settle uses short timeouts to find the hanging row quickly. A write of several rows
+/// then gets this time plus [`AFTER_TIMEOUT_PER_ROW`] for each row, but at most [`AFTER_TIMEOUT_MAX`].
 const AFTER_TIMEOUT_BASE: Duration = Duration::from_millis(250);
 const AFTER_TIMEOUT_PER_ROW: Duration = Duration::from_millis(5);
 
-/// The statement timeout for an update that matches no row, which tests the table itself.
+/// The statement timeout for a test update that matches no row. If even that update fails, the fault cannot lie with a
+/// row.
 const EMPTY_UPDATE_MAX: Duration = Duration::from_secs(5);
 
 /// Says how the attempt to write all rows at once went, which decides how bisecting starts.
@@ -96,11 +99,11 @@ impl Settle<'_> {
         Ok(Settled { tally, refused, confirmed: Vec::new() })
     }
 
-    /// Returns all rows that remain unwritten: the rows in `refused`, which failed with an error, and the silently
-    /// rejected rows.
+    /// Returns all rows whose outcome is not in the table. These are the rows in `refused`, whose update raised an
+    /// error, and the rows whose update had no effect, for example because a trigger undid it.
     ///
-    /// A confirmed event that cannot be deleted is marked as PUBLISHED instead, so that it is not sent again. The purge
-    /// deletes it later.
+    /// With a `retention` of zero, confirmed events are deleted at once. If the table rejects that delete, this
+    /// function marks the event as PUBLISHED instead, so that it is not sent again. The purge deletes it later.
     pub(super) fn unwritten(
         &mut self,
         settlements: &[(i64, Settlement)],
@@ -214,8 +217,9 @@ impl Settle<'_> {
         self.began.elapsed() < SETTLE_MAX
     }
 
-    /// Runs the settle's statements on no rows, to detect a failure of the whole table. The statements also take the
-    /// table lock, so that a wait for that lock is not blamed on a row later.
+    /// Runs the settle's updates with an empty list of rows, to detect a problem of the whole table, such as a missing
+    /// privilege. The updates also take the table lock, so that a later wait for that lock is not mistaken for a slow
+    /// row.
     pub(super) fn update_no_row(&mut self) -> Result<()> {
         // These two statements together write every column that any settle writes, so they need all of the settle's
         // privileges.
@@ -254,7 +258,7 @@ impl Settle<'_> {
 }
 
 /// Fails if `error`, which came from an update of no rows, shows that the table or the server is unusable. An exception
-/// from a statement-level trigger is let through here, and is reported later for the rows.
+/// from a statement-level trigger does not count, because the trigger may still accept an update of real rows.
 fn fail_if_table_wide(error: &postgres::Error) -> Result<()> {
     let ours = if Cause::of(error) == Cause::Unsupported { rejection(error) } else { failure(WHAT, error) };
     let is_own = error.as_db_error().is_some_and(|it| !is_inside(it));

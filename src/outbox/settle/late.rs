@@ -22,12 +22,13 @@ pub(crate) struct LateConfirm {
     pub(crate) row: i64,
     pub(crate) receipt: Receipt,
     pub(crate) version: Version,
-    /// The last time at which this relay is known to have held the row's lock. The confirm is not applied to a FAILED
-    /// row with a later attempt, because an operator may have retried that event in the meantime.
+    /// The last time at which this relay is known to have held the row's lock. If the row is FAILED and its
+    /// `last_retried_at` is later, an operator may have asked for the event to be sent again. This old confirm must
+    /// then not mark the row as published.
     pub(crate) since: Instant,
 }
 
-/// The result of writing pending confirms.
+/// The result of marking events as published after their claim has ended.
 #[derive(Debug, Default)]
 #[doc(alias = "PendingConfirmsResult")]
 pub struct Late {

@@ -32,8 +32,8 @@ pub struct Settled {
     pub tally: Tally,
     /// The rows whose outcome the table rejected. Their status is unchanged.
     pub refused: Vec<Unsettled>,
-    /// Confirms that were not written because the settle lost the lock on their rows and could not take it again. Pass
-    /// them to `settle_late`.
+    /// Events that the broker has confirmed, but that were not marked as published because the settle lost the lock on
+    /// their rows and could not take it again. The relay keeps these confirms as pending writes, and writes them later.
     pub confirmed: Vec<(i64, Receipt)>,
 }
 
@@ -47,8 +47,8 @@ pub struct Unsettled {
     pub settlement: Settlement,
     /// The reason why the write failed.
     pub error: Error,
-    /// True if the table rejected this row on its own. False if the row was in a rejected group, and the settle ran out
-    /// of time before it found the row at fault.
+    /// True if this row is known to be at fault. False if the row was only part of a group whose update failed, and the
+    /// settle ran out of time before it found which row caused the failure.
     pub alone: bool,
 }
 
@@ -102,11 +102,12 @@ impl Settle<'_> {
         self.commit().map(|()| settled)
     }
 
-    /// Writes the settlements with one statement for each kind of outcome. A row that did not end up as intended counts
-    /// as `gone`.
+    /// Writes the settlements with one statement for each kind of outcome, and counts the results. A row that did not
+    /// get its intended state, for example because a trigger undid the update, is counted in `Tally::gone`.
     fn write(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
-        // Only a receipt makes a row PUBLISHED or deletes it, and only the broker's ack makes a receipt.
+        // A row is marked as PUBLISHED, or deleted, only if its settlement has a `Receipt`. A `Receipt` is created only
+        // from the broker's ack, so an unconfirmed event cannot be marked by mistake.
         let ids: Vec<i64> =
             settlements.iter().filter(|(_, it)| it.receipt().is_some()).map(|it| it.0).collect();
         if !ids.is_empty() {
@@ -176,8 +177,8 @@ impl Settle<'_> {
         if self.statements.deletes { sql::settle::DELETED } else { sql::settle::PUBLISHED }
     }
 
-    /// Runs a settle statement, and returns how many rows ended up as the statement intended. A trigger may change the
-    /// others.
+    /// Runs a statement that writes outcomes, and returns how many rows really got the intended state. That can be
+    /// fewer than were updated, because a trigger may alter or undo the update.
     fn update(&mut self, sql: &str, parameters: Values<'_>) -> Result<u64, postgres::Error> {
         let rows = self.client.rows(&self.statements.of(sql), parameters)?;
         rows.iter().map(|row| row.try_get::<_, bool>(0).map(u64::from)).sum()

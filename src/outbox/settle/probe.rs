@@ -1,6 +1,6 @@
-//! The write probe checks that the table accepts confirms before any event is sent. Without it, each new process would
-//! send the same events again to find that it cannot mark them. The probe runs the settle's own statement on real rows,
-//! and must always roll that statement back.
+//! The write probe checks, before any event is sent, that the table lets the relay mark events as published. Otherwise
+//! a relay would send events that it cannot mark, and send them again after each restart. The probe runs the real
+//! marking statement on real rows, and must always roll that statement back.
 
 use std::time::Instant;
 
@@ -18,8 +18,8 @@ use super::{Settle, settle_error};
 
 pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
 
-/// The probe blames the table only after at least this number of rows were rejected. Fewer rejections may be the fault
-/// of the rows, so their events are sent as usual.
+/// The write probe concludes that the whole table rejects updates only if at least this number of test updates failed.
+/// With fewer failures the individual rows may be at fault, so events are sent as usual.
 const REJECTED_MIN: usize = 3;
 
 impl Claim {
@@ -30,8 +30,9 @@ impl Claim {
     }
 }
 
-/// Runs the write probe, and fails if the table rejects every row of a sample. The caller must have opened a claim's
-/// transaction, and `ids` are the rows that this transaction has locked.
+/// Tests whether events can be marked as published, by marking sample rows and rolling that back. Fails if the table
+/// rejects every row of the sample. The caller must have opened a claim's transaction, and `ids` are the rows that this
+/// transaction has locked.
 pub(in crate::outbox) fn probe(
     client: &mut Client,
     sql: &Statements,
@@ -55,7 +56,8 @@ impl Settle<'_> {
         self.update_no_row()?;
         let mut rejections = Vec::new();
         let sample = self.ids(sql::settle::SAMPLE, values![ids = claimed]);
-        // A row that has just moved to another partition shows that the table takes updates.
+        // Locking the sample fails if another transaction has just moved one of its rows to another partition. That
+        // move was a successful update, so the table does accept updates, and the probe passes with an empty sample.
         for id in sample.or_else(|error| met_moved_row(&error).then(Default::default).ok_or(error))? {
             match self.probe_row(id, is_strict)? {
                 Some(rejection) => rejections.push(rejection),
@@ -73,8 +75,8 @@ impl Settle<'_> {
             .map_or(Ok(()), |it| Err(it.0))
     }
 
-    /// Tries to write a confirm to one row, and rolls back. Returns `None` if the table accepts the write. Otherwise
-    /// returns the error, and whether that one error is enough to blame the whole table.
+    /// Tries to mark one row as published, and rolls back. Returns `None` if the table accepts the write. Otherwise
+    /// returns the error, and true if that error alone shows that the table is at fault, as a missing partition does.
     fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
         // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
@@ -86,7 +88,8 @@ impl Settle<'_> {
             Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
             Err(error) => self.undo_part(error)?,
         };
-        // A settle has a longer timeout than the probe, so a row that times out here may still be written later.
+        // The real update has a longer timeout than this test, so a row that times out here may still be written later.
+        // A timeout therefore counts as a rejection only in a strict probe.
         let is_rejected = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
         let blames_table = lacks_partition(&error) || Cause::of(&error) == Cause::Unsupported;
         Ok(is_rejected.then(|| (rejection(&error), blames_table)))
