@@ -69,11 +69,11 @@ pub(super) fn drain<T: Store, B: Connector>(
     while drain.supervise(stop).is_continue() {
         drain.begin_claim();
         drain.publish();
-        // Three of the next steps can wait for a server: for rows, for confirms, or for a commit. At most one of them
-        // blocks in each round of the loop.
-        drain.receive_claim(stop);
         drain.receive_outcomes();
+        // A confirm frees the next event with the same ordering key, which is sent at once.
+        drain.publish();
         drain.begin_settles();
+        drain.receive_claim(stop);
         drain.finish_settles();
     }
     drain.end(stop)
@@ -209,24 +209,6 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.report_outcomes();
     }
 
-    /// Waits briefly for the result of the claim query, if one is running.
-    ///
-    /// The wait is brief because the query may be unable to finish until the other claims commit. For example, it may be
-    /// queued behind a migration that waits for their locks, or need a pooler's connection that one of them holds.
-    fn receive_claim(&mut self, stop: &Stop) {
-        let deadline = self.wake_up_deadline();
-        let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
-        let mut claim = self.claims.remove(place);
-        match claim.wait_for_rows(self.table, deadline) {
-            Some(Ok((transaction, batch))) => self.claim_succeeded(claim, transaction, batch),
-            Some(Err(error)) => self.claim_failed(claim.scope, error),
-            None if stop.requested() && clock::since(claim.requested_at) >= CLAIM_AT_STOP_MAX => {
-                self.cursor.claim_failed(claim.scope);
-            }
-            None => self.claims.push(claim),
-        }
-    }
-
     /// Collects the confirms and other outcomes that the publisher has ready. Blocks for the first one only if the drain
     /// has nothing else to do.
     fn receive_outcomes(&mut self) {
@@ -239,7 +221,6 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             self.apply(result);
             next = self.broker.receive(clock::now());
         }
-        self.report_outcomes();
     }
 
     /// Starts writing and committing each claim whose events all have an outcome. A claim whose database session is lost
@@ -255,6 +236,24 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
                 Some(error) => self.end_claim(claim, Err(error)),
                 None => self.claims.push(claim.begin_settle()),
             }
+        }
+    }
+
+    /// Waits briefly for the result of the claim query, if one is running.
+    ///
+    /// The wait is brief because the query may be unable to finish until the other claims commit. For example, it may be
+    /// queued behind a migration that waits for their locks, or need a pooler's connection that one of them holds.
+    fn receive_claim(&mut self, stop: &Stop) {
+        let deadline = self.wake_up_deadline();
+        let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
+        let mut claim = self.claims.remove(place);
+        match claim.wait_for_rows(self.table, deadline) {
+            Some(Ok((transaction, batch))) => self.claim_succeeded(claim, transaction, batch),
+            Some(Err(error)) => self.claim_failed(claim.scope, error),
+            None if stop.requested() && clock::since(claim.requested_at) >= CLAIM_AT_STOP_MAX => {
+                self.cursor.claim_failed(claim.scope);
+            }
+            None => self.claims.push(claim),
         }
     }
 

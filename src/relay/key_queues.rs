@@ -19,6 +19,8 @@ pub(super) struct KeyQueues {
     places: HashMap<i64, usize>,
     /// True if the claim has locked rows that it may not send, because an earlier event of their key is unfinished.
     withheld: bool,
+    /// True once all waiting events have been dropped. The drain asks for that in every round while a claim is old.
+    is_released: bool,
 }
 
 struct KeyQueue {
@@ -62,7 +64,7 @@ impl KeyQueues {
             key.map_or(&mut ready, |key| &mut key.waiting).push_back(Box::new(event));
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
-        (ready, Self { keys, places, withheld })
+        (ready, Self { keys, places, withheld, is_released: false })
     }
 
     /// Records the outcome of the event in `row`. Returns the next event with the same ordering key, if that one may be
@@ -85,7 +87,10 @@ impl KeyQueues {
 
     /// Drops all waiting events from the claim. Their rows stay unchanged, and a later claim takes them.
     pub(super) fn release(&mut self) {
-        self.keys.iter_mut().for_each(KeyQueue::release);
+        if !self.is_released {
+            self.keys.iter_mut().for_each(KeyQueue::release);
+            self.is_released = true;
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

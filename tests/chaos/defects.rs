@@ -64,7 +64,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
     (
         "relay/drain.rs",
         "drain.receive_outcomes();",
-        r#"if crate::defect("claim-blocks-settle") && drain.is_claiming() { continue; }"#,
+        r#"if crate::defect("claim-blocks-settle") && drain.is_claiming() { drain.receive_claim(stop); continue; }"#,
     ),
     (
         "outbox/settle/mod.rs",
