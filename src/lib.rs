@@ -138,15 +138,11 @@ pub use shell as remedy;
 #[doc(inline)]
 pub use {
     config::{Config, Settings},
-    error::Error,
+    error::{Error, Result},
     event::NewEvent,
     outbox::{Outbox, Writer, append, append_all, inbox},
     relay::{Relay, Stage1},
 };
-
-/// The result of an operation that can fail with an [`Error`].
-// `E` is a parameter because `use outboxd::*` hides the prelude's `Result`, and `Result<T, E>` must still compile there.
-pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Has the manual's examples compiled.
 #[cfg(doctest)]

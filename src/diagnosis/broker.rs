@@ -48,7 +48,7 @@ pub(super) fn look(
     };
     let mut findings = vec![reached(url, asked.elapsed())];
     findings.extend(nodes(&survey));
-    findings.extend(has_table.then(|| relays(Inspector::with(settings), &survey.session.site)));
+    findings.extend(has_table.then(|| relays(Inspector::with(settings), &survey.session.connected_to)));
     let mut session = survey.session;
     findings.push(version(&session.broker()));
     // Before the probe: during an alarm the broker stops answering a connection that has published.
@@ -90,13 +90,13 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
 }
 
 /// Whether a relay that runs on this table has another broker.
-fn relays(mut table: Inspector, site: &ConnectedNode) -> Finding {
-    let peers = match table.peers(split::facts(site, "check")) {
+fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
+    let peers = match table.peers(split::facts(connected_to, "check")) {
         Ok(peers) => peers,
         Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),
     };
     let none = "none with another broker is seen; those behind a pooler cannot be seen";
-    split::find(site, &peers).unwrap_or_else(|| Finding::ok("relays", none))
+    split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none))
 }
 
 /// The user may not publish to the default exchange.

@@ -9,38 +9,44 @@ use crate::error::finding::Finding;
 use crate::publisher::ConnectedNode;
 
 /// Whether someone has named the cluster.
-pub(crate) fn is_named(site: &ConnectedNode) -> bool {
-    !site.cluster.is_empty() && !site.cluster.contains('@')
+pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
+    !connected_to.cluster.is_empty() && !connected_to.cluster.contains('@')
 }
 
 /// What a relay with this random id shows to others. Other versions read it too, so the places stay.
-pub(crate) fn facts(site: &ConnectedNode, relay: &str) -> Vec<String> {
-    let mut hosts: Vec<_> = site.hosts.iter().map(ToString::to_string).collect();
+pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str) -> Vec<String> {
+    let mut hosts: Vec<_> = connected_to.hosts.iter().map(ToString::to_string).collect();
     hosts.sort();
     // On another machine this is another broker.
     let is_local = |name: &str| name == "localhost" || name.parse().is_ok_and(|it: IpAddr| it.is_loopback());
-    let hosts = if matches!(&site.hosts[..], [only] if is_local(&only.name)) {
+    let hosts = if matches!(&connected_to.hosts[..], [only] if is_local(&only.name)) {
         relay.into()
     } else {
         hosts.join(",")
     };
-    vec![relay.into(), site.vhost.clone(), site.cluster.clone(), is_named(site).to_string(), hosts]
+    vec![
+        relay.into(),
+        connected_to.vhost.clone(),
+        connected_to.cluster.clone(),
+        is_named(connected_to).to_string(),
+        hosts,
+    ]
 }
 
 /// The worst difference: an error if it is certain. Each peer comes with which of the [`facts`] it shares.
-pub(crate) fn find(site: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
+pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
     let judge = |(who, same): &(String, Vec<bool>)| {
         let [same_relay, same_vhost, same_cluster, same_naming, same_hosts] = same[..] else { return None };
         let (is_certain, what, ours) = if same_relay {
             return None;
         } else if !same_vhost {
-            (true, "virtual host", &site.vhost)
+            (true, "virtual host", &connected_to.vhost)
         } else {
-            let are_named = is_named(site) && same_naming;
+            let are_named = is_named(connected_to) && same_naming;
             if same_cluster || (same_hosts && !are_named) {
                 return None;
             }
-            (are_named, "cluster", &site.cluster)
+            (are_named, "cluster", &connected_to.cluster)
         };
         let (publishes, gets) = if is_certain { ("publishes", "gets") } else { ("may publish", "would get") };
         let text = format!(

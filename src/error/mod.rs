@@ -61,8 +61,9 @@ pub struct Error {
     remedy: Option<String>,
 }
 
-/// What every fallible operation of this crate returns.
-pub type Result<T> = std::result::Result<T, Error>;
+/// The result of an operation that can fail with an [`Error`].
+// `E` is a parameter because `use outboxd::*` hides the prelude's `Result`, and `Result<T, E>` must still compile there.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
     /// An error of this kind; `what` says in one lower-case line what failed on which object, and why. Where a server's

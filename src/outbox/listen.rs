@@ -102,6 +102,7 @@ impl Listener {
     ///
     /// # Errors
     /// The database cannot be reached, or refuses.
+    #[doc(alias = "notify")]
     pub fn tell(&mut self, message: &str) -> Result<()> {
         let mut session = self.testing.open(&self.writers)?;
         let (table, message) = (quoted_table(&self.writers.table), message.to_owned());

@@ -73,12 +73,14 @@ impl Session {
         let (session, mut nodes, handshake) = Self::open_first(config, NodeOrder::Random)?;
         let look = |node: &Node, socket, share: TimeShare| {
             let other = Self::open_on(config, &handshake, node, socket, share)?;
-            let site = other.site.clone();
+            let connected_to = other.connected_to.clone();
             other.close(share.left());
-            Ok(site)
+            Ok(connected_to)
         };
-        let usable =
-            [session.site.clone()].into_iter().chain(std::iter::from_fn(|| nodes.next(look))).collect();
+        let usable = [session.connected_to.clone()]
+            .into_iter()
+            .chain(std::iter::from_fn(|| nodes.next(look)))
+            .collect();
         Ok(NodeSurvey { session, usable, failed: nodes.failures() })
     }
 
@@ -111,7 +113,7 @@ impl Session {
         let client = handshake.run(&node.host, socket, &mut share)?;
         let address = &handshake.address;
         let cluster = client.property("cluster_name").unwrap_or_default();
-        let site = ConnectedNode {
+        let connected_to = ConnectedNode {
             node: node.clone(),
             hosts: address.hosts.clone(),
             cluster,
@@ -129,7 +131,7 @@ impl Session {
         let (sender, updates) = unbounded();
         let mut session = Self {
             config: config.clone(),
-            site,
+            connected_to,
             token_expiry: None,
             state: State::Open,
             client,
@@ -169,7 +171,7 @@ impl Session {
 
     /// Returns the connected node as `host:port`, or `None` if the URL leads to only one node.
     pub fn node(&self) -> Option<String> {
-        self.site.choice()
+        self.connected_to.choice()
     }
 
     /// Closes the connection gracefully. If that takes longer than `limit`, the connection is reset instead.

@@ -32,7 +32,7 @@ const ANSWERS_MAX: usize = 20_000;
 pub struct Session {
     pub(super) config: Settings,
     /// The cluster node that this connection goes to.
-    pub(crate) site: ConnectedNode,
+    pub(crate) connected_to: ConnectedNode,
     /// The expiry of the token that the connection logged in with, or `None` if its password does not expire.
     pub(crate) token_expiry: Option<TokenExpiry>,
     pub(super) state: State,

@@ -122,7 +122,7 @@ impl Connection for Session {
     }
 
     fn node(&self) -> Option<&ConnectedNode> {
-        Some(&self.site)
+        Some(&self.connected_to)
     }
 
     fn token_expiry(&mut self) -> Option<&mut TokenExpiry> {

@@ -197,7 +197,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.claims.push(OpenClaim::new(*self.last_claim_number + 1, scope, task));
     }
 
-    /// Hands every ready event to the channel workers.
+    /// Hands every ready event to the channel workers, and then reports new outcomes while the broker works.
     fn publish(&mut self) {
         self.keep_claims_alive();
         for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {

@@ -226,7 +226,7 @@ impl ReplayRun<'_> {
             && !matches!(self.session.state(), State::Blocked { .. })
         {
             // A long replay outlives tokens and nodes, so each window gets a second connection.
-            let order = NodeOrder::Last(self.session.site.node.clone());
+            let order = NodeOrder::Last(self.session.connected_to.node.clone());
             sent = open(self.config, order).and_then(|session| {
                 self.session = session;
                 self.send(&mut window, fetched)
