@@ -166,7 +166,8 @@ impl Dispatcher {
         error: &ChannelError,
         exchanges: &mut ExchangeCache,
     ) {
-        // During an alarm the broker reads no messages, so closing the channel over one shows that there is no alarm.
+        // The broker closed the channel because of a message, so it is reading messages. It would not read any during a
+        // memory or disk alarm.
         self.has_answered = true;
         let is_named = |job: &Job| error.is_about(&job.message.exchange);
         let unusable = || Presence::Unusable(error.reason(), error.to_string());

@@ -51,7 +51,8 @@ mod sources;
 mod tick;
 mod walk;
 
-// These modules let a host run the relay in other ways, and stop it.
+// `host` has the alternatives to `Relay::run` (a background thread, stage 1, a dry run), and also LISTEN/NOTIFY and
+// retention. `stop` lets the caller stop the relay.
 mod host;
 mod stop;
 

@@ -16,8 +16,8 @@ use crate::source;
 
 use crate::relay::walk::START;
 
-/// A preview makes at most this many claims. Without a limit it could take very long, because a claim finds nothing to
-/// list in a stretch of events whose ordering keys are blocked.
+/// A preview claims until it has enough events to list, but at most this many times. Events with blocked ordering keys
+/// are not listed, so a long run of them could otherwise take very many claims.
 const LOOKS_MAX: usize = 20;
 
 /// The result of a dry run: the first due events, and what the relay would do with each of them.

@@ -270,8 +270,8 @@ impl Reporter {
         let tally = std::mem::take(&mut self.tally);
         self.backing_off = 0;
         let server = error.as_ref().map_or(Server::Database, |it| it.kind().server());
-        // While a broker connection exists, `broker_is` records the broker's state. Otherwise the tick's result decides
-        // the state.
+        // Record the state of the server that caused the tick's error; with no error, record the database as usable. Skip
+        // a broker error while a broker connection exists, because `broker_is` records that connection's state.
         if server == Server::Database || !has_connection {
             let state = match &error {
                 None => ServerState::Usable,

@@ -58,7 +58,8 @@ pub(super) fn at_the_end(world: &World) -> u64 {
         if !row.outside {
             assert!(row.status == ModelStatus::Published, "{row:?} ended by itself");
         }
-        // An event spends an attempt only when the broker rejected that very event.
+        // An event spends an attempt only when the broker rejected that very event. Events for the exchange `GONE` are
+        // exempt: once the relay knows that this exchange is missing, it fails them without sending them.
         let refused = hub.broker.refused.get(&row.event_id()).copied().unwrap_or_default();
         let said_once_for_all = row.exchange.is_some();
         assert!(said_once_for_all || row.fail_count <= refused, "{row:?} was refused {refused} times");
