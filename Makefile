@@ -74,7 +74,7 @@ fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"
 
 demo: prepare ## show the relay at work on servers of its own
-	$(CARGO) build --release --locked
+	$(CARGO) build --release --locked --bin outboxd --example demo
 	$(CARGO) run --release --example demo --locked
 
 servers: prepare ## start private servers to try the examples on, until Ctrl-C
