@@ -20,8 +20,8 @@ const CUT_AFTER: u64 = 200;
 const ROUND_TRIP: Duration = Duration::from_millis(200);
 
 /// Writes the backlog in transaction number `tx`, cuts all connections to the broker, and waits until the backlog is gone.
-/// No other fault may strike meanwhile.
-pub fn cut_far_from_the_broker(world: &World, ledger: &Ledger, tx: u64) {
+/// Returns whether it was gone in time. No other fault may strike meanwhile.
+pub fn cut_far_from_the_broker(world: &World, ledger: &Ledger, tx: u64) -> bool {
     let proxies = || world.broker_roads.iter().map(|road| &road.proxy);
     for proxy in proxies() {
         proxy.delay(ToServer, ROUND_TRIP / 2);
@@ -40,8 +40,10 @@ pub fn cut_far_from_the_broker(world: &World, ledger: &Ledger, tx: u64) {
     proxies().for_each(|proxy| proxy.reset());
     ledger.append(&[Entry::Fault(Fault { kind: "BrokerCutFar".into(), relay: None, start, healed: now() })]);
     // The checker judges the time. The next fault must not excuse a backlog that is late.
-    if poll(Duration::from_millis(GONE_WITHIN), || left_at_most(0)).is_none() {
+    let is_gone = poll(Duration::from_millis(GONE_WITHIN), || left_at_most(0)).is_some();
+    if !is_gone {
         thread::sleep(Duration::from_secs(1));
     }
     proxies().for_each(|proxy| proxy.heal());
+    is_gone
 }

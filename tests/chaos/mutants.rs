@@ -22,6 +22,9 @@ const DELETES_UNCONFIRMED: &str = "deletes-unconfirmed";
 /// The defect that needs a backlog.
 const RESENDS_ALONE: &str = "resends-alone";
 
+/// That defect only shows if a cut meets a full window, and a cut may fall between two claims.
+const BACKLOG_CUTS: u32 = 8;
+
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
 struct Mutant {
@@ -169,7 +172,11 @@ pub fn all(seed: u64) -> ExitCode {
         let began = Instant::now();
         let plan = Plan {
             kinds: mutant.kinds.to_vec(),
-            cuts_backlog: mutant.name == RESENDS_ALONE || mutant.breaks.is_empty(),
+            backlog_cuts: if mutant.name == RESENDS_ALONE {
+                BACKLOG_CUTS
+            } else {
+                u32::from(mutant.breaks.is_empty())
+            },
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,
             table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },

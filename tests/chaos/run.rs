@@ -38,8 +38,8 @@ pub struct Plan {
     /// How long faults go on.
     pub faults: Duration,
     pub kinds: Vec<Kind>,
-    /// Whether a backlog is cut before the other faults begin.
-    pub cuts_backlog: bool,
+    /// How many backlogs are cut before the other faults begin. The first one that is not gone in time is the last.
+    pub backlog_cuts: u32,
     pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
@@ -63,7 +63,7 @@ impl Plan {
             seed,
             faults,
             kinds: Kind::all(),
-            cuts_backlog: true,
+            backlog_cuts: 1,
             table: Table::Plain,
             nodes: 1,
             hands: 2,
@@ -81,7 +81,7 @@ impl Plan {
     pub fn cluster(seed: u64, faults: Duration) -> Plan {
         Plan {
             kinds: NODE_FAULTS.map(Kind::BrokerNode).to_vec(),
-            cuts_backlog: false,
+            backlog_cuts: 0,
             nodes: NODES,
             hands: 1,
             pause_ms: (3000, 5000),
@@ -166,8 +166,10 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         scope.spawn(|| fleet.watch(&healed, &end_watching));
 
         thread::sleep(CALM);
-        if plan.cuts_backlog {
-            cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed));
+        for _ in 0..plan.backlog_cuts {
+            if !cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed)) {
+                break;
+            }
         }
         if plan.kinds.contains(&Kind::Migration) {
             // Once alone, so that each run has waits of writers which no other fault excuses.
