@@ -265,7 +265,11 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if self.is_claiming() {
             return;
         }
-        let mut deadline = if self.is_publishing() { clock::now() } else { self.next_claim_at };
+        // While confirms keep the loop turning, look for finished commits only when the next claim is due to be tried.
+        if self.is_publishing() && clock::now() < self.next_claim_at {
+            return;
+        }
+        let mut deadline = self.next_claim_at;
         let mut place = 0;
         while let Some(claim) = self.claims.get_mut(place) {
             if !claim.is_committing() {
