@@ -38,12 +38,12 @@ hashtextextended(({ordering_key})::text collate "C", 0)
 )
 
 -- part: source_event
--- A row as an event.
+-- A row as an event. Serialisers write "no headers" as a JSON null, or in PHP as an empty list.
 nullif(({event_id})::text, '') as event_id,
 ({event_type})::text as event_type,
 {source_payload} as payload,
 ({ordering_key})::text as ordering_key,
-nullif(({headers})::jsonb, 'null') as headers,
+nullif(nullif(({headers})::jsonb, 'null'), '[]') as headers,
 ({exchange})::text as exchange,
 ({routing_key})::text as routing_key,
 coalesce(({created_at})::timestamptz, statement_timestamp()) as created_at,

@@ -28,6 +28,16 @@ fn expressions_reach_the_server_as_they_are_written() {
 }
 
 #[test]
+fn headers_that_are_an_empty_list_or_a_json_null_mean_none() {
+    let mut app = App::new(&[("headers", "extra")]);
+    app.sql(
+        "insert into app (key, body, extra) values ('k', 'a', '[]'), ('k', 'b', 'null'), ('k', 'c', '{}')",
+    );
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a", "b", "c"]);
+}
+
+#[test]
 fn bytes_that_are_not_text_are_sent_after_the_advised_alter() {
     let mut app = App::new(&[]);
     app.sql(
