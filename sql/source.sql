@@ -150,7 +150,8 @@ from pg_constraint
 where conrelid = $source::regclass and confrelid = conrelid and confdeltype = 'c'
 
 -- name: list
--- The first pending rows that are not held back. Ties go by the writing transaction, then by the place in the table.
+-- The first pending rows that are not held back. Ties go by the writing transaction, then by the statement within it (cmin),
+-- then by the place in the table. That place alone is not enough, because a small row may fill a gap on an earlier page.
 -- Index: one on `order_by` where `pending`, if there is one. Locks: no rows.
 -- $held_rows text[]: row versions
 -- $held_keys int8[]: hashes
@@ -162,7 +163,7 @@ from (
     where {is_pending}
         and (cardinality($held_rows) = 0 or {row_version} <> all ($held_rows))
         and (cardinality($held_keys) = 0 or case when {is_pending} then {key_hash} <> all ($held_keys) end is not false)
-    order by {order_by}, age(xmin) desc, ctid
+    order by {order_by}, age(xmin) desc, cmin::text::int8, ctid
     limit $rows_max
 ) as listed
 

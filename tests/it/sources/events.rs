@@ -38,6 +38,25 @@ fn headers_that_are_an_empty_list_or_a_json_null_mean_none() {
 }
 
 #[test]
+fn rows_of_one_transaction_that_tie_in_order_by_arrive_in_the_order_of_their_statements() {
+    let mut app = App::new(&[("order_by", "key")]);
+    // The partitions put the later row at an earlier place than the row before it, as a gap on a page does.
+    app.sql(
+        "drop table app;
+        create table app (key text, body text, sent bool not null default false) partition by list (body);
+        create table app_last partition of app for values in ('c');
+        create table app_others partition of app default;
+        begin;
+        insert into app values ('k', 'a');
+        insert into app values ('k', 'b');
+        insert into app values ('k', 'c');
+        commit",
+    );
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a", "b", "c"]);
+}
+
+#[test]
 fn bytes_that_are_not_text_are_sent_after_the_advised_alter() {
     let mut app = App::new(&[]);
     app.sql(
