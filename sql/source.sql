@@ -243,10 +243,15 @@ order by outboxd_number
 
 -- name: update
 -- Marks locked rows. A row is missing from the result if a trigger or a policy has skipped it.
+-- `marked` is the new row version. It takes xmin from the transaction, because RETURNING cannot read xmin from a row that
+-- moves between partitions with different column layouts.
 update {source} set {done}
 from {given_rows}
 where {is_given}
-returning outboxd_row as version, ({pending}) is true as is_pending, case when {has_triggers} then {row_version} end as marked
+returning
+    outboxd_row as version,
+    ({pending}) is true as is_pending,
+    case when {has_triggers} then concat_ws(' ', ctid, tableoid, pg_current_xact_id()::xid) end as marked
 
 -- name: delete
 -- As `update`.

@@ -80,6 +80,21 @@ fn an_expiry_time_is_not_taken_for_a_rows_age() {
 }
 
 #[test]
+fn a_row_is_marked_that_moves_between_partitions_with_different_column_layouts() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "alter table app rename to app_pending;
+        alter table app_pending drop extra, drop constraint app_pkey;
+        create table app (like app_pending including defaults) partition by list (sent);
+        alter table app attach partition app_pending for values in (false);
+        create table app_sent partition of app for values in (true);
+        insert into app (key, body) values ('k', 'a'), ('k', 'b')",
+    );
+    app.once(&[], 0);
+    assert_eq!((app.bodies(), app.pending()), (vec!["a".into(), "b".into()], 0));
+}
+
+#[test]
 fn deleting_is_refused_where_it_would_cascade_to_pending_rows() {
     let mut app = App::new(&[("done", "delete")]);
     app.sql("alter table app add parent int references app on delete cascade");
