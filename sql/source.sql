@@ -22,6 +22,10 @@ ctid = split_part(outboxd_row, ' ', 1)::tid and {row_version} = outboxd_row
 -- $failing text[]: row versions
 case when cardinality($failing) = 0 or {row_version} <> all ($failing) then ({pending}) end
 
+-- part: writer
+-- The 64-bit id of the transaction that wrote a row, if that is not older than the current transaction.
+(pg_current_xact_id()::text::int8 + age(pg_current_xact_id()::xid) - age(xmin))::text::xid8
+
 -- part: key_hash
 -- Keys may be long. Two keys with one hash only wait for each other.
 hashtextextended(({ordering_key})::text collate "C", 0)
@@ -266,9 +270,20 @@ set constraints all immediate
 
 -- name: is_undone
 -- Whether an AFTER trigger has made a marked row pending again. Scans only if one has changed a marked row at all.
+-- A trigger with an EXCEPTION clause writes in a subtransaction, whose id is higher than the transaction's own. A visible row
+-- is ours if its writer is still in progress. pg_xact_status fails for an id from the future, which a frozen row can seem
+-- to have, so it is not asked for ids beyond the snapshot.
 select case
     when exists (select from {given_rows} where not exists (select from {source} where {is_given} offset 0))
-        then exists (select from {source} where case when xmin = pg_current_xact_id()::xid then ({pending}) end)
+        then exists (
+            select
+            from {source}
+            where case
+                when age(xmin) > age(pg_current_xact_id()::xid) then false
+                when {writer} >= pg_snapshot_xmax(pg_current_snapshot()) then ({pending})
+                when pg_xact_status({writer}) = 'in progress' then ({pending})
+            end
+        )
     else false
 end
 

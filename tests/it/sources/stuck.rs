@@ -91,6 +91,11 @@ mod slow {
                 "pending again",
             ),
             (
+                "trigger t after update on app",
+                "begin update app set sent = false where id = new.id; exception when others then end;",
+                "pending again",
+            ),
+            (
                 "constraint trigger t after update on app initially deferred",
                 "update app set sent = false where id = new.id;",
                 "pending again",
