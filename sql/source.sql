@@ -147,11 +147,25 @@ join pg_attribute as event_id on (event_id.attrelid, event_id.attname) = ($outbo
 where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
 
 -- name: cascade
--- A foreign key by which deleting one row of the table deletes others of it.
+-- The tables from which foreign keys delete rows when a row of the source is deleted, by any path, each with the last key on
+-- that path. A partition is also listed under the names of the tables that it is a part of.
 -- $source text: quoted
-select min(quote_ident(conname))
-from pg_constraint
-where conrelid = $source::regclass and confrelid = conrelid and confdeltype = 'c'
+with recursive links (from_table, to_table, foreign_key) as (
+    select confrelid, conrelid, conname from pg_constraint where confdeltype = 'c'
+    union all
+    select inhparent, inhrelid, null from pg_inherits
+), reached (relation, foreign_key) as (
+    select $source::regclass::oid, null::name
+    union
+    select to_table, coalesce(links.foreign_key, reached.foreign_key) from reached join links on from_table = relation
+)
+select nspname::text as schema, relname::text as name, quote_ident(foreign_key) as foreign_key
+from reached
+cross join lateral (select relation union select relid::oid from pg_partition_ancestors(relation)) as affected (oid)
+join pg_class on pg_class.oid = affected.oid
+join pg_namespace on pg_namespace.oid = relnamespace
+where foreign_key is not null
+order by 3
 
 -- name: list
 -- The first pending rows that are not held back. Ties go by the writing transaction, then by the statement within it (cmin),

@@ -173,15 +173,7 @@ impl SourceTable {
             let row =
                 row.ok_or_else(|| refused("it is a view, a foreign table or the relay's own outbox"))?;
             if table.source.deletes() {
-                if let Some(key) =
-                    client.value::<Option<String>>(source::CASCADE, values![].or(&table.names()))?
-                {
-                    let what = format!("foreign key {key} would delete pending rows before they are sent");
-                    return Err(Fault::Table(refusal(
-                        what,
-                        "mark rows instead of deleting them, or make the key on delete set null",
-                    )));
-                }
+                table.refuse_cascade(client)?;
             }
             let mut table = table.clone();
             for column in row.columns() {
@@ -189,6 +181,29 @@ impl SourceTable {
             }
             Ok(table)
         })
+    }
+
+    /// Fails if deleting a row of this table can delete rows of any source, which would then never be sent.
+    fn refuse_cascade(&self, client: &mut Client) -> Tried<()> {
+        let reached = client.rows(source::CASCADE, self.names())?;
+        if reached.is_empty() {
+            return Ok(());
+        }
+        let mut sources = Vec::new();
+        for name in self.config.sources.iter().filter_map(Source::table) {
+            sources.extend(tables(client, &name)?.into_iter().map(|found| found.name));
+        }
+        for row in reached {
+            let table = TableName { schema: row.try_get("schema")?, name: row.try_get("name")? };
+            if sources.contains(&table) {
+                let key: &str = row.try_get("foreign_key")?;
+                return Err(Fault::Table(refusal(
+                    format!("foreign key {key} would delete pending rows of {table} before they are sent"),
+                    "mark rows instead of deleting them, or make the key on delete set null",
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Those of `rows` on which an expression fails. Without `rows`: all rows that keep the table from being listed.

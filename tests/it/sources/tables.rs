@@ -95,6 +95,28 @@ fn a_row_is_marked_that_moves_between_partitions_with_different_column_layouts()
 }
 
 #[test]
+fn deleting_is_refused_only_once_it_cascades_to_another_source_through_a_third_table() {
+    let mut app = App::new(&[]);
+    app.configure(&(app.source(&[("done", "delete")]) + &app.source(&[("table", "hooks")])));
+    app.sql(
+        "create table orders (id int primary key references app on delete cascade);
+        create table hooks (like app including all);
+        insert into app (body) values ('harmless')",
+    );
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["harmless"]);
+
+    app.sql(
+        "alter table hooks add order_id int references orders on delete cascade;
+        insert into app (id, body) values (7, 'kept');
+        insert into orders values (7);
+        insert into hooks (body, order_id) values ('hook', 7)",
+    );
+    says(&app.once(&[], 78).stderr, &["hooks_order_id_fkey", "rows of public.hooks"]);
+    assert_eq!((app.bodies(), app.pending()), (vec!["hook".into()], 1));
+}
+
+#[test]
 fn deleting_is_refused_where_it_would_cascade_to_pending_rows() {
     let mut app = App::new(&[("done", "delete")]);
     app.sql("alter table app add parent int references app on delete cascade");
