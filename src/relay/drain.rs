@@ -265,7 +265,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if self.is_claiming() {
             return;
         }
-        // While confirms keep the loop turning, look for finished commits only when the next claim is due to be tried.
+        // The loop runs once for each batch of confirms, and looking for finished commits that often lowers the rate.
+        // So while events are being published, look only when the next claim is due.
         if self.is_publishing() && clock::now() < self.next_claim_at {
             return;
         }

@@ -54,7 +54,7 @@ fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
 /// session. A server on the same machine or on a private network often offers no TLS, so that time would be wasted.
 struct LazyTls(TlsOptions);
 
-/// A [`LazyTls`] that the client has bound to one host name.
+/// The `postgres` crate makes this from a [`LazyTls`] for each host that it tries. It adds the name of that host.
 struct LazyTlsForHost {
     tls: TlsOptions,
     host: String,
