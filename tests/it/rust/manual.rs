@@ -35,7 +35,7 @@ fn missing_rows(mut outbox: Outbox) -> outboxd::Result<Vec<i64>> {
 #[test]
 fn an_outbox_made_from_settings_audits_by_the_configured_routes() {
     let mut world = World::new();
-    world.client.batch_execute(inbox::schema_sql()).unwrap();
+    world.sql(inbox::schema_sql());
     // The consumer has handled only the first event, so it is known to receive the routing key of `eu` alone.
     let history = "
         insert into event_outbox (event_id, event_type, payload, ordering_key, status, created_at, published_at)
@@ -43,7 +43,7 @@ fn an_outbox_made_from_settings_audits_by_the_configured_routes() {
             now() - (20 - n) * interval '1 hour', now() - (20 - n) * interval '1 hour'
         from generate_series(1, 3) as n;
         insert into event_inbox select 'billing', event_id, published_at from event_outbox where id = 1";
-    world.client.batch_execute(history).unwrap();
+    world.sql(history);
     let config = config(&world);
     let settings = config.clone().builder().toml(ROUTES).unwrap().build().unwrap();
 
@@ -65,7 +65,7 @@ fn init_and_the_preview_use_the_table_and_the_routes_of_the_settings() {
 
     let insert = "insert into shop_outbox (event_id, event_type, payload, ordering_key) \
         values ('e1', 'order.paid', '{}', 'eu')";
-    world.client.batch_execute(insert).unwrap();
+    world.sql(insert);
     let (preview, findings) = preview_with(&settings, 10).unwrap();
     let plans = Vec::from_iter(preview.events.into_iter().map(|event| event.plan));
     assert_eq!(plans, [Plan::Publish { exchange: "orders".into(), routing_key: "eu.order.paid".into() }]);
@@ -95,6 +95,6 @@ fn an_event_that_is_awaited_after_the_nudge_is_published_when_the_relay_has_stop
     let stopped = relay.stop(DEADLINE);
 
     assert!(matches!(stopped, Stopped::Ended(total) if total.published == 1), "{stopped:?}");
-    assert_eq!(world.count("PUBLISHED"), 1);
+    assert_eq!(world.published(), 1);
     assert_eq!(world.arrivals(&queue), [event_id]);
 }
