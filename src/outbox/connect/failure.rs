@@ -62,6 +62,10 @@ pub(super) fn opening_failure(
             ours if shows_certificate && reason.contains("reset") => {
                 ours.with_remedy("does the server take the certificate in sslcert?")
             }
+            ours if reason.contains("authentication error: unsupported") => ours.with_remedy(format!(
+                "outboxd cannot log in with oauth, gss or sspi; give {} another method in pg_hba.conf, such as scram-sha-256",
+                quoted(role)
+            )),
             ours => ours.with_remedy("is it running? check host and port in DATABASE_URL"),
         };
     };

@@ -108,6 +108,16 @@ fn a_wrong_database_password_ends_with_77() {
 }
 
 #[test]
+fn a_login_method_that_the_client_lacks_is_not_reported_as_a_stopped_server() {
+    let hba = ["host all app 127.0.0.1/32 gss".to_owned()];
+    let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
+    let url = server.database_from("outbox", init).url.replace("postgres@", "app@");
+    let output = ends(69, &["status"], &servers_env(&url, Servers::shared().amqp_url()));
+    assert!(output.stdout.contains("another method in pg_hba.conf"), "{output:?}");
+    assert!(!output.stdout.contains("is it running?"), "{output:?}");
+}
+
+#[test]
 fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
     let (_server, database) = guarded();
     let mut world = World::on(database, Servers::shared().amqp_url());
