@@ -5,8 +5,8 @@ use postgres::error::{ErrorPosition, SqlState};
 
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
-use crate::outbox::connect::failure::failure;
-use crate::outbox::connect::words::{is_inside, words};
+use crate::outbox::connect::failure::{failure, waited_for_table};
+use crate::outbox::connect::words::words;
 
 pub(super) type Tried<T> = Result<T, Fault>;
 
@@ -56,8 +56,8 @@ impl From<postgres::Error> for Fault {
             _ if matches!(db.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions")) => of_row,
             // The row refers to a large object that no longer exists.
             _ if *db.code() == SqlState::UNDEFINED_OBJECT && db.routine() == Some("inv_open") => of_row,
-            Cause::Contention if is_lock_timeout && is_inside(db) => Self::SomeRow(general),
-            Cause::Contention if is_lock_timeout => Self::Locked(general),
+            Cause::Contention if is_lock_timeout && waited_for_table(db) => Self::Locked(general),
+            Cause::Contention if is_lock_timeout => Self::SomeRow(general),
             Cause::ReplicaIdentity | Cause::Environment | Cause::Resources | Cause::Interrupted => {
                 Self::Table(general)
             }

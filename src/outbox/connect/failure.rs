@@ -171,6 +171,18 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
     error.what().ends_with("(SQLSTATE 40001)")
 }
 
+/// Returns true if a lock timeout arose while our own statement waited for a table. A wait for a row, or inside a
+/// function, has a line of context that says so.
+pub(crate) fn waited_for_table(lock_timeout: &DbError) -> bool {
+    lock_timeout.where_().is_none_or(is_only_lock_wait)
+}
+
+/// PostgreSQL 19 begins the context of each lock timeout with a line that names the lock. The server translates that
+/// line, but not the name of the lock's mode.
+fn is_only_lock_wait(context: &str) -> bool {
+    context.lines().count() == 1 && (context.contains("ShareLock") || context.contains("ExclusiveLock"))
+}
+
 /// Returns the remedy for a published table without a usable replica identity. The table's name is taken from the
 /// server's message, because no other field of the error has it.
 fn replica_identity(db: &DbError) -> String {
@@ -212,6 +224,21 @@ fn kind_of(code: &SqlState) -> Kind {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_context_of_a_wait_for_a_table_is_told_from_that_of_a_function_or_a_row() {
+        let table = "waiting for RowExclusiveLock on relation 16384 of database 5";
+        let row = "while updating tuple (0,1) in relation \"t\"";
+        for (context, expected) in [
+            (table, true),
+            ("warte auf AccessShareLock-Sperre auf Relation 16384 der Datenbank 5", true),
+            (&format!("{table}\nPL/pgSQL function audit() line 1 at SQL statement"), false),
+            (&format!("waiting for ShareLock on transaction 7\n{row}"), false),
+            (row, false),
+        ] {
+            assert_eq!(is_only_lock_wait(context), expected, "{context}");
+        }
+    }
 
     #[test]
     fn each_sqlstate_maps_to_the_kind_of_error_that_says_who_can_fix_it() {
