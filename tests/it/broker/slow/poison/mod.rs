@@ -198,7 +198,13 @@ fn an_exchange_deleted_under_full_windows_costs_at_most_a_window_per_closed_chan
     assert!((1..EACH).contains(&failed), "it was deleted in the middle: {found:?}");
     let rest = ("PUBLISHED".to_owned(), 0, EACH - failed);
     assert_eq!(found, [("FAILED".to_owned(), 1, failed), rest], "{relay}");
-    assert_eq!(saying(&mut world, &lost, &["NOT_FOUND", "404", &lost]), failed);
+    // A message can find the exchange and then miss its bindings while the broker deletes both. It is returned.
+    let not_found = saying(&mut world, &lost, &["NOT_FOUND", "404", &lost]);
+    let returned = saying(&mut world, &lost, &["NO_ROUTE", "312", &lost]);
+    assert!(
+        not_found > 0 && not_found + returned == failed,
+        "{not_found} + {returned} of {failed}:\n{relay}"
+    );
     assert!(!relay.output().1.contains("connection was lost"), "{relay}");
     let bound = WINDOW * channel_exceptions(&user);
     // What was in flight may arrive again, or fail although it had arrived unconfirmed.
