@@ -13,6 +13,8 @@ use crate::config::settings::stray_chars::lookalike;
 use crate::config::settings::{RouteKey, Setting};
 
 const MOVE_ABOVE_ROUTES: &str = "put settings above the first [[route]]";
+const ONE_PATTERN: &str =
+    "expected one pattern, not a list; write a [[route]] for each type, or match several with *";
 
 /// The maximum number of top-level keys in the file, which is far more than there are settings.
 const KEYS_MAX: usize = 200;
@@ -215,6 +217,11 @@ impl<'d> FileReader<'d> {
                     origin: self.origin(&key.span()),
                 });
             }
+            if let ("event_type", DeValue::Array(_)) = (&**key.get_ref(), value.get_ref()) {
+                let subject = self.origin(&key.span()).place(&format!("event_type of route {index}"));
+                self.problems.push(Problem::new(subject, ONE_PATTERN));
+                return None;
+            }
             self.entry(key, value, is_known, |name| format!("{name} of route {index}"))
         });
         GivenRoute { entries: entries.collect(), index, origin: self.origin(span) }
@@ -311,7 +318,8 @@ mod tests {
         let text = "batch_rows = [1]\nroute = [1, {event_type = [], exchange = {}, other = []}]\n[interval]\nx = 1\n";
         let expected = "batch_rows in o.toml line 1: expected a single value, not a list or a table\n\
                         route in o.toml line 2: expected a table, headed [[route]]\n\
-                        event_type of route 2 in o.toml line 2: expected a single value, not a list or a table\n\
+                        event_type of route 2 in o.toml line 2: expected one pattern, not a list; write a [[route]] for each \
+                        type, or match several with *\n\
                         exchange of route 2 in o.toml line 2: expected a single value, not a list or a table\n\
                         interval in o.toml line 3: expected a single value, not a list or a table";
         assert_eq!(shown(&parse_toml(text, "o.toml").unwrap_err()), expected);
