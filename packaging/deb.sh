@@ -22,7 +22,12 @@ maintainer=${MAINTAINER:-outboxd <root@localhost>}
 }
 
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml | head -n 1 | tr - '~')
-architecture=$(dpkg --print-architecture)
+# A given binary may be for another processor. Its ELF header has the processor's number at byte 18.
+case $(od -A n -t u2 -j 18 -N 2 "$binary" | tr -d ' ') in
+62) architecture=amd64 ;;
+183) architecture=arm64 ;;
+*) architecture=$(dpkg --print-architecture) ;;
+esac
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 export SOURCE_DATE_EPOCH="$epoch"
 
@@ -73,15 +78,14 @@ fi
 printf 'outboxd (%s) unstable; urgency=medium\n\n  * See the history of the repository.\n\n -- %s  %s\n' \
     "$version" "$maintainer" "$(LC_ALL=C date -u -R -d "@$epoch")" | gzip -9n >"$doc/changelog.gz"
 
-# What the binary is linked with says what it needs.
+# The package depends on the libraries that the binary is linked with, and a static binary has none.
 mkdir -p "$work/control/debian"
 printf 'Source: outboxd\n\nPackage: outboxd\nArchitecture: any\n' >"$work/control/debian/control"
-depends=
-if command -v dpkg-shlibdeps >/dev/null 2>&1; then
-    depends=$(cd "$work/control" && dpkg-shlibdeps -O "$root/usr/bin/outboxd" 2>/dev/null |
-        sed -n 's/^shlibs:Depends=//p') || depends=
+if libraries=$(cd "$work/control" && dpkg-shlibdeps -O "$root/usr/bin/outboxd" 2>/dev/null); then
+    depends=$(echo "$libraries" | sed -n 's/^shlibs:Depends=//p')
+else
+    depends="libc6, libgcc-s1, libssl3"
 fi
-[ -n "$depends" ] || depends="libc6, libgcc-s1, libssl3"
 
 cat >"$root/DEBIAN/control" <<END
 Package: outboxd
@@ -98,6 +102,7 @@ Description: relay of the transactional outbox, PostgreSQL to RabbitMQ
  PostgreSQL to RabbitMQ: at least once, and never without the broker's
  confirm. Nothing is started or enabled by installing it.
 END
+[ -n "$depends" ] || sed -i '/^Depends:/d' "$root/DEBIAN/control"
 echo /etc/outboxd/outboxd.toml >"$root/DEBIAN/conffiles"
 for script in postinst prerm postrm; do
     install -m 755 "packaging/debian/$script" "$root/DEBIAN/$script"

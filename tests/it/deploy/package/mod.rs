@@ -127,6 +127,27 @@ fn a_given_binary_is_packed_without_cargo_and_a_warning_says_what_is_missing() {
     assert!(contents.contains("/usr/bin/outboxd\n") && !contents.contains("/usr/share/man"), "{contents}");
 }
 
+#[test]
+fn a_package_has_the_architecture_of_its_binary_and_not_that_of_the_machine() {
+    let folder = tempfile::tempdir().unwrap();
+    let binary = folder.path().join("outboxd");
+    fs::copy("/bin/true", &binary).unwrap();
+    let mut bytes = fs::read(&binary).unwrap();
+    for (elf_machine, architecture) in [(62, "amd64"), (183, "arm64")] {
+        bytes[18] = elf_machine;
+        fs::write(&binary, &bytes).unwrap();
+        let path = succeeds(
+            Command::new("sh")
+                .arg("packaging/deb.sh")
+                .env("BINARY", &binary)
+                .env("OUT", folder.path())
+                .env("COMPRESSION", "none"),
+        );
+        let field = succeeds(Command::new("dpkg-deb").args(["-f", path.trim_end(), "Architecture"]));
+        assert_eq!(field.trim_end(), architecture);
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
