@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// Words that may stand around the one that matters: `is_sent`, `ProcessedOnUtc`, `event_payload_json`.
+/// These words in a column's name say nothing about its role, as in `is_sent`, `ProcessedOnUtc` or `event_payload_json`.
 const FILLERS: &str =
     "outbox domain event message msg is was has been at on utc date time timestamp ts json flag";
 
@@ -13,7 +13,7 @@ pub(super) const MARKS: &str = "bool timestamptz timestamp";
 pub(super) const CODES: &str = "text enum number";
 pub(super) const JSON: &str = "json jsonb";
 
-// A time is read as one of three words, of which `past` is the third.
+// The sample has each time as one of the words `zero`, `future` and `past`, and never the time itself.
 pub(super) const ZERO: &str = "zero";
 pub(super) const FUTURE: &str = "future";
 
@@ -26,18 +26,18 @@ const VALUE_MAX: usize = 128;
 /// The longest value, in bytes, that is printed. It is below `VALUE_MAX`, so a value that was cut is never printed.
 const CODE_MAX: usize = 64;
 
-/// A row of `adopt::COLUMNS`, with what the table's rows showed.
+/// A column as the catalog describes it (`adopt::COLUMNS`), with its values in the sampled rows.
 pub(super) struct SourceColumn {
-    /// Quoted if SQL needs it.
+    /// The name is already quoted if SQL requires that.
     pub(super) name: String,
-    /// `text`, `enum`, `number`, or the base type's own name.
+    /// The kind of the column's type is `text`, `enum`, `number`, or else the name of the base type.
     pub(super) kind: String,
     pub(super) is_not_null: bool,
     pub(super) is_unique: bool,
     pub(super) is_serial: bool,
-    /// Whether its default is anything but null or false.
+    /// This is true if the column's default is anything but null or false.
     pub(super) starts_set: bool,
-    /// The quoted name of its sequence, if each session draws several numbers from that at once.
+    /// The quoted name of the column's sequence, if that sequence has a cache of more than one number.
     pub(super) cached_sequence: Option<String>,
     pub(super) seen: Seen,
 }
@@ -48,7 +48,7 @@ pub(super) struct Seen {
     /// These values are from rows that may be pending. If no column's name tells pending rows apart, that is every row.
     pub(super) pending: Vec<Option<String>>,
     pub(super) done: Vec<Option<String>>,
-    /// The statuses of the whole table. In a large one, the sample has only old rows.
+    /// These values come from counting the whole table, because the sample of a large table has only old rows.
     pub(super) counted: Vec<Option<String>>,
     /// The values that are numbers of existing large objects.
     pub(super) large_objects: BTreeSet<String>,
@@ -84,13 +84,13 @@ impl SourceColumn {
         around.any(|(before, after)| is_filler(before) && is_filler(after))
     }
 
-    /// Whether one of the words is anywhere in the name.
+    /// Returns whether one of the words is anywhere in the column's name.
     pub(super) fn mentions(&self, words: &str) -> bool {
         let letters = self.letters();
         words.split(' ').any(|word| letters.contains(word))
     }
 
-    /// SQL for a short text that tells enough about the value.
+    /// Returns the SQL that reads the column for the sample. It gives a short text, so that the sample stays small.
     pub(super) fn reading(&self) -> String {
         let name = &self.name;
         if self.is(TIMES) {
@@ -124,7 +124,7 @@ impl SourceColumn {
         pending.iter().chain(done).chain(counted).map(Option::as_deref).collect()
     }
 
-    /// The values that the relay will meet. While the poller keeps up, only done rows can show them.
+    /// Returns the values of the pending rows. If the poller has left none pending, the done rows stand in for them.
     pub(super) fn expected_values(&self) -> BTreeSet<Option<&str>> {
         if self.seen.pending.is_empty() { self.done_values() } else { self.pending_values() }
     }
@@ -133,7 +133,8 @@ impl SourceColumn {
         self.is(TIMES) && self.all_values().contains(&Some(ZERO))
     }
 
-    /// Converts, in both directions, a time without a zone whose name gives the zone.
+    /// Returns `at time zone 'UTC'` for a `timestamp` column whose name ends in "utc". The clause serves for reading and
+    /// for writing the column.
     pub(super) fn zone(&self) -> &'static str {
         let is_utc = self.is("timestamp") && self.letters().strip_suffix("utc").is_some();
         if is_utc { " at time zone 'UTC'" } else { "" }
@@ -143,7 +144,7 @@ impl SourceColumn {
         format!("{}{}", self.name, self.zone())
     }
 
-    /// The condition that a flag is not true, or that any other column is null.
+    /// Returns the condition that a flag is not true, or that any other column is null.
     pub(super) fn is_unset(&self) -> String {
         match (self.is("bool"), self.is_not_null) {
             // The condition is written so that the old poller's partial index still serves it.
@@ -153,7 +154,7 @@ impl SourceColumn {
         }
     }
 
-    /// Like [`Self::is_unset`], but a time may also be zero.
+    /// Works like [`Self::is_unset`], but also counts a time before [`FIRST_REAL_TIME`] as unset.
     pub(super) fn is_unset_or_zero(&self) -> String {
         match (self.is(TIMES), self.is_not_null) {
             (true, true) => format!("{} < {FIRST_REAL_TIME}", self.name),
@@ -162,13 +163,13 @@ impl SourceColumn {
         }
     }
 
-    /// The assignment that sets a flag or a time.
+    /// Returns the assignment that sets a flag or a time.
     pub(super) fn set(&self) -> String {
         format!("{} = {}{}", self.name, if self.is("bool") { "true" } else { "now()" }, self.zone())
     }
 
-    /// The condition that the column has this value, which is also an assignment unless the value is null.
-    /// `None` if the value may not be printed.
+    /// Returns the condition that the column has this value, which is also an assignment unless the value is null.
+    /// Returns `None` if the value may not be printed.
     pub(super) fn equals(&self, value: Option<&str>) -> Option<String> {
         let Some(value) = value else { return Some(format!("{} is null", self.name)) };
         let is_bare = self.is("bool") || self.is("number") && value.parse::<i64>().is_ok();
@@ -185,7 +186,7 @@ pub(super) fn letters(text: &str) -> String {
     text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "")
 }
 
-/// Whether a value may be printed. A column that is named `state` can hold a document instead of a status, and a
+/// Returns whether a value may be printed. A column that is named `state` can hold a document instead of a status, and a
 /// `destination` a person's address or a URL with a token. This also keeps out `{schema}`, which the relay
 /// would replace.
 pub(super) fn is_code(value: &str) -> bool {
@@ -200,7 +201,7 @@ fn is_filler(text: &str) -> bool {
     text.is_empty() || FILLERS.split(' ').any(|word| text.strip_prefix(word).is_some_and(is_filler))
 }
 
-/// With the `E`, a backslash means the same whatever `standard_conforming_strings` is.
+/// Quotes a text for SQL. With the prefix `E`, a backslash means the same whatever `standard_conforming_strings` is.
 fn literal(text: &str) -> String {
     let prefix = if text.contains('\\') { "E" } else { "" };
     format!("{prefix}'{}'", text.replace('\\', "\\\\").replace('\'', "''"))

@@ -6,10 +6,10 @@ use super::column::{JSON, SourceColumn, WORDS};
 use super::line::Line;
 use super::roles::{EVENT_TYPE, PAYLOAD, PAYLOAD_KINDS, Roles};
 
-/// How base64 begins if it holds a JSON object, a serialized Java object, or gzip.
+/// Base64 begins with one of these if it holds a JSON object, a serialized Java object, or gzip.
 const BASE64_STARTS: [&str; 3] = ["eyJ", "rO0AB", "H4sI"];
 
-// Keys of a document that wraps the message.
+// A JSON document with these keys is probably an envelope around the message.
 const BODY_KEYS: &str = "payload Payload body Body";
 const TYPE_KEYS: &str = "type Type eventType event_type EventType event topic destination_topic routingKey";
 
@@ -85,7 +85,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     }
 }
 
-/// The column with the headers, joined with the columns of the trace context.
+/// Proposes `headers` from the table's headers column and from its columns for the trace context.
 pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     let own = roles.headers.map(headers_column);
     let Some(traceparent) = roles.traceparent else { return own };
@@ -110,7 +110,8 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     Some(Line::open("headers", why, line.sql).offering(line.candidates).remarking(line.remarks))
 }
 
-/// The headers of an object and of a row, of which the row's win. A row may have a null or an empty list for none.
+/// Returns the SQL that adds a row's own headers to a JSON object; the row's win. Applications write null or an empty
+/// list for "no headers", so both count as an empty object.
 pub(super) fn merged(object: &str, of_row: &str) -> String {
     format!("{object} || coalesce(nullif(nullif(({of_row})::jsonb, 'null'), '[]'), '{{}}')")
 }
@@ -131,7 +132,7 @@ fn headers_column(column: &SourceColumn) -> Line {
     )
 }
 
-/// SQL for each of the keys that the beginning of every document has.
+/// Returns the SQL that extracts a key, for each of the `keys` that every sampled document has near its beginning.
 fn members(column: &SourceColumn, keys: &str) -> Vec<String> {
     let values = column.expected_values();
     let is_in_all = |key: &&str| {
@@ -147,7 +148,7 @@ fn is_ever_null(column: &SourceColumn) -> bool {
     values.contains(&None) || column.is(JSON) && values.contains(&Some("null"))
 }
 
-/// Only the beginning of the text is known. Java's `{a=b}` is no JSON.
+/// Returns whether the text begins like a JSON object. The brace alone is not enough: Java prints a map as `{a=b}`.
 fn is_object(text: &str) -> bool {
     text.trim_start().strip_prefix('{').is_some_and(|it| it.trim_start().starts_with(['"', '}']))
 }
@@ -156,7 +157,7 @@ fn is_traceparent(text: &str) -> bool {
     text.split('-').map(str::len).eq([2, 32, 16, 2])
 }
 
-/// Whether the bytes are no text. They are only the beginning of a value, so the last character may be cut.
+/// Returns whether the bytes are not UTF-8 text. They are only the beginning of a value, so the last character may be cut.
 fn is_binary(hex: &str) -> bool {
     let pairs = (0..hex.len()).step_by(2).filter_map(|at| hex.get(at..at + 2));
     let bytes = Vec::from_iter(pairs.filter_map(|it| u8::from_str_radix(it, 16).ok()));

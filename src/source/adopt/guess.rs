@@ -7,19 +7,19 @@ use super::line::Line;
 use super::roles::Roles;
 use super::{content, order, progress};
 
-/// Names of a column that says where a row goes, but not whether that is an exchange or a routing key.
+/// A column with such a name says where a row goes, but not whether that is an exchange or a routing key.
 const DESTINATION: &str = "topic topicname destination destinationname queue queuename channel subject route";
 
-/// CAP and others mean by such a name when a finished row may be deleted.
+/// In CAP and other frameworks, a column with such a name says when a finished row may be deleted.
 const EXPIRES: &str = "expires expire";
 
 pub(crate) struct Guess {
     pub(crate) lines: Vec<Line>,
     /// The columns that no filled line reads.
     pub(crate) unused: Vec<String>,
-    /// Whether `order_by` is only a time, which the rows of a transaction may share.
+    /// This is true if `order_by` is only a time, which the rows of a transaction may share.
     pub(crate) may_tie: bool,
-    /// Whether the table is empty, so that only names and types were looked at.
+    /// This is true if the table has no rows, so that the proposal rests on names and types alone.
     pub(crate) is_empty: bool,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         headers,
         plain("exchange", roles.exchange).or_else(|| destination("exchange", roles)),
         plain("routing_key", roles.routing_key).or_else(|| destination("routing_key", roles)),
-        // Read in the wrong zone, it would delay every event by hours.
+        // A creation time without a zone is left out: read in the wrong zone, it would delay every event by hours.
         plain("created_at", roles.created.filter(|it| has_zone(it))),
         plain("available_at", roles.available).map(|it| it.remarking(roles.available.and_then(zone_warning))),
         roles.expired.map(|it| expired_at(it, roles)),
@@ -62,7 +62,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     Guess { unused, may_tie, is_empty: has_no_values && !matches!(coverage, Coverage::Unread(_)), lines }
 }
 
-/// Whether the SQL has the column's name as a whole word.
+/// Returns whether the SQL has the column's name as a whole word.
 fn reads(sql: &str, column: &SourceColumn) -> bool {
     let is_word = |c: char| c.is_alphanumeric() || "_\"'{".contains(c);
     let parts = Vec::from_iter(sql.split(&column.name));

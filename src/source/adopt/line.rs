@@ -1,15 +1,15 @@
 //! One key of the proposed source: its SQL, or the reasons why the user has to choose it.
 
-/// More candidates than these would hide the rest of the file.
+/// The number of candidates is limited, because a long list would hide the rest of the printed file.
 const CANDIDATES_MAX: usize = 12;
 
 pub(crate) struct Line {
     pub(crate) key: &'static str,
-    /// `None` leaves the line open.
+    /// Without SQL the line is open, which means that the user has to choose its value.
     pub(crate) sql: Option<String>,
-    /// Why the line is open, or what to check about its SQL.
+    /// These comments say why the line is open, or what to check about its SQL.
     pub(crate) remarks: Vec<String>,
-    /// SQL that may fit an open line, the likeliest first.
+    /// An open line offers these SQL expressions to choose from, the likeliest first.
     pub(crate) candidates: Vec<String>,
 }
 

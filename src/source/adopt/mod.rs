@@ -29,20 +29,20 @@ pub(crate) use line::Line;
 
 const WHAT: &str = "reading the catalog";
 
-/// The relay's own outbox, where the application has taken the configured name.
+/// The relay's own outbox gets this name if a table of the application already has the configured one.
 const OTHER_NAME: &str = "outboxd_events";
 
 pub(crate) struct Proposal {
     pub(crate) guess: Guess,
     /// The name for the relay's own outbox.
     pub(crate) outbox: TableName,
-    /// Whether the table has the columns of an outbox that `init` completes.
+    /// This is true if the table already has the columns of an outbox, so that `init` could complete it.
     pub(crate) is_outbox: bool,
     /// A count can fail for a missing privilege, or take too long.
     pub(crate) counts: Result<Counts>,
 }
 
-/// If the name stands for several tables, the first one's columns are taken for all.
+/// Proposes a source for the table. If the name matches several tables, the first one's columns are taken for all.
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
     let (mut session, asked) = (SessionOpener::default().open(database)?, name.clone());
     let found = session.within_limits(WHAT, move |client| source::tables(client, &asked))?;
@@ -91,7 +91,7 @@ fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> 
     Ok(Error::new(Kind::Configuration, format!("there is no table {table}")).with_remedy(remedy))
 }
 
-/// Whether the table exists and has other columns than an outbox of ours.
+/// Returns whether the table exists and does not have the columns of an outbox.
 fn is_foreign(session: &mut DatabaseSession, table: &TableName) -> Result<bool> {
     let (begin, table) = (session.begin(), table.clone());
     match session.call(WHAT, move |client| Shape::read(client, &begin, &table)) {

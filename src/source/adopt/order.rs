@@ -49,7 +49,7 @@ fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
     let repeats_in_a_key = pairs.len() < versions.len();
     let differs_in_a_key = pairs.len() > BTreeSet::from_iter(&keys).len();
     if versions.contains(&None) {
-        // Nulls would sort last.
+        // A column with nulls cannot be trusted for the order, because its null rows would sort last.
         if version.all_values().len() == 1 { Counting::No } else { Counting::Unknown }
     } else if version.is_named(KEY_VERSION) && key.is_some() {
         // One change may write several events with its version.

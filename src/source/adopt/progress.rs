@@ -1,5 +1,7 @@
 //! Proposes `pending` and `done`. Pure.
 //!
+//! A mark is a flag or a time that the application's poller sets on a row that it has sent, such as `published_at`.
+//!
 //! A wrong `pending` sends old rows again or new ones never, and a wrong `done` destroys data. So both are filled in
 //! only from marks that have one meaning, and only if the rows give no sign that the poller tests something else too.
 
@@ -18,10 +20,10 @@ const QUEUE: &str = "queue transport channel destination broker";
 const UPDATED: &str = "update modif change";
 const TYPE: &str = "type kind operation action";
 
-/// Like `QUEUE`, but only as a whole name: `target_id` is no queue.
+/// These words also suggest a queue, but only as a column's whole name: `target_id` is no queue.
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
 
-// Values of a status, besides the words of `DONE` and `GIVEN_UP`.
+// A status column may hold these values, besides the words of `DONE` and `GIVEN_UP`.
 const NEW: &str =
     "new pending ready waiting created queued scheduled unsent unpublished unprocessed notpublished 0";
 const UNFINISHED: &str =
@@ -67,7 +69,7 @@ fn all_unset(marks: &[&SourceColumn]) -> String {
     joined(marks, unset, " and ")
 }
 
-/// The condition that a flag or a time is not set, in the way of the rows that were seen.
+/// Returns the condition that a mark is not set. It covers zero times if the sampled rows have any.
 fn unset(mark: &SourceColumn) -> String {
     if mark.has_zero_time() { mark.is_unset_or_zero() } else { mark.is_unset() }
 }
@@ -76,7 +78,7 @@ fn delete() -> String {
     "delete".into()
 }
 
-/// Whether the value is any other than those that a program writes for "none".
+/// Returns false for null, and for the other values that programs write to mean "none".
 fn is_set(column: &SourceColumn, value: Option<&str>) -> bool {
     let nothing = if column.is(TIMES) { &[ZERO][..] } else { &["", "0", "false", "null", "{}", "[]"] };
     value.is_some_and(|it| !nothing.contains(&it))
@@ -134,8 +136,10 @@ fn is_named_as_flag(column: &SourceColumn) -> bool {
     rest.is_some_and(|it| it.starts_with(|c: char| c == '_' || c.is_uppercase()))
 }
 
-/// While a poller keeps up, the only pending rows are those that it leaves alone. So it also counts if the pending rows
-/// agree with each other, and differ from the done ones.
+/// Returns a doubt if the column's values suggest that the poller tests it.
+///
+/// While a poller keeps up, the only pending rows are those that it skips. So a flag is also suspect if the pending
+/// rows all have one value, and the done rows another.
 fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) -> Option<Doubt> {
     let (name, pending, done) = (&column.name, column.pending_values(), column.done_values());
     let each_value = || column.all_values().into_iter().filter_map(|it| column.equals(it)).collect();
@@ -169,7 +173,8 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) 
     Some(Doubt { why, candidates: conditions.iter().map(|it| format!("{marks_unset} and {it}")).collect() })
 }
 
-/// The limit is in another column, or it may be the highest count that a pending row has reached.
+/// Returns conditions that a row has attempts left. The poller's limit may be in another column, or it may be the
+/// highest count that a pending row has reached.
 fn below_limit(attempts: &SourceColumn, roles: &Roles<'_>) -> Vec<String> {
     let columns =
         roles.rest.iter().filter(|it| it.is("number") && it.mentions(ATTEMPTS) && it.mentions(LIMIT));
@@ -183,7 +188,7 @@ fn below_limit(attempts: &SourceColumn, roles: &Roles<'_>) -> Vec<String> {
     limits.map(|limit| format!("{count} < {limit}")).collect()
 }
 
-/// The columns that the poller may test besides the marks.
+/// Returns the names of the columns that the poller may test besides the marks.
 fn filter_names(roles: &Roles<'_>) -> Option<String> {
     let filters = Vec::from_iter(roles.rest.iter().copied().filter(|it| filter(it).is_some()));
     (!filters.is_empty()).then(|| joined(&filters, |it| it.name.clone(), ", "))
@@ -201,14 +206,14 @@ fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
     Some(Doubt { why, candidates: Vec::new() })
 }
 
-/// Only the poller's code says what a status means, and whether rows may be deleted.
+/// Leaves both lines open, because only the poller's code says what a status means, and whether rows may be deleted.
 fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let why = match roles.states.as_slice() {
         [] => "no column says whether a row was sent".into(),
         states => format!("only the poller knows how it uses {}", joined(states, |it| it.name.clone(), ", ")),
     };
     let (mut marks, statuses): (Vec<_>, Vec<_>) = roles.states.iter().copied().partition(|it| it.is(MARKS));
-    // A time that every row has marks nothing.
+    // A time that is set in every row cannot tell sent rows from pending ones.
     marks.retain(|it| !it.is(TIMES) || !it.is_not_null || it.has_zero_time());
     let done_marks = Vec::from_iter(marks.iter().copied().filter(|it| !it.is_named(GIVEN_UP)));
     let also_set = String::from_iter(
@@ -235,7 +240,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     [Line::open("pending", why.clone(), pending), Line::open("done", why, done).offering([delete()])]
 }
 
-/// The values of a status without the unlikely ones, and without times that are kept as text or as a number.
+/// Returns a status column's values, the likely ones first. It drops the unlikely ones, and times that are kept as text
+/// or as a number.
 fn likeliest_values<'a>(
     status: &'a SourceColumn,
     likely: &[&str],

@@ -1,4 +1,4 @@
-//! What each column is for, going only by its name and type. Pure.
+//! Gives each column its role, judging only by its name and type. Pure.
 
 use super::column::{CODES, MARKS, SourceColumn, TIMES, WORDS};
 
@@ -49,7 +49,7 @@ pub(super) struct Roles<'a> {
     pub(super) expired: Found<'a>,
     pub(super) serial: Found<'a>,
     pub(super) version: Found<'a>,
-    /// A number that the application draws, perhaps in blocks.
+    /// This is a numeric id that the application assigns. It may reserve such ids in blocks, so they prove no order.
     pub(super) number: Found<'a>,
     /// The columns that may tell pending rows from others.
     pub(super) states: Vec<&'a SourceColumn>,
@@ -94,14 +94,14 @@ impl<'a> Roles<'a> {
         };
         rest.retain(|it| Some(*it) != serial);
         let is_any_named = rest.iter().any(|it| is_state(it));
-        // If no name speaks of a row's progress, any flag or enum might.
+        // If no column is named like a status, any boolean or enum column might be one.
         (roles.states, roles.rest) =
             rest.into_iter().partition(|it| if is_any_named { is_state(it) } else { it.is("bool enum") });
         roles
     }
 
-    /// The states, if they have one meaning: a flag, a time, or one of each, that a new row does not have set.
-    /// Two marking columns of one kind may stand for two steps of the poller.
+    /// Returns the state columns if they can only mean "sent": a flag, a time, or one of each, that a new row does not
+    /// have set. Two columns of one kind may stand for two steps of the poller, so then it returns none.
     pub(super) fn marks(&self) -> &[&'a SourceColumn] {
         let starts_unset =
             |it: &SourceColumn| !it.starts_set && (it.is("bool") || it.is(TIMES) && !it.is_not_null);

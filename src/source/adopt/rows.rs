@@ -13,16 +13,16 @@ use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_table, values};
 use crate::outbox::table::Queried;
 
-/// The time for the sample, and again for the count, over all tables of the name.
+/// The sample may take this long, and so may the count, for all matching tables together.
 const READING_MAX: Duration = Duration::from_secs(10);
 
-// The size of the sample in rows, over all tables of the name.
+// The sample has at most this many rows, from all matching tables together.
 const PENDING_MAX: usize = 5000;
 const DONE_MAX: usize = 1000;
 
 type Texts = Vec<Option<String>>;
 
-/// Summed over all tables of the name.
+/// The numbers of rows, summed over all matching tables.
 #[derive(Default)]
 pub(crate) struct Counts {
     pub(crate) tables: usize,
@@ -54,7 +54,7 @@ pub(super) fn sample(
     read.unwrap_or_else(|error| Coverage::Unread(error.what().into()))
 }
 
-/// Also gives each status column the values that were counted.
+/// Counts the rows by their state, and gives each state column the values that were counted.
 pub(super) fn count(
     session: DatabaseSession,
     tables: &[TableName],
