@@ -64,7 +64,7 @@
 //!
 //! The examples `embed`, `background` and `consumer` are complete programs; `make servers` starts servers for them.
 //!
-//! # What the host must do
+//! # What the application must do
 //! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting a relay or stage 1. [`append`] and
 //!   the [`inbox`] use your `postgres` client, which panics in an async function.
 //! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the transaction,

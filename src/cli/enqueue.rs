@@ -94,7 +94,7 @@ pub(super) fn command() -> Command {
         .arg(valued(CORRELATION_ID, "correlation-id", "ID").help("the request that it belongs to"))
         .arg(valued(REPLY_TO, "reply-to", "QUEUE").help("where replies go"))
         .after_help(examples(
-            "outboxd enqueue order.paid '{\"order\": 7}' --ordering-key order-7",
+            "outboxd enqueue order.paid '{\"order\": 7}' --ordering-key order-7 --ordered",
             "outboxd enqueue report.ready - --delay 5m < report.json",
         ))
 }
