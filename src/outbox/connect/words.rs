@@ -69,7 +69,7 @@ pub(crate) fn words(error: &DbError) -> Cow<'_, str> {
 }
 
 /// Returns true if the error arose inside a function, such as a trigger's, and not directly in one of our statements.
-/// It is also true if a lock wait was ended on PostgreSQL 19; `failure::waited_for_table` tells those cases apart.
+/// On PostgreSQL 19 it is also true for every lock timeout, so use `failure::waited_for_table` for those errors.
 pub(crate) fn is_inside(error: &DbError) -> bool {
     error.where_().is_some()
 }

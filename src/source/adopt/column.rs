@@ -45,7 +45,8 @@ pub(super) struct SourceColumn {
 /// A column's values, as [`SourceColumn::reading`] gives them. All columns have the sampled rows in the same order.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// These values are from rows that may be pending. If no column's name tells pending rows apart, that is every row.
+    /// These values are from the rows that are not marked as sent. If the table has no column such as `published_at`
+    /// that marks them, all rows count as pending.
     pub(super) pending: Vec<Option<String>>,
     pub(super) done: Vec<Option<String>>,
     /// These values come from counting the whole table, because the sample of a large table has only old rows.
