@@ -18,18 +18,20 @@ mod scene;
 #[path = "../it/world.rs"]
 mod world;
 
+use std::path::PathBuf;
+
 use history::relays;
-use releases::RELEASES;
+use releases::{RELEASES, table_formats};
 use scene::{Scene, works_on_an_original_table_after_init};
 
 #[test]
 fn earlier_relays_work_on_each_released_table_after_todays_init() {
     for (own, relay) in RELEASES.iter().zip(relays()) {
-        for release in &RELEASES {
+        for release in &table_formats() {
             let mut scene = Scene { relay, ..Scene::restored(release).after_init() };
             // Applications call `init` at their start, also with a role that owns nothing. On a later release's
             // table, `init` puts its own append function back, and needs the owner for that.
-            if release.commit == own.commit {
+            if release.table == own.table {
                 let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
                 scene.run(&["init", "--database-url", &reader], 0);
             }
@@ -59,9 +61,25 @@ fn earlier_relays_work_on_an_original_table_after_todays_init() {
 /// On its own table, this shows that the frozen messages are those of the release.
 #[test]
 fn earlier_relays_send_the_frozen_messages_from_their_own_table_and_from_todays() {
-    let first_with_sources = RELEASES.iter().position(|it| it.commit == "bc84988").unwrap();
-    for relay in &relays()[first_with_sources..] {
+    for relay in relays_since("bc84988") {
         Scene { relay, ..Scene::empty() }.after_init().relays_as_configured();
         Scene { relay, ..Scene::empty().after_init() }.relays_as_configured();
     }
+}
+
+/// On its own table, this shows that the frozen exchanges, dry run and event ids are those of the release.
+#[test]
+fn earlier_relays_declare_preview_and_derive_event_ids_as_frozen() {
+    for relay in relays_since("0263ad9") {
+        Scene { relay, ..Scene::empty() }.after_init().declares_previews_and_sends();
+        Scene { relay, ..Scene::empty().after_init() }.declares_previews_and_sends();
+        Scene { relay, ..Scene::empty() }.after_init().derives_event_ids();
+        Scene { relay, ..Scene::empty().after_init() }.derives_event_ids();
+    }
+}
+
+/// Returns the relay of this release, and those of all later ones.
+fn relays_since(commit: &str) -> &'static [PathBuf] {
+    let first = RELEASES.iter().position(|it| it.commit == commit).unwrap();
+    &relays()[first..]
 }

@@ -14,11 +14,19 @@ pub struct Release {
     pub table: &'static str,
 }
 
-pub const RELEASES: [Release; 3] = [
+pub const RELEASES: [Release; 4] = [
     Release { commit: "b8339dc", surface: "0.1.0/surface.json", table: "0.1.0/table-v1.sql" },
     Release { commit: "ccd660d", surface: "ccd660d/surface.json", table: "ccd660d/table-v2.sql" },
     Release { commit: "bc84988", surface: "bc84988/surface.json", table: "bc84988/table-v3.sql" },
+    Release { commit: "0263ad9", surface: "0263ad9/surface.json", table: "bc84988/table-v3.sql" },
 ];
+
+/// Returns the first release of each table format. A release that keeps the format names the file of the one before it.
+pub fn table_formats() -> Vec<Release> {
+    let mut releases = Vec::from(RELEASES);
+    releases.dedup_by_key(|release| release.table);
+    releases
+}
 
 pub fn frozen(file: &str) -> String {
     fs::read_to_string(format!("{FROZEN}/{file}")).unwrap()

@@ -1,4 +1,4 @@
-//! A relay of any release at work on a frozen table, on the original one of nine columns, or with the frozen configuration.
+//! A relay of any release at work on a frozen table, on the original one of nine columns, or with a frozen configuration.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::messages;
 use super::releases::{Release, frozen, world};
-use crate::harness::Proc;
+use crate::harness::{ExchangeType, Proc};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// The rows that leave in the first run.
@@ -133,7 +133,7 @@ impl Scene<'_> {
         assert_eq!(self.world.published(), 0);
     }
 
-    /// Runs the frozen configuration file on its sources. The outbox must be there, and empty.
+    /// Runs the configuration file of `bc84988` on its sources. The outbox must be there, and empty.
     pub fn relays_as_configured(&mut self) {
         const MESSAGES: &str = "bc84988/configuration/messages.json";
         self.world.configure(&frozen("bc84988/configuration/outboxd.toml"));
@@ -147,6 +147,77 @@ impl Scene<'_> {
         let pending = "select id from outbox_messages where processed_at is null \
             union all select id::text from tenant_a.outbox union all select id::text from tenant_b.outbox";
         assert_eq!(self.world.client.query(pending, &[]).unwrap().len(), 0);
+    }
+
+    /// Runs the configuration file of `0263ad9` on its events. The outbox must be there, and empty.
+    pub fn declares_previews_and_sends(&mut self) {
+        const MESSAGES: &str = "0263ad9/configuration/messages.json";
+        self.world.configure(&frozen("0263ad9/configuration/outboxd.toml"));
+        self.run(&["once"], 0);
+        for (exchange, kind, binding_key) in [
+            ("topic", ExchangeType::Topic, "order.#"),
+            ("direct", ExchangeType::Direct, "invoice.sent"),
+            ("fanout", ExchangeType::Fanout, ""),
+            ("headers", ExchangeType::Headers, ""),
+        ] {
+            self.bind_to_declared(exchange, kind, binding_key);
+        }
+
+        self.world.sql(&frozen("0263ad9/configuration/events.sql"));
+        let dry_run = serde_json::from_str(&frozen("0263ad9/configuration/dry-run.json")).unwrap();
+        assert_has_fields(&self.json(&["once", "--dry-run", "--payload"], 0), &dry_run, "the dry run");
+
+        // The exit code is 75 because one event is refused and one is DEAD.
+        self.run(&["once"], 75);
+        messages::assert_arrived(&self.world, MESSAGES);
+        let binary = Vec::from_iter(self.world.broker.drain_ready("headers").into_iter().map(|it| it.body));
+        assert_eq!(binary, [[0xff, 0x00, 0xfe]]);
+        self.bind_to_declared("named-by-a-row", ExchangeType::Fanout, "");
+        assert_eq!(["PUBLISHED", "FAILED", "DEAD", "EXPIRED"].map(|it| self.world.count(it)), [6, 1, 1, 1]);
+    }
+
+    /// Binds a queue of the exchange's name, and expects the exchange to exist, to be durable and to have this type.
+    fn bind_to_declared(&self, exchange: &str, kind: ExchangeType, binding_key: &str) {
+        self.world.broker.declare_queue(exchange, &[]);
+        self.world.broker.bind(exchange, exchange, binding_key);
+        // The broker refuses a declaration that differs from the existing exchange.
+        self.world.broker.declare_exchange(exchange, kind);
+    }
+
+    /// Runs the sources of `0263ad9` that give no event ids. The outbox must be there, and empty.
+    pub fn derives_event_ids(&mut self) {
+        self.world.configure(&frozen("0263ad9/event-ids/outboxd.toml"));
+        self.world.sql(&frozen("0263ad9/event-ids/sources.sql"));
+        self.world.broker.declare_queue("t", &[]);
+        let rows = self.world.client.query(&frozen("0263ad9/event-ids/expected.sql"), &[]).unwrap();
+        let mut expected: Vec<String> = rows.iter().map(|row| row.get("event_id")).collect();
+        assert_eq!(expected.len(), 7);
+
+        self.run(&["once"], 0);
+        let mut arrived = self.world.arrivals("t");
+        arrived.sort();
+        expected.sort();
+        assert_eq!(arrived, expected);
+    }
+}
+
+/// Expects each field of `promised` in `found`, with the same value. A document may gain fields, but the properties and the
+/// headers of a message may not, because consumers receive them.
+fn assert_has_fields(found: &Value, promised: &Value, path: &str) {
+    let is_sent = path.ends_with(".properties") || path.ends_with(".headers");
+    match (found, promised) {
+        (Value::Object(found), Value::Object(promised)) if !is_sent => {
+            for (name, promised) in promised {
+                let found = found.get(name).unwrap_or_else(|| panic!("{path}.{name} is gone"));
+                assert_has_fields(found, promised, &format!("{path}.{name}"));
+            }
+        }
+        (Value::Array(found), Value::Array(promised)) if found.len() == promised.len() => {
+            for (index, (found, promised)) in found.iter().zip(promised).enumerate() {
+                assert_has_fields(found, promised, &format!("{path}[{index}]"));
+            }
+        }
+        _ => assert_eq!(found, promised, "{path}"),
     }
 }
 

@@ -1,9 +1,9 @@
 //! Today's relay works on the frozen tables and on the original one of nine columns, before and after today's `init`, and
-//! with the frozen configuration file.
+//! with the frozen configuration files.
 
 use std::path::Path;
 
-use super::releases::RELEASES;
+use super::releases::{RELEASES, table_formats};
 use super::scene::{Scene, works_on_an_original_table_after_init};
 use crate::world::OUTBOXD;
 
@@ -22,20 +22,30 @@ fn a_released_configuration_with_sources_headers_and_bodies_sends_the_same_messa
     Scene::empty().after_init().relays_as_configured();
 }
 
+#[test]
+fn a_released_configuration_declares_the_same_exchanges_and_previews_and_sends_the_same_messages() {
+    Scene::empty().after_init().declares_previews_and_sends();
+}
+
+#[test]
+fn rows_of_a_source_get_the_released_default_event_ids() {
+    Scene::empty().after_init().derives_event_ids();
+}
+
 /// These tests run over twenty commands on the table of each release.
 mod slow {
     use super::*;
 
     #[test]
     fn the_table_of_each_later_release_opens_whole_as_it_is() {
-        for release in &RELEASES[1..] {
+        for release in &table_formats()[1..] {
             Scene::restored(release).opens_whole();
         }
     }
 
     #[test]
     fn the_table_of_each_release_opens_whole_after_init() {
-        for release in &RELEASES {
+        for release in &table_formats() {
             Scene::restored(release).after_init().opens_whole();
         }
     }

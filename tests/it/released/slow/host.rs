@@ -40,6 +40,15 @@ fn host_works(release: &str, program: &Path, world: &World) {
     assert_eq!(output.stdout, format!("the host of {release} works\n"));
 }
 
+fn host_sends_its_messages(release: &str) {
+    let file = format!("{release}/host/messages.json");
+    let program = compile(release);
+    let world = world();
+    messages::declare_queues(&world, &file);
+    host_works(release, &program, &world);
+    messages::assert_arrived(&world, &file);
+}
+
 #[test]
 fn a_program_of_the_first_release_compiles_and_works() {
     let program = compile("0.1.0");
@@ -50,10 +59,10 @@ fn a_program_of_the_first_release_compiles_and_works() {
 
 #[test]
 fn a_program_that_uses_the_builder_compiles_and_sends_the_same_messages() {
-    const MESSAGES: &str = "bc84988/host/messages.json";
-    let program = compile("bc84988");
-    let world = world();
-    messages::declare_queues(&world, MESSAGES);
-    host_works("bc84988", &program, &world);
-    messages::assert_arrived(&world, MESSAGES);
+    host_sends_its_messages("bc84988");
+}
+
+#[test]
+fn a_program_that_configures_everything_with_settings_compiles_and_sends_the_same_messages() {
+    host_sends_its_messages("0263ad9");
 }
