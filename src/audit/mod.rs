@@ -282,8 +282,9 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
     let (event_type, ordering_key) = (missing.event_type.clone(), missing.ordering_key.clone());
     // No binding depends on an event id, so all events get the same one here.
     let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
-    let destination = routing.route(&event_type).address(&event).unwrap_or_default();
-    let is_routed_by_type = event.exchange.or(event.routing_key).is_none()
+    let route = routing.route(&event_type);
+    let destination = route.address(&event).unwrap_or_default();
+    let is_routed_by_type = route.overrides(&event) == (None, None)
         && event.ordering_key.is_none_or(|key| !destination.1.replace(&event_type, "").contains(&key));
     let published =
         published.filter(|it| it.is_finite() && !missing.event_id.is_empty()).unwrap_or(f64::INFINITY);

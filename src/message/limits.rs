@@ -31,11 +31,8 @@ pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
     short("routing_key", event.routing_key.as_deref().unwrap_or_default(), SHORT_STRING_MAX)
 }
 
-/// The row's own routing key, or else its route's.
+/// Returns the routing key that a route's template makes for the event.
 pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, Attempt> {
-    if let Some(key) = &event.routing_key {
-        return Ok(key.clone());
-    }
     let why = match template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id))
     {
         Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),

@@ -60,7 +60,7 @@ impl Message {
         let mut message = Self {
             exchange,
             routing_key,
-            mandatory: route.unroutable == route::Unroutable::Fail,
+            mandatory: !route.accepts_unroutable(event),
             content_type: route.content_type.clone(),
             message_id: event.event_id.clone(),
             event_type: event.event_type.clone(),
@@ -101,10 +101,39 @@ impl Message {
 }
 
 impl RouteEntry {
-    /// The event's exchange and routing key. The row's own win.
+    /// Returns the event's exchange and routing key. Each comes from the row if the row overrides it, and otherwise
+    /// from this route.
     pub(crate) fn address(&self, event: &Event) -> Result<(String, String), Attempt> {
-        let exchange = event.exchange.as_ref().unwrap_or(&self.exchange).clone();
-        Ok((exchange, limits::routing_key(event, &self.routing_key)?))
+        let (own_exchange, own_key) = self.overrides(event);
+        let routing_key = match own_key {
+            Some(key) => key.to_owned(),
+            None => limits::routing_key(event, &self.routing_key)?,
+        };
+        Ok((own_exchange.unwrap_or(&self.exchange).to_owned(), routing_key))
+    }
+
+    /// Returns the exchange and the routing key with which the event's row overrides this route.
+    ///
+    /// ORMs write an empty text for an unset one. No queue has the empty name, so a row overrides nothing if it would
+    /// go to the default exchange with an empty routing key. In any other destination an empty text has a meaning.
+    pub(crate) fn overrides<'a>(&self, event: &'a Event) -> (Option<&'a str>, Option<&'a str>) {
+        let own = (event.exchange.as_deref(), event.routing_key.as_deref());
+        let is_blank = match own {
+            (Some(""), Some("")) => true,
+            (None, Some("")) => self.exchange.is_empty(),
+            (Some(""), None) => limits::routing_key(event, &self.routing_key).is_ok_and(|key| key.is_empty()),
+            _ => false,
+        };
+        if is_blank { (None, None) } else { own }
+    }
+
+    /// Returns whether the event counts as published if the broker routes it to no queue.
+    ///
+    /// `accept` is meant for an exchange that may have no subscriber yet. A row that names the default exchange is
+    /// meant for one queue, and would be lost if that queue is missing.
+    pub(crate) fn accepts_unroutable(&self, event: &Event) -> bool {
+        let (own_exchange, _) = self.overrides(event);
+        self.unroutable == route::Unroutable::Accept && own_exchange != Some("")
     }
 }
 

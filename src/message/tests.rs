@@ -71,6 +71,39 @@ fn a_row_overrides_its_route() {
 }
 
 #[test]
+fn an_empty_text_overrides_the_route_unless_the_destination_would_be_blank() {
+    // Each case has the route, the row, and the message's exchange, routing key and `mandatory`.
+    let cases = [
+        (("news", "key"), (Some(""), Some("")), ("news", "key", false)),
+        (("news", "key"), (Some(""), None), ("", "key", true)),
+        (("news", "key"), (Some(""), Some("queue")), ("", "queue", true)),
+        (("news", "key"), (None, Some("")), ("news", "", false)),
+        (("news", "key"), (Some("own"), Some("")), ("own", "", false)),
+        (("news", ""), (Some(""), Some("")), ("news", "", false)),
+        (("news", ""), (Some(""), None), ("news", "", false)),
+        (("", "key"), (None, None), ("", "key", false)),
+        (("", "key"), (Some(""), Some("")), ("", "key", false)),
+        (("", "key"), (None, Some("")), ("", "key", false)),
+        (("", "key"), (None, Some("queue")), ("", "queue", false)),
+        (("", "key"), (Some(""), None), ("", "key", true)),
+        (("", "key"), (Some(""), Some("queue")), ("", "queue", true)),
+        (("", "key"), (Some("own"), Some("")), ("own", "", false)),
+    ];
+    for (route, row, (exchange, routing_key, mandatory)) in cases {
+        let event = Event { exchange: row.0.map(Into::into), routing_key: row.1.map(Into::into), ..event() };
+        for (unroutable, mandatory) in [(Unroutable::Accept, mandatory), (Unroutable::Fail, true)] {
+            let routing = Routing { fallback: to(route.0, route.1, unroutable), ..routing() };
+            let message = encode(&event, Payload::Stored(Vec::new()), &routing).unwrap();
+            assert_eq!(
+                (message.exchange.as_str(), message.routing_key.as_str(), message.mandatory),
+                (exchange, routing_key, mandatory),
+                "route {route:?} with {unroutable:?}, row {row:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn what_amqp_cannot_carry_is_invalid() {
     let long = || "x".repeat(256);
     let cases = [

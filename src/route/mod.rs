@@ -41,7 +41,8 @@ pub enum Unroutable {
     /// It is refused: published as `mandatory`, and a return counts as a failure.
     #[default]
     Fail,
-    /// It is fine: publish/subscribe that may have no subscriber yet. Not published as `mandatory`.
+    /// It is fine: publish/subscribe that may have no subscriber yet. Not published as `mandatory`, unless the
+    /// event itself names the default exchange.
     Accept,
 }
 

@@ -168,7 +168,8 @@ impl NewEvent {
         self.header(properties::CONTENT_TYPE, media_type.into())
     }
 
-    /// Where it goes, whatever its route says; at most 200 bytes. Empty is the default exchange. Default: the route's.
+    /// Where it goes, whatever its route says; at most 200 bytes. Empty is the default exchange, but with an empty
+    /// routing key the event follows its route. Default: the route's.
     pub fn exchange(self, exchange: impl Into<String>) -> Self {
         Self { exchange: Some(exchange.into()), ..self }
     }

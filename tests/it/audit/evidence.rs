@@ -37,6 +37,17 @@ fn lost_orders_with_routing_keys_of_their_own_are_no_all_clear() {
     finds(&shop, "", &[]);
 }
 
+#[test]
+fn a_row_with_a_blank_destination_is_audited_by_its_route() {
+    let mut shop = Shop::with(3);
+    shop.set("exchange = '', routing_key = ''");
+    shop.set("event_type = 'order.refunded' where id = 3");
+    shop.handled("id = 1");
+    shop.world.configure("[[route]]\nevent_type = 'order.refunded'\nexchange = 'refunds'");
+    finds(&shop, "--routing-key order.paid", &[2]);
+    finds(&shop, "--type 'order.*'", &[2, 3]);
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;

@@ -31,7 +31,7 @@ fn events_with_one_id_have_a_verdict_each() {
         ("to a queue", "", &queue, "{}", "PUBLISHED"),
         ("to no queue", "", &nowhere, "{}", "FAILED"),
         ("to no queue, the same again", "", &nowhere, "{}", "FAILED"),
-        ("accepted", "", &nowhere, "{}", "PUBLISHED"),
+        ("accepted", "amq.direct", &queue, "{}", "PUBLISHED"),
         ("to another exchange", "amq.direct", &queue, "{}", "FAILED"),
         ("by header", &by_header, &queue, r#"{"to": "here", "n": 1.5}"#, "PUBLISHED"),
         ("by header to nobody", &by_header, &queue, r#"{"to": "there", "n": [1, null]}"#, "FAILED"),

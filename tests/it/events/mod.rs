@@ -1,6 +1,7 @@
 //! Events from their append to their message: what is due, in which order, and what arrives (`docs/events.md`).
 
 mod append;
+mod blank;
 mod clocks;
 mod consumers;
 mod due;
