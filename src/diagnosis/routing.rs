@@ -106,14 +106,16 @@ fn of_kind(routing: &RouteTable, kind: &EventKind) -> Routed {
     let found = routing.routes.iter().zip(1..).find(|(route, _)| route.event_type.matches(&kind.event_type));
     let by = found.map(|(route, number)| name(route, number));
     let route = routing.route(&kind.event_type);
-    let goes = |key| {
+    let sample = |key| {
         let (exchange, routing_key) = (kind.exchange.clone(), kind.routing_key.clone());
-        way(Event { exchange, routing_key, ..event(&kind.event_type, key) }, route, routing)
+        Event { exchange, routing_key, ..event(&kind.event_type, key) }
     };
+    let goes = |key| way(sample(key), route, routing);
+    let accepts_unroutable = route.accepts_unroutable(&sample(Some(KEY)));
     let to = goes(Some(KEY).filter(|_| kind.keyless < kind.count));
     let without_key = if to.is_ok() && goes(None).is_err() { kind.keyless } else { 0 };
     let (event_type, seen) = (kind.event_type.clone(), Seen::Table(kind.count));
-    Routed { event_type, seen, to, without_key, ..named(routing, route, by) }
+    Routed { event_type, seen, to, accepts_unroutable, without_key, ..named(routing, route, by) }
 }
 
 /// Where events of a pattern go.

@@ -139,3 +139,12 @@ fn a_hash_that_is_meant_as_a_wildcard_is_accepted_with_a_warning() {
     assert!(words.iter().all(|it| logged.matches(it).count() == 1), "{logged}");
     world.start(&[]).wait_for_line("write order.*", DEADLINE);
 }
+
+#[test]
+fn a_missing_queue_that_a_row_names_is_an_error_although_its_route_accepts_unroutable_events() {
+    let mut world = World::new();
+    let missing = unique("missing");
+    world.configure("[[route]]\nevent_type = 'order.*'\nexchange = 'amq.topic'\nunroutable = 'accept'");
+    world.insert_with("order.paid", "{}", "exchange, routing_key", &format!("'', '{missing}'"));
+    Told::of(&world, &[]).ends(78).is("route", "error", &[&missing, "does not exist"]);
+}
