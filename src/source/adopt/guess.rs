@@ -43,7 +43,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         ordering_key,
         headers,
         plain("exchange", roles.exchange).or_else(|| destination("exchange", roles)),
-        plain("routing_key", roles.routing_key).or_else(|| destination("routing_key", roles)),
+        roles.routing_key.map(|it| routing_key(it, roles)).or_else(|| destination("routing_key", roles)),
         // A creation time without a zone is left out: read in the wrong zone, it would delay every event by hours.
         plain("created_at", roles.created.filter(|it| has_zone(it))),
         plain("available_at", roles.available).map(|it| it.remarking(roles.available.and_then(zone_warning))),
@@ -79,6 +79,19 @@ fn ordering_key(column: &SourceColumn) -> Line {
         return Line::open("ordering_key", why, [format!("nullif({name}, '')")]);
     }
     Line::filled("ordering_key", name.clone())
+}
+
+/// The relay takes an empty routing key for unset only on the default exchange. In a table without an exchange column it
+/// would replace the route's key, and a route that accepts unroutable messages would drop the event.
+fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
+    let name = &column.name;
+    if roles.exchange.is_some() || !column.all_values().contains(&Some("")) {
+        return Line::filled("routing_key", name.clone());
+    }
+    let remark = format!(
+        "a row with an empty {name} gets its route's routing key; remove the nullif if the poller sent an empty one"
+    );
+    Line::filled("routing_key", format!("nullif({name}::text, '')")).remarking([remark])
 }
 
 fn with_tenant(headers: Option<Line>) -> Line {

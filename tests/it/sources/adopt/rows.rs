@@ -129,3 +129,17 @@ mod slow {
         );
     }
 }
+
+#[test]
+fn rows_with_a_blank_destination_follow_their_route() {
+    for columns in ["exchange text default '', routing_key text default ''", "routing_key text default ''"] {
+        let (world, queue) = application(&format!(
+            "create table outbox (payload text, sent_at timestamptz, type text default 'QUEUE', {columns});
+            insert into outbox values ('blank')"
+        ));
+        world.broker.bind(&queue, "amq.topic", &queue);
+        let route = "[[route]]\nevent_type = '*'\nexchange = 'amq.topic'\nunroutable = 'accept'";
+        let configuration = format!("{}\n{route}", adopt(&world, "outbox").stdout);
+        assert_eq!(relayed(&world, &queue, &configuration), ["blank"], "{columns}");
+    }
+}
