@@ -46,6 +46,7 @@ if [ "${1:-}" != build ] && [ "${1:-}" != dist ]; then
     has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
     has openssl || need "the openssl program" openssl
     has setpriv || need "setpriv" util-linux
+    has ip || need "the ip program" iproute2
     has promtool || need "promtool" prometheus
     has systemd-analyze || need "systemd-analyze" systemd
     has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"

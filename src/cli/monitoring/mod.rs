@@ -81,7 +81,7 @@ pub(crate) fn start(config: &Settings, relay: Relay) -> Result<Relay, Exit> {
 }
 
 fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
-    let listener = TcpListener::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
+    let listener = serve::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
     let (listener, bound) = listener.map_err(|error| {
         let (hint, exit) = match error.kind() {
             // These may be temporary: another relay is stopping, or the network is starting.

@@ -4,10 +4,12 @@
 //! nobody out.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
 
 use super::request::{self, HEAD_MAX, HttpHead, Reply};
 
@@ -29,6 +31,38 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// After the system refused to take a connection, such as for want of file descriptors.
 const REFUSED_PAUSE: Duration = Duration::from_millis(200);
+
+/// The system keeps this many connections waiting to be accepted. `TcpListener::bind` asks for the same number.
+const BACKLOG: i32 = 128;
+
+/// Listens on `addr`. The address `[::]` stands for all addresses of both families, and for those of IPv4 on a host
+/// without IPv6, so that one container file fits every network.
+///
+/// # Errors
+/// The address is in use, is not this machine's, or needs a privilege.
+pub(super) fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
+    if addr.ip() != Ipv6Addr::UNSPECIFIED {
+        return TcpListener::bind(addr);
+    }
+    match bind_both_families(addr) {
+        // Kernels and sandboxes refuse IPv6 with different errors. A port that is in use shows that the host has IPv6.
+        Err(error) if error.kind() != ErrorKind::AddrInUse => {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, addr.port()))
+        }
+        bound => bound,
+    }
+}
+
+/// `TcpListener::bind` would leave it to the sysctl `net.ipv6.bindv6only` whether the socket accepts IPv4 too.
+fn bind_both_families(addr: SocketAddr) -> io::Result<TcpListener> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    socket.set_only_v6(false)?;
+    // A restarted relay must get its port while connections of its predecessor are still in TIME_WAIT.
+    socket.set_reuse_address(true)?;
+    socket.bind(&addr.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
 
 /// Starts the thread; it ends with the process.
 ///

@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clients;
+mod families;
 mod file;
 mod health;
 mod logs;
