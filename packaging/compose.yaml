@@ -18,7 +18,8 @@ services:
       AMQP_URL: amqp://app:secret@rabbitmq
       OUTBOXD_INTERVAL: 1s
       OUTBOXD_MIN_AGE: 0s
-      OUTBOXD_METRICS_ADDR: 0.0.0.0:9790
+      # This address serves IPv4 and IPv6, and also works on a host without IPv6.
+      OUTBOXD_METRICS_ADDR: "[::]:9790"
     # Routes need a file, which the user 10001 must be able to read.
     #  OUTBOXD_CONFIG: /etc/outboxd/outboxd.toml
     #volumes: ["./outboxd.toml:/etc/outboxd/outboxd.toml:ro"]

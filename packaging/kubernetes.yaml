@@ -55,8 +55,9 @@ spec:
             - name: AMQP_URL_FILE
               value: /run/secrets/outboxd/amqp_url
             # The probes, the metrics and the status page have no password.
+            # This address serves IPv4 and IPv6, and also works on a node without IPv6.
             - name: OUTBOXD_METRICS_ADDR
-              value: 0.0.0.0:9790
+              value: "[::]:9790"
           ports:
             - name: metrics
               containerPort: 9790

@@ -47,13 +47,13 @@ fn start(entrypoint: &str, arguments: &str, environment: &[(&str, &str)]) -> Pro
     Proc::spawn(program, arguments, &[environment, &[("PATH", &path), FREE_PORT]].concat())
 }
 
-/// Expects valid settings, a relay that others can reach at `port`, and one that stops before it is killed.
+/// Expects valid settings, a relay that others can reach at `port` over IPv4 and IPv6, and one that stops before it is killed.
 fn verify_settings(environment: &[(&str, &str)], port: &str, killed_after: &str) {
     let output = Proc::run(OUTBOXD, &["config", "--json"], environment, DEADLINE);
     assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");
     let config: Value = serde_json::from_str(&output.stdout).unwrap();
     let setting = |name: &str| config["settings"][name]["value"].as_str().unwrap();
-    assert_eq!(setting("metrics_addr"), format!("0.0.0.0:{port}"));
+    assert_eq!(setting("metrics_addr"), format!("[::]:{port}"));
     let duration = |text| humantime::parse_duration(text).unwrap();
     assert!(duration(setting("grace")) < duration(killed_after), "{config}");
 }
@@ -70,7 +70,8 @@ fn publishes_and_stops(world: &mut World, mut relay: Proc) {
 fn the_compose_service_creates_the_table_becomes_healthy_and_publishes() {
     let service = block(&read("compose.yaml"), "outboxd:");
     let variables = block(&service, "environment:");
-    let environment: Vec<_> = variables.lines().map(|line| line.trim().split_once(": ").unwrap()).collect();
+    let pairs = variables.lines().map(|line| line.trim().split_once(": ").unwrap());
+    let environment: Vec<_> = pairs.map(|(name, text)| (name, text.trim_matches('"'))).collect();
     let ports = words(value(&service, "ports:"));
     let (_, port) = ports[0].rsplit_once(':').unwrap();
     verify_settings(&environment, port, value(&service, "stop_grace_period:"));
@@ -107,7 +108,7 @@ fn the_deployment_reads_its_mounted_files_passes_its_probes_and_publishes() {
 
     let mut variables = Vec::new();
     for entry in block(&manifest, "env:").split("- ").skip(1) {
-        let text = value(entry, "value:");
+        let text = value(entry, "value:").trim_matches('"');
         let text = if text.starts_with('/') { in_root(text) } else { text.to_owned() };
         variables.push((value(entry, "name:").to_owned(), text));
     }
