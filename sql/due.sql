@@ -7,6 +7,8 @@
 --   young                             stage 1 still has its chance
 --   tried                             tried during this drain; without this rule a drain could go on for ever
 --   due                               claimed, to be sent
+-- A column such as timestamp(0) may have rounded a time up. So an event counts as young or tried only if it would without
+-- that rounding. `settle/early.rs` keeps a drain from repeating the attempts that this rule then misses.
 -- $min_age float8: in seconds
 -- $max_age float8: in seconds, or null
 -- $max_failures int4
@@ -28,7 +30,8 @@ case
         case
             when last_retried_at > statement_timestamp()::timestamp + interval '1 minute' then 'due'
             when available_at > statement_timestamp()::timestamp then 'backing_off'
-            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age) then 'tried'
+            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age - {last_retried_at_rounding})
+                then 'tried'
             else 'due'
         end
     when available_at > statement_timestamp() then
@@ -40,9 +43,9 @@ case
         end
     -- An application's clock may be a little ahead. An event that is dated further ahead is old enough.
     when status = 'WAITING'
-        and created_at > statement_timestamp() - make_interval(secs => $min_age)
+        and created_at > statement_timestamp() - make_interval(secs => $min_age - {created_at_rounding})
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
-    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age)
+    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - {last_retried_at_rounding})
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end

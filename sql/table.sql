@@ -14,6 +14,7 @@ select
     type.typcategory = 'S' or (type.typtype = 'e' and type.oid = atttypid) as holds_words,
     type.typtype = 'e' or type.oid <> atttypid as is_restricted,
     case when type.oid in ('varchar'::regtype, 'bpchar'::regtype) and base.typmod > 4 then base.typmod - 4 end as length,
+    case when type.oid in ('timestamp'::regtype, 'timestamptz'::regtype) then nullif(base.typmod, -1) end as precision,
     attnotnull as is_not_null,
     attname = 'id' and exists (
         select

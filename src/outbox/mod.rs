@@ -75,6 +75,7 @@ pub use postgres;
 
 use crate::config::url::database::DatabaseAddress;
 use pool::{Pool, PooledSession};
+use settle::early::Attempts;
 pub(crate) use table::row_security;
 
 /// The outbox, with the sessions that are open on it and at rest.
@@ -86,6 +87,8 @@ pub struct Outbox {
     rows_fitting: usize,
     /// Claims do not ask for scheduled events until then.
     few_scheduled_until: Instant,
+    /// The attempts that the current drain must not repeat, although the table may show them as due.
+    early_attempts: Vec<Attempts>,
 }
 
 impl std::fmt::Debug for Outbox {
@@ -113,6 +116,7 @@ impl Outbox {
             pool: Pool::default(),
             rows_fitting: usize::MAX,
             few_scheduled_until: Instant::now(),
+            early_attempts: Vec::new(),
         }
     }
 

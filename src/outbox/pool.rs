@@ -87,8 +87,15 @@ impl Outbox {
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
     ) -> Task<T> {
         let pool = std::mem::take(&mut self.pool);
+        let early_attempts = std::mem::take(&mut self.early_attempts);
         let (reply, task) = unbounded();
-        let mut lent = Self { database: self.database.clone(), config: self.config.clone(), pool, ..*self };
+        let mut lent = Self {
+            database: self.database.clone(),
+            config: self.config.clone(),
+            pool,
+            early_attempts,
+            ..*self
+        };
         // If the thread cannot be spawned, `reply` is dropped, and `finished` reports that as an error.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
             let result = work(&mut lent);

@@ -71,7 +71,9 @@ impl Store for Outbox {
         self.pool.has_session()
     }
 
-    fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming {
+    fn begin_claim(&mut self, mut request: ClaimRequest) -> Self::Claiming {
+        self.early_attempts.retain(|it| it.are_early_in(request.drain_began));
+        request.excluded.rows.extend(self.early_attempts.iter().flat_map(|it| &it.rows));
         self.start(|outbox| outbox.claim_batch(request))
     }
 
@@ -90,6 +92,7 @@ impl Store for Outbox {
     fn settled(&mut self, task: &mut Settling, until: Instant) -> Option<Result<(Settled, Duration)>> {
         let result = task.result.wait(until)?;
         self.pool.idle.extend(task.pooled.take().filter(|_| result.is_ok()));
+        self.early_attempts.extend(task.attempts.take());
         Some(result)
     }
 

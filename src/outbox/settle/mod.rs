@@ -2,6 +2,7 @@
 //! ordinary path, and `fallback.rs` takes over if the table rejects a row. The outcomes are decided in `policy`, never
 //! here.
 
+pub(super) mod early;
 mod fallback;
 pub(super) mod late;
 pub(super) mod probe;
@@ -21,6 +22,7 @@ use super::connect::failure::failure;
 use super::connect::session::PendingCall;
 use super::sql::{self, Run, Statements, Values, integer, values};
 use super::{Claim, PooledSession};
+use early::Attempts;
 
 const WHAT: &str = "settling events";
 
@@ -65,6 +67,7 @@ fn settle_error(error: postgres::Error) -> Error {
 pub(crate) struct Settling {
     pub(super) pooled: Option<PooledSession>,
     pub(super) result: PendingCall<(Settled, Duration)>,
+    pub(super) attempts: Option<Attempts>,
 }
 
 /// Starts writing the settlements and committing, and returns without waiting. If the process dies meanwhile, the
@@ -72,6 +75,7 @@ pub(crate) struct Settling {
 pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settling {
     let Claim { mut pooled, claimed, rows, .. } = claim;
     let statements = Arc::clone(&pooled.statements);
+    let attempts = Attempts::of(&settlements, statements.fit.last_retried_at_rounding);
     let result = pooled.session.start(WHAT, move |client| {
         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
         // A trigger or a constraint may reject one row, which fails the bulk write. The fallback then writes the other
@@ -84,7 +88,7 @@ pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settli
             .inspect_err(|_| drop(settle.execute("rollback")))?;
         Ok((settled, settle.began.elapsed()))
     });
-    Settling { pooled: Some(pooled), result }
+    Settling { pooled: Some(pooled), result, attempts }
 }
 
 /// Writes outcomes in a transaction that holds the locks on their rows.

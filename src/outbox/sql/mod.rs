@@ -52,11 +52,22 @@ pub(crate) struct Fit {
     pub(super) loose_ids: bool,
     /// Whether it has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
+    /// The most by which `created_at` rounds a time up or down.
+    pub(super) created_at_rounding: Duration,
+    /// The most by which `last_retried_at` rounds a time up or down.
+    pub(super) last_retried_at_rounding: Duration,
 }
 
 impl Default for Fit {
     fn default() -> Self {
-        Self { payload_text: "payload", last_error_max: 1 << 30, loose_ids: false, has_due_indexes: false }
+        Self {
+            payload_text: "payload",
+            last_error_max: 1 << 30,
+            loose_ids: false,
+            has_due_indexes: false,
+            created_at_rounding: Duration::ZERO,
+            last_retried_at_rounding: Duration::ZERO,
+        }
     }
 }
 
@@ -78,6 +89,8 @@ impl Statements {
             ("payload_text", fit.payload_text.into()),
             ("last_error_max", fit.last_error_max.to_string()),
             ("loose_ids", fit.loose_ids.to_string()),
+            ("created_at_rounding", seconds(fit.created_at_rounding).to_string()),
+            ("last_retried_at_rounding", seconds(fit.last_retried_at_rounding).to_string()),
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];

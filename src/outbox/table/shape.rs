@@ -2,6 +2,8 @@
 //!
 //! Each session reads them once, so that a missing table or column is one clear line instead of an odd failure.
 
+use std::time::Duration;
+
 use postgres::{Client, Row};
 
 use super::{Queried, no_outbox};
@@ -77,6 +79,8 @@ pub(super) struct Column {
     pub(super) is_restricted: bool,
     /// In characters.
     pub(super) length: Option<usize>,
+    /// The number of fractional digits that a time keeps, if its type says so.
+    precision: Option<i32>,
     pub(super) is_not_null: bool,
     /// Only for `id`: whether a unique index covers it alone, and a child table, whose rows that index does not cover.
     pub(super) is_unique: bool,
@@ -93,12 +97,21 @@ impl Column {
         let length = row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
-            has_due_indexes, default, unlisted; length
+            has_due_indexes, default, unlisted, precision; length
         }))
     }
 
     pub(super) fn is_time(&self) -> bool {
         TIMES.contains(&self.kind.as_str())
+    }
+
+    /// Returns the most by which the column rounds a time up or down, such as half a second for `timestamp(0)`.
+    fn rounding(&self) -> Duration {
+        match self.precision {
+            // The server's clock has six digits, so a column with six rounds nothing.
+            Some(digits @ 0..6) => Duration::from_millis(500) / 10_u32.pow(digits.unsigned_abs()),
+            _ => Duration::ZERO,
+        }
     }
 }
 
@@ -154,11 +167,14 @@ impl Shape {
         let loose_ids =
             self.column("id").is_some_and(|it| !it.is_unique || !it.is_not_null || it.child.is_some());
         let has_due_indexes = self.columns.iter().any(|it| it.has_due_indexes);
+        let rounding = |name| self.column(name).map_or(Duration::ZERO, Column::rounding);
         Fit {
             payload_text: self.payload().as_text,
             last_error_max: self.last_error_max(),
             loose_ids,
             has_due_indexes,
+            created_at_rounding: rounding("created_at"),
+            last_retried_at_rounding: rounding("last_retried_at"),
         }
     }
 

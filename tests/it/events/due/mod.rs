@@ -2,6 +2,7 @@
 
 mod ids;
 mod max_age;
+mod rounded;
 mod scheduled;
 
 use crate::world::World;

@@ -1,0 +1,37 @@
+//! Remembers the attempts from the beginning of a drain, on a table that rounds `last_retried_at`.
+//!
+//! A drain tries each event once, and `last_retried_at` shows which events it has tried. But a column such as
+//! `timestamp(0)` stores the same time for the last attempts of one drain and the first attempts of the next.
+//! `sql/due.sql` counts all of them as due, so that none is left behind, and claims exclude the drain's own by their ids.
+
+use std::time::{Duration, Instant};
+
+use crate::policy::Settlement;
+
+/// The attempts of one settle that have left their events unfinished.
+pub(in crate::outbox) struct Attempts {
+    pub(in crate::outbox) rows: Vec<i64>,
+    settle_began: Instant,
+    /// The distance between two times that `last_retried_at` can store.
+    resolution: Duration,
+}
+
+impl Attempts {
+    /// Returns the attempts among `settlements`, or `None` if there are none or the table stores their exact time.
+    pub(super) fn of(settlements: &[(i64, Settlement)], rounding: Duration) -> Option<Self> {
+        if rounding.is_zero() {
+            return None;
+        }
+        let rows: Vec<i64> = settlements
+            .iter()
+            .filter(|(_, it)| matches!(it, Settlement::Failed { .. } | Settlement::Unconfirmed { .. }))
+            .map(|(row, _)| *row)
+            .collect();
+        (!rows.is_empty()).then(|| Self { rows, settle_began: Instant::now(), resolution: 2 * rounding })
+    }
+
+    /// Returns whether the attempts belong to the drain, and came so early in it that their stored time may not show that.
+    pub(in crate::outbox) fn are_early_in(&self, drain_began: Instant) -> bool {
+        (drain_began..=drain_began + self.resolution).contains(&self.settle_began)
+    }
+}
