@@ -87,6 +87,8 @@ impl Outbox {
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
     ) -> Task<T> {
         let pool = std::mem::take(&mut self.pool);
+        // The task may be abandoned while it connects. A later call then resumes that attempt instead of adding one.
+        self.pool.opening = pool.opening.clone();
         let early_attempts = std::mem::take(&mut self.early_attempts);
         let (reply, task) = unbounded();
         let mut lent = Self {
@@ -139,7 +141,7 @@ impl Outbox {
         self.pool.has_session();
         let pool = Pool {
             idle: Vec::from_iter(self.pool.idle.pop()),
-            opening: std::mem::take(&mut self.pool.opening),
+            opening: self.pool.opening.clone(),
             members: Arc::clone(&self.pool.members),
             facts: self.pool.facts.clone(),
             ..Pool::default()
@@ -147,13 +149,13 @@ impl Outbox {
         Self { pool, ..Self::with(&self.config) }
     }
 
-    /// Takes back the session and the opener that [`Outbox::split_off`] has lent. The rest of the pool is restored too, because
+    /// Takes back the session that [`Outbox::split_off`] has lent. The rest of the pool is restored too, because
     /// an abandoned [`Outbox::open_session`] keeps this outbox's pool.
     pub(crate) fn rejoin(&mut self, other: Self) {
-        let Pool { idle, opening, members, facts, peers, .. } = other.pool;
+        let Pool { idle, members, facts, peers, .. } = other.pool;
         let pool = &mut self.pool;
         pool.idle.splice(..0, idle);
-        (pool.opening, pool.members, pool.facts) = (opening, members, facts);
+        (pool.members, pool.facts) = (members, facts);
         pool.peers = pool.peers.take().or(peers);
     }
 

@@ -5,7 +5,7 @@
 //! session that misses its deadline is abandoned. Its thread stays until the operating system reports that the
 //! connection is gone.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -29,10 +29,11 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
 
 /// Opens database sessions. An attempt to connect that times out is kept, and the next call waits for that same attempt
-/// again. So a server that accepts connections but never responds blocks at most one thread.
-#[derive(Default)]
+/// again. Clones share these attempts. So a server that accepts connections but never responds blocks only as many
+/// threads as callers have waited for it at the same time.
+#[derive(Default, Clone)]
 pub(crate) struct SessionOpener {
-    pending: Vec<Connecting>,
+    pending: Arc<Mutex<Vec<Connecting>>>,
 }
 
 /// An attempt to connect that is still running on its session's thread.
@@ -113,18 +114,29 @@ impl SessionOpener {
         limit: Duration,
         what: &str,
     ) -> Result<Option<(Sender<Call>, LoginFacts)>> {
-        let attempt = match self.pending.iter().position(|it| it.server == *server) {
-            Some(at) => self.pending.swap_remove(at),
+        let attempt = match self.take_pending(server) {
+            Some(attempt) => attempt,
             None => spawn(address, server, limit, what)?,
         };
         match attempt.opened.recv_timeout(limit) {
             Ok(facts) => Ok(Some((attempt.calls, facts?))),
             Err(RecvTimeoutError::Timeout) => {
-                self.pending.push(attempt);
+                self.lock_pending().push(attempt);
                 Ok(None)
             }
             Err(RecvTimeoutError::Disconnected) => Err(thread_gone(what)),
         }
+    }
+
+    /// Takes the attempt on `server` that nobody has waited for the longest.
+    fn take_pending(&self, server: &DatabaseServer) -> Option<Connecting> {
+        let mut pending = self.lock_pending();
+        let at = pending.iter().position(|it| it.server == *server)?;
+        Some(pending.remove(at))
+    }
+
+    fn lock_pending(&self) -> MutexGuard<'_, Vec<Connecting>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,4 +2,5 @@
 
 mod drains;
 mod frozen;
+mod mute;
 mod silence;
