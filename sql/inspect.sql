@@ -9,6 +9,31 @@ select
     current_user::text as role,
     pg_is_in_recovery() as is_standby
 
+-- name: standbys
+-- How many synchronous standbys a commit waits for, and how many are connected. The setting is a list of names, which may
+-- stand in `FIRST n (...)`, `ANY n (...)` or `n (...)`. Without the privileges of pg_read_all_stats a standby's state is
+-- hidden, so it counts by its name.
+-- Locks: none.
+with setting as (
+    select names, regexp_match(names, '^\s*(?:first|any)?\s*(\d+)\s*\((.*)\)\s*$', 'i') as counted
+    from current_setting('synchronous_standby_names') as names
+), listed as (
+    select lower(coalesce(replace(name[1], '""', '"'), name[2])) as name
+    from setting, regexp_matches(coalesce(counted[2], names), '"((?:[^"]|"")*)"|([^\s,]+)', 'g') as name
+)
+select
+    names,
+    coalesce(counted[1]::bigint, 1) as needed,
+    (
+        select count(*)
+        from pg_stat_replication
+        where coalesce(
+            sync_state in ('sync', 'quorum'),
+            exists (select from listed where name in ('*', lower(application_name)))
+        )
+    ) as connected
+from setting
+
 -- name: privileges
 -- All tables with a name, and the role's privileges on each. The one that the name resolves to comes first.
 -- Reads the catalogue only, and needs no right on the table or its schema. Locks: the weakest one, for the size.

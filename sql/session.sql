@@ -32,12 +32,14 @@ set local enable_bitmapscan = off;
 set local enable_sort = off
 
 -- name: facts
--- Asked once for each new session: is the server a standby, are transactions read-only by default, and does the server
--- know transaction_timeout (PostgreSQL 17 and later)?
+-- Asked once for each new session: is the server a standby, are transactions read-only by default, do commits wait for a
+-- standby, and does the server know transaction_timeout (PostgreSQL 17 and later)?
 -- Locks: none.
 select
     pg_is_in_recovery() as is_standby,
     current_setting('transaction_read_only')::boolean as is_read_only,
+    current_setting('synchronous_standby_names') <> ''
+        and current_setting('synchronous_commit') not in ('local', 'off') as is_synchronous,
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
 -- name: has_search_path
@@ -50,6 +52,19 @@ select 1 as found where $path in (current_setting('search_path'), array_to_strin
 -- Whether the read-only default is set for the whole server. Operators fence off a former primary that way.
 -- Locks: none.
 select source in ('configuration file', 'command line') from pg_settings where name = 'default_transaction_read_only'
+
+-- name: commits_hang
+-- Whether a commit of this program has waited long for a synchronous standby. No timeout ends that wait, and neither does
+-- the end of the client. The limit is below the 20 s after which a relay abandons a session and opens another.
+-- Without the privileges of pg_read_all_stats, the waits of other roles are not visible. Locks: none.
+select exists (
+    select
+    from pg_stat_activity
+    where wait_event = 'SyncRep'
+        and datname = current_database()
+        and application_name = current_setting('application_name')
+        and query_start < statement_timestamp() - interval '10 seconds'
+)
 
 -- name: zone
 -- The session's own time zone, in which times without one are read when no setting names another; and how far it is from

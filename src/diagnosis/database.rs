@@ -23,7 +23,8 @@ pub(super) fn look(
 ) -> Option<String> {
     let server = inspector.server().map_err(|error| findings.push(Finding::of("database", &error))).ok()?;
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
-    findings.push(Finding::tried("writable", inspector.try_writing().map(|()| "takes writes")));
+    let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
+    findings.push(Finding::tried("writable", writable.map(|()| "takes writes")));
     findings.push(clock(&server));
     let zone = inspector.zone().map(|(zone, offset)| match database.time_zone {
         Some(_) => format!("times without a zone are read as those of {zone} (time_zone), now UTC{offset}"),

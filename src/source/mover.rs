@@ -65,7 +65,10 @@ impl Mover {
         let goes_on =
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
         loop {
-            let (mut pooled, tables) = outbox.take_session(|pooled| self.find(pooled, &config))?;
+            let (mut pooled, tables) = outbox.take_session(|pooled| {
+                pooled.session.ensure_commits_finish()?;
+                self.find(pooled, &config)
+            })?;
             if self.round.is_empty() {
                 self.begin_round(&mut pooled, tables)?;
             }

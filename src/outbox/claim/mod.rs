@@ -40,6 +40,7 @@ impl Outbox {
         ahead::prepare(&mut self.pool, &request.scope);
         let few_scheduled_until = self.few_scheduled_until;
         let (pooled, (mut batch, few_scheduled_until)) = self.take_session(|pooled| {
+            pooled.session.ensure_commits_finish()?;
             let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
             let (config, request, search) = (config.clone(), request.clone(), search.clone());
             pooled.session.call("claiming events", move |client| {

@@ -26,6 +26,12 @@ pub(super) const SCHEMA_AT_POOLER: &str =
 
 const STANDBY: &str = "the server takes no writes; is it a standby?";
 
+/// Returns the error for a server on which commits wait for a synchronous standby. `why` says how that is known.
+pub(crate) fn standby_missing(why: &str) -> Error {
+    Error::new(UNAVAILABLE, format!("commits wait for a synchronous standby: {why}"))
+        .with_remedy("bring the standby back, or change synchronous_standby_names")
+}
+
 /// Converts an error of the client into our error. `what` names the operation and its object.
 ///
 /// The server's message is replaced if it might quote a payload.

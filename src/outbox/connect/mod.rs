@@ -5,7 +5,7 @@ pub(crate) mod failure;
 mod login;
 mod passfile;
 pub(crate) mod session;
-mod target;
+pub(super) mod target;
 #[cfg(feature = "tls")]
 mod tls;
 pub(crate) mod words;

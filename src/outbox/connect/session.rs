@@ -16,9 +16,9 @@ use crate::config::Database;
 use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result, Server};
 
-use super::failure::failure;
+use super::failure::{failure, standby_missing};
 use super::login;
-use super::target::{LoginFacts, is_usable_as_fallback, skip_reason};
+use super::target::{Commits, LoginFacts, is_usable_as_fallback, skip_reason};
 use crate::outbox::sql::{self, limits_begin};
 
 /// The longest time that a caller waits for one call. The server cancels a statement after 15 s at most, so a call that
@@ -203,6 +203,8 @@ pub(crate) struct DatabaseSession {
     pub(crate) application_name: String,
     /// The round-trip time to the server, measured by the session's first query.
     pub(crate) round_trip: Duration,
+    /// The state of the server's commits when the session was opened.
+    pub(crate) commits: Commits,
 }
 
 impl DatabaseSession {
@@ -212,7 +214,22 @@ impl DatabaseSession {
             begin = format!("{begin};\n{}", sql::session::NO_TRANSACTION_TIMEOUT);
         }
         let application_name = address.application_name().into();
-        Self { calls: Some(calls), begin: begin.into(), application_name, round_trip: facts.round_trip }
+        Self {
+            calls: Some(calls),
+            begin: begin.into(),
+            application_name,
+            round_trip: facts.round_trip,
+            commits: facts.commits,
+        }
+    }
+
+    /// Fails if earlier commits were hanging when this session was opened. Work that is retried must ask this before it
+    /// writes, because each hanging commit keeps one of the server's connections until the standby is back.
+    pub(crate) fn ensure_commits_finish(&self) -> Result<()> {
+        match self.commits {
+            Commits::Local | Commits::Synchronous => Ok(()),
+            Commits::Hanging => Err(standby_missing("an earlier commit is still waiting")),
+        }
     }
 
     /// Returns the SQL that begins a transaction and sets its timeouts, for use with [`within_limits`].

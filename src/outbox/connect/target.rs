@@ -22,10 +22,20 @@ pub(super) enum Access {
     Standby,
 }
 
+/// Whether a session's commits wait for a synchronous standby.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Commits {
+    Local,
+    Synchronous,
+    /// Commits wait for a standby, and an earlier commit of this program has long been waiting.
+    Hanging,
+}
+
 /// The facts about its server that a new session queries right after the login.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LoginFacts {
     pub(super) access: Access,
+    pub(super) commits: Commits,
     pub(super) has_transaction_timeout: bool,
     pub(super) round_trip: Duration,
 }
@@ -44,7 +54,19 @@ impl LoginFacts {
             (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
             (false, true) => Access::ReadOnlyByDefault,
         };
-        Ok(Self { access, round_trip, has_transaction_timeout: row.try_get("has_transaction_timeout")? })
+        let mut do_commits_hang = || client.value(sql::session::COMMITS_HANG, values![]);
+        let commits = match row.try_get("is_synchronous")? {
+            false => Commits::Local,
+            // A role that may not read `pg_stat_activity` still relays.
+            true if do_commits_hang().unwrap_or(false) => Commits::Hanging,
+            true => Commits::Synchronous,
+        };
+        Ok(Self {
+            access,
+            commits,
+            round_trip,
+            has_transaction_timeout: row.try_get("has_transaction_timeout")?,
+        })
     }
 }
 

@@ -10,7 +10,9 @@ use crate::outbox::table::Queried;
 
 use super::Inspector;
 use super::peers::{self, Peer};
+use crate::outbox::connect::failure::standby_missing;
 use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::connect::target::Commits;
 use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
 use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
@@ -54,6 +56,24 @@ impl Inspector {
     /// Why it takes no writes.
     pub fn try_writing(&mut self) -> Result<()> {
         self.ask("beginning to write", |client| client.batch_execute(sql::session::READ_WRITE))
+    }
+
+    /// Fails if a commit would wait for a synchronous standby that is gone or does not answer. Commits nothing itself.
+    pub(crate) fn ensure_standbys(&mut self) -> Result<()> {
+        if self.session()?.commits == Commits::Local {
+            return Ok(());
+        }
+        let (names, needed, connected): (String, i64, i64) =
+            self.ask("looking for synchronous standbys", |client| {
+                let row = client.row(sql::inspect::STANDBYS, values![])?;
+                Ok((row.try_get("names")?, row.try_get("needed")?, row.try_get("connected")?))
+            })?;
+        if connected < needed {
+            return Err(standby_missing(&format!(
+                "synchronous_standby_names is '{names}', with {connected} of {needed} connected"
+            )));
+        }
+        self.session()?.ensure_commits_finish()
     }
 
     /// The zone in which times without one are read, and how far it is from UTC now, such as `+09:00` for Tokyo.

@@ -45,6 +45,7 @@ pub struct Late {
 /// rows that other transactions have locked.
 pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<Late> {
     outbox.with_session(|pooled| {
+        pooled.session.ensure_commits_finish()?;
         let (confirms, statements) = (confirms.to_vec(), Arc::clone(&pooled.statements));
         pooled.session.call("writing late confirms", move |client| {
             Settle { client, statements: &statements, began: Instant::now() }.late(&confirms)

@@ -1,8 +1,8 @@
 //! The database's server, and what stands before it.
 
 use super::{PASSWORD, Told};
-use crate::harness::{Pooler, Postgres, PostgresOptions, Servers};
-use crate::world::{World, init, outboxd_on, servers_env};
+use crate::harness::{Pooler, Postgres, PostgresOptions, Servers, wait_until};
+use crate::world::{DEADLINE, World, init, outboxd_on, servers_env};
 
 fn port(url: &str) -> u16 {
     url::Url::parse(url).unwrap().port().unwrap()
@@ -83,6 +83,46 @@ mod slow {
         let told = Told::by(&[], &servers_env(&url, amqp_url));
         told.ends(69).is("database", "ok", &["a standby"]).is("writable", "error", &["is it a standby?"]);
         told.is("indexes", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
+    }
+
+    /// The role `app` cannot see the state of a standby, so `check` goes by the names for it.
+    #[test]
+    fn synchronous_standbys_that_are_not_connected_are_an_error() {
+        let config = vec!["synchronous_commit = on".to_owned()];
+        let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let app = world.create_role("select, update");
+        let _standby = server.standby();
+        let streams = "select application_name from pg_stat_replication where state = 'streaming'";
+        let name: String = wait_until("the standby is connected", DEADLINE, || {
+            world.client.query(streams, &[]).unwrap().pop()
+        })
+        .get(0);
+        for (names, missing) in [
+            ("gone", Some("0 of 1")),
+            (&format!(r#"ANY 2 (gone, "{name}")"#), Some("1 of 2")),
+            (&format!(r#"first 1 (gone, "{}")"#, name.to_uppercase()), None),
+            ("*", None),
+        ] {
+            server.set_synchronous_standby_names(names);
+            if missing != Some("0 of 1") {
+                let counts = "select from pg_stat_replication where sync_state <> 'async'";
+                wait_until("the standby counts", DEADLINE, || world.client.query(counts, &[]).unwrap().pop());
+            }
+            for url in [&world.database.url, &app.url] {
+                let told = Told::by(&[], &servers_env(url, &world.amqp_url));
+                match missing {
+                    Some(count) => {
+                        told.ends(69).is("writable", "error", &["synchronous standby", names, count])
+                    }
+                    None => told.ends(0).is("writable", "ok", &[]),
+                };
+            }
+        }
+        server.set_synchronous_standby_names("gone");
+        let local = format!("{}?options=-c%20synchronous_commit%3Dlocal", world.database.url);
+        Told::by(&[], &servers_env(&local, &world.amqp_url)).ends(0).is("writable", "ok", &[]);
+        server.set_synchronous_standby_names("");
     }
 
     /// A role that sees no times of others' sessions goes by transactions, of which there can be many without waiting.

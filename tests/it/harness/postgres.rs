@@ -138,6 +138,20 @@ impl Postgres {
         started.unwrap_or_else(|message| panic!("{message}"))
     }
 
+    /// Changes `synchronous_standby_names`, and waits until the commits of new sessions follow it.
+    pub fn set_synchronous_standby_names(&self, names: &str) {
+        let connect = || postgres::Client::connect(&self.url("postgres"), postgres::NoTls).unwrap();
+        let mut admin = connect();
+        admin.batch_execute(&format!("alter system set synchronous_standby_names = '{names}'")).unwrap();
+        admin.batch_execute("select pg_reload_conf()").unwrap();
+        super::wait_until("the setting is in effect", STOP_DEADLINE, || {
+            let shown: String = connect().query_one("show synchronous_standby_names", &[]).unwrap().get(0);
+            (shown == names).then_some(())
+        });
+        // Commits wait only after the checkpointer has read the setting too.
+        admin.batch_execute("checkpoint").unwrap();
+    }
+
     /// Ends the server as a crash does, with SIGKILL for all of its processes.
     pub fn kill(&mut self) {
         self.server.kill();

@@ -4,3 +4,4 @@ mod drains;
 mod frozen;
 mod mute;
 mod silence;
+mod standby;

@@ -145,27 +145,14 @@ fn a_frozen_backend_does_not_keep_the_relay_from_ending() {
 
 /// `statement_timeout` does not end this wait.
 fn a_commit_that_waits_for_a_missing_standby_is_not_waited_for_and_counts_in_the_end() {
-    let (_server, world) = own();
+    let (server, world) = own();
     let mut batch = Batch::unconfirmed(world, &[]);
-    let mut admin = batch.world.database.connect();
-    let set = |admin: &mut postgres::Client, standby: &str| {
-        admin.batch_execute("set synchronous_commit = local").unwrap();
-        admin.batch_execute(&format!("alter system set synchronous_standby_names = '{standby}'")).unwrap();
-        admin.batch_execute("select pg_reload_conf()").unwrap();
-    };
     batch.world.sql("set synchronous_commit = local");
-    set(&mut admin, "nobody");
-    let shown = "show synchronous_standby_names";
-    wait_until("it is in effect", DEADLINE, || {
-        (admin.query_one(shown, &[]).unwrap().get::<_, String>(0) == "nobody").then_some(())
-    });
-    // Commits wait only after the checkpointer has read the setting too.
-    batch.world.database.connect().batch_execute("checkpoint").unwrap();
+    server.set_synchronous_standby_names("nobody");
     batch.broker.heal();
-    // Twice 20 s: the settle's commit, and that of its confirms by themselves. Only then it is told.
     batch.relay.wait_for_line(UNANSWERED, 2 * DEADLINE);
     assert!(batch.relay.is_running(), "{}", batch.relay);
     assert_eq!(batch.world.published(), 1);
-    set(&mut admin, "");
+    server.set_synchronous_standby_names("");
     batch.recovers(0);
 }

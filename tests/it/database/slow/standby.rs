@@ -1,0 +1,51 @@
+//! A synchronous standby that is gone. A commit then waits for ever, and keeps its session even after its client has left.
+
+use crate::database::{RUN, amqp_url};
+use crate::harness::{Postgres, PostgresOptions, wait_until};
+use crate::world::{DEADLINE, World, init};
+
+const SOURCE: &str = r#"
+[[source]]
+table = "app"
+pending = "not sent"
+done = "sent = true"
+order_by = "id"
+event_type = "event_type"
+payload = "'{}'"
+"#;
+
+const WAITING: &str = "commits wait for a synchronous standby";
+
+fn waiting_commits(world: &mut World) -> i64 {
+    let sql = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+#[test]
+fn relays_add_no_commit_to_one_that_hangs_and_go_on_afterwards() {
+    let config = vec!["synchronous_commit = on".to_owned()];
+    let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    let queue = world.queue();
+    world.sql("set synchronous_commit = local");
+    world.sql("create table app (id serial primary key, event_type text, sent bool not null default false)");
+    world.insert(&queue, "{}");
+    server.set_synchronous_standby_names("gone");
+    let mut relay = world.start(&RUN);
+    wait_until("the settle's commit waits", DEADLINE, || (waiting_commits(&mut world) == 1).then_some(()));
+    relay.wait_for_line(WAITING, 2 * DEADLINE);
+
+    // Neither the running relay nor a new one claims this event or moves this row.
+    world.insert(&queue, "{}");
+    world.sql(&format!("insert into app (event_type) values ('{queue}')"));
+    for configuration in ["", SOURCE] {
+        world.configure(configuration);
+        let output = world.once(&[], 69);
+        assert!(output.stderr.contains(WAITING), "{output:?}");
+    }
+    assert_eq!((waiting_commits(&mut world), world.broker.queue_len(&queue)), (1, 1), "{relay}");
+
+    server.set_synchronous_standby_names("");
+    world.wait_for_published_by(&relay, 2);
+    assert_eq!(world.arrivals(&queue).len(), 2);
+}
