@@ -21,8 +21,8 @@ pub(super) type Connected = std::result::Result<Client, postgres::Error>;
 /// Connects to one server and logs in, on the calling thread. `limit` bounds only the TCP connect, and not the login.
 ///
 /// # Errors
-/// The server cannot be reached or rejects the login, a certificate file cannot be used, or a pooler dropped the URL's
-/// schema.
+/// No user is known, the server cannot be reached or rejects the login, a certificate file cannot be used, or a pooler
+/// dropped the URL's schema.
 pub(super) fn connect(
     address: &DatabaseAddress,
     server: &DatabaseServer,
@@ -30,6 +30,12 @@ pub(super) fn connect(
     what: &str,
 ) -> Result<Client> {
     let mut options = address.options.clone();
+    // Without a user, the client takes the name of the process's user. It would report a missing name as an I/O error.
+    if options.get_user().is_none() && whoami::username().is_err() {
+        let why = "the URL names no user, and the user id of this process has no name";
+        return Err(Error::new(Kind::Configuration, format!("{what} failed: {why}"))
+            .with_remedy("name a user in the URL, as in postgres://USER@HOST/DATABASE, or in PGUSER"));
+    }
     let Some(path) = &address.search_path else { return log_in(address, options, server, limit, what) };
     let with_path = |options| {
         let mut client = log_in(address, options, server, limit, what)?;
