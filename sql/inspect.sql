@@ -77,6 +77,24 @@ where relation.relname = $name
 order by 2 desc, 1
 limit 20
 
+-- name: catalog_grants
+-- The statements that let the role read those system catalogs and views that have one of these names, and that it may not
+-- read now. Reads no catalog, so it works whichever is revoked. Locks: none.
+-- $names text[]
+select distinct format('grant select on pg_catalog.%I to %I', name, current_user) as statement
+from unnest($names) as name
+where not has_table_privilege(to_regclass('pg_catalog.' || quote_ident(name)), 'select')
+order by 1
+
+-- name: function_grants
+-- The same for system functions. A grant has to name the argument types of an overloaded function.
+-- Reads the catalogue only. Locks: none.
+-- $names text[]
+select format('grant execute on function pg_catalog.%s to %I', oid::regprocedure, current_user) as statement
+from pg_proc
+where proname = any($names) and pronamespace = 'pg_catalog'::regnamespace and not has_function_privilege(oid, 'execute')
+order by 1
+
 -- name: exposed
 -- Which of PUBLIC and the roles that web APIs give their visitors (PostgREST, Supabase, Neon) may read or write rows.
 -- Null if none may. Row security without a policy for a role shuts it out.

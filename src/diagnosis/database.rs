@@ -1,10 +1,12 @@
 //! Findings about the database server.
 
 use crate::config::Database;
+use crate::error::{Error, Kind, Server};
+use crate::outbox::connect::failure::ask_check_for_grant;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
-use crate::error::finding::Finding;
+use crate::error::finding::{Finding, State};
 
 /// The versions that everything here is tested on.
 const TESTED: &str = "15, 17 and 18";
@@ -24,7 +26,10 @@ pub(super) fn look(
     let server = inspector.server().map_err(|error| findings.push(Finding::of("database", &error))).ok()?;
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
-    findings.push(Finding::tried("writable", writable.map(|()| "takes writes")));
+    findings.push(match writable {
+        Ok(()) => Finding::ok("writable", "takes writes"),
+        Err(error) => unchecked("writable", &error),
+    });
     findings.push(clock(&server));
     let zone = inspector.zone().map(|(zone, offset)| match database.time_zone {
         Some(_) => format!("times without a zone are read as those of {zone} (time_zone), now UTC{offset}"),
@@ -38,9 +43,31 @@ pub(super) fn look(
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
         Ok(old) if old.is_empty() => findings.push(Finding::ok("snapshots", "none keeps vacuum waiting")),
         Ok(old) => findings.extend(old.iter().map(SnapshotHolder::finding)),
-        Err(error) => findings.push(Finding::of("snapshots", &error)),
+        Err(error) => findings.push(unchecked("snapshots", &error)),
     }
     Some(server.role)
+}
+
+/// Returns the finding for a question that failed, and that a relay can do without. A missing privilege is then only a
+/// warning.
+pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
+    let finding = Finding::of(item, error);
+    if error.kind() != Kind::Denied(Server::Database) {
+        return finding;
+    }
+    Finding { state: State::Warning, text: format!("not looked at: {}", finding.text), ..finding }
+}
+
+/// Replaces the advice to run `check`, which the error for a missing privilege has, with the grant.
+pub(super) fn name_grants(mut inspector: Inspector, findings: &mut [Finding]) {
+    let circular = Some(ask_check_for_grant());
+    for finding in findings.iter_mut().filter(|it| it.remedy == circular) {
+        let grants = inspector.catalog_grants(&finding.text);
+        finding.remedy = Some(match grants.is_empty() {
+            true => "grant the relay's role the privilege on that object".into(),
+            false => grants.join("; "),
+        });
+    }
 }
 
 fn reached(address: &str, server: &ServerFacts) -> Finding {
@@ -84,7 +111,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::error::finding::State;
 
     fn server(major: i32, clock_ahead_s: f64, round_trip_ms: u64) -> ServerFacts {
         ServerFacts {

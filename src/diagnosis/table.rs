@@ -6,6 +6,7 @@ use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::shell;
 
+use super::database::unchecked;
 use crate::error::finding::{Finding, State};
 
 /// Up to this many bytes, the plan does not matter.
@@ -26,7 +27,7 @@ pub(super) fn look(
 ) -> Option<Vec<EventKind>> {
     let table = &settings.database.table;
     let grants =
-        inspector.rights(role).map_err(|it| findings.push(Finding::of("grants", &it))).unwrap_or_default();
+        inspector.rights(role).map_err(|it| findings.push(unchecked("grants", &it))).unwrap_or_default();
     let (mut may_look, mut bytes) = (true, 0);
     match grants.iter().find(|(it, _)| it.is_meant) {
         Some((it, names)) => {
@@ -49,18 +50,18 @@ pub(super) fn look(
             return None;
         }
     }
-    findings.extend(or_failure("indexes", flaws(inspector)));
+    findings.extend(or_unchecked("indexes", flaws(inspector)));
     // The probe would only repeat these.
     let known = |it: &Finding| it.is_error() && ["writable", "grants", "replica_identity"].contains(&it.item);
     let probed = if findings.iter().any(known) { Ok(()) } else { inspector.probe() };
-    let onlookers = or_failure("settle", settle(inspector, settings.deletes_confirmed()));
+    let onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
     findings.extend(probed.as_ref().err().map(|it| Finding::of("settle", it)));
     findings.extend(onlookers.into_iter().filter(|it| probed.is_ok() || it.state != State::Ok));
     if !may_look {
         return None;
     }
-    findings.extend(or_failure("sequence", sequence(table, role, inspector)));
-    findings.extend(or_failure("plan", inspector.plan().map(|plan| vec![planned(table, &plan, bytes)])));
+    findings.extend(or_unchecked("sequence", sequence(table, role, inspector)));
+    findings.extend(or_unchecked("plan", inspector.plan().map(|plan| vec![planned(table, &plan, bytes)])));
     let unreadable = or_failure("rows", unreadable(table, inspector));
     let are_readable = unreadable.iter().all(|it| it.state == State::Ok);
     findings.extend(unreadable);
@@ -87,6 +88,10 @@ pub(super) fn look(
 
 pub(super) fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
     findings.unwrap_or_else(|error| vec![Finding::of(item, &error)])
+}
+
+fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
+    findings.unwrap_or_else(|error| vec![unchecked(item, &error)])
 }
 
 /// The configuration is broken, so the table's name is not known.

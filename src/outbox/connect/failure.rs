@@ -19,6 +19,11 @@ fn init() -> String {
     shell::command("init", None) + shell::INVOCATION.get().map_or(unknown, |_| "")
 }
 
+/// Returns the remedy for a missing privilege. `check` itself replaces this remedy with the grant.
+pub(crate) fn ask_check_for_grant() -> String {
+    format!("grant it to the relay's role; {} says which grant it needs", shell::command("check", None))
+}
+
 const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 
 pub(super) const SCHEMA_AT_POOLER: &str =
@@ -130,9 +135,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         _ if db.code().code().starts_with("53") => {
             error.with_remedy("the database has run out of a resource: its log says which")
         }
-        SqlState::INSUFFICIENT_PRIVILEGE => {
-            error.with_remedy(format!("grant it to the relay's role; {} says which grant it needs", shell::command("check", None)))
-        }
+        SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(ask_check_for_grant()),
         SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; pg_locks says which"),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_FUNCTION
             if !is_inside(db) =>

@@ -111,6 +111,22 @@ impl Inspector {
         })
     }
 
+    /// Returns the statements that grant the role the system catalogs and functions which `denial` names. The server may
+    /// have translated its message, so every word counts as a possible name. Finds none if the lookup is denied too.
+    pub(crate) fn catalog_grants(&mut self, denial: &str) -> Vec<String> {
+        let words = denial.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let names: Vec<String> = words.filter(|it| !it.is_empty()).map(String::from).collect();
+        let mut grants = Vec::new();
+        for statement in [sql::inspect::CATALOG_GRANTS, sql::inspect::FUNCTION_GRANTS] {
+            let names = names.clone();
+            let found: Result<Vec<String>> = self.ask("looking for missing grants", move |client| {
+                client.rows(statement, values![names])?.iter().map(|row| row.try_get("statement")).collect()
+            });
+            grants.extend(found.unwrap_or_default());
+        }
+        grants
+    }
+
     /// The sessions of relays on this table, compared with these facts.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
         let table = quoted_table(&self.database.table);

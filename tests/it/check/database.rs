@@ -70,6 +70,39 @@ fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
     Told::of(&world, &[]).lacks("trigger").lacks("notify");
 }
 
+/// Each database has its own privileges on the catalogs, so the other tests keep theirs.
+#[test]
+fn a_revoked_catalog_or_function_is_told_with_the_grant_that_fixes_it() {
+    let mut world = World::new();
+    let role = world.create_role("select, update");
+    let amqp_url = world.amqp_url.clone();
+    let told = || Told::by(&[], &servers_env(&role.url, &amqp_url));
+    // A relay does without the first two, and needs the third.
+    for (privilege, item, state, code) in [
+        ("select on pg_catalog.pg_stat_activity", "snapshots", "warning", 0),
+        ("execute on function pg_catalog.pg_relation_size(regclass)", "grants", "warning", 0),
+        ("select on pg_catalog.pg_attrdef", "table", "error", 77),
+    ] {
+        world.sql(&format!("revoke {privilege} from public"));
+        let grant = format!("grant {privilege} to {}", role.name);
+        let denied = told();
+        denied.ends(code).is(item, state, &["42501", &format!("-> {grant}")]);
+        assert!(!denied.output.stdout.contains("outboxd check"), "{:?}", denied.output);
+        world.sql(&grant);
+    }
+    told().ends(0).is("snapshots", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
+}
+
+#[test]
+fn a_grant_that_cannot_be_looked_up_is_asked_for_without_the_advice_to_run_check() {
+    let mut world = World::new();
+    let role = world.create_role("select, update");
+    // Every new session calls this function.
+    world.sql("revoke execute on function pg_is_in_recovery() from public");
+    let told = Told::by(&[], &servers_env(&role.url, &world.amqp_url));
+    told.ends(77).is("database", "error", &["pg_is_in_recovery", "-> grant the relay's role the privilege"]);
+}
+
 /// These tests start servers of their own or wait for real timeouts.
 mod slow {
     use super::*;
