@@ -220,8 +220,9 @@ impl Outbox {
         for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
             let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
             let (member, facts) = (Arc::downgrade(&pool.members), pool.facts.clone());
+            let mut opening = pool.opening.clone();
             let open = move || {
-                let mut pooled = PooledSession::open(&database, Some(&claim), &mut SessionOpener::default())?;
+                let mut pooled = PooledSession::open(&database, Some(&claim), &mut opening)?;
                 pooled.meet_peers(&database, &facts).map(|()| PooledSession { _member: member, ..pooled })
             };
             // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.

@@ -1,10 +1,13 @@
 //! A database whose address accepts connections and never answers. Each connection there blocks a thread of the relay.
 
+use std::time::Duration;
+
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
-use crate::database::behind_a_proxy;
-use crate::harness::Direction;
+use crate::database::{behind_a_proxy, port};
+use crate::harness::{Direction, Proxy, wait_until};
+use crate::world::{DEADLINE, World};
 
 const SOURCE: &str = r#"
 [[source]]
@@ -22,7 +25,7 @@ fn a_relay_with_a_source_resumes_its_attempts_to_connect_instead_of_adding_more(
     database.stall(Direction::ToServer);
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     // The drain asks for a session of its own after the move has waited half a second for one.
-    config.database.open_timeout = std::time::Duration::from_secs(1);
+    config.database.open_timeout = Duration::from_secs(1);
     let mut relay = Relay::with(config.builder().toml(SOURCE).unwrap().build().unwrap());
     for _ in 0..8 {
         let error = relay.tick(&Stop::new()).trouble.unwrap().error;
@@ -30,4 +33,28 @@ fn a_relay_with_a_source_resumes_its_attempts_to_connect_instead_of_adding_more(
     }
     // The move waits for one attempt and the drain for another. A drain's wait may last into the next tick.
     assert!(database.accepted() <= 3, "{} connections", database.accepted());
+}
+
+#[test]
+fn sessions_that_are_opened_during_a_backlog_resume_the_attempts_on_a_mute_first_host() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mute = Proxy::to(port(&world.database.url));
+    mute.stall(Direction::ToServer);
+    let hosts = world.database.url.replace('@', &format!("@127.0.0.1:{},", mute.port()));
+    let mut config = Config::new(&hosts, &world.amqp_url).unwrap();
+    config.database.open_timeout = Duration::from_secs(1);
+    let mut relay = Relay::with(config.builder().set("batch_rows", 10).build().unwrap());
+    let end_sessions = "select pg_terminate_backend(pid) from pg_stat_activity \
+        where datname = current_database() and application_name = 'outboxd'";
+    for backlogs in 1..=4 {
+        world.insert_many(&queue, 50);
+        wait_until("the backlog is published", DEADLINE, || {
+            relay.tick(&Stop::new());
+            (world.published() == backlogs * 50).then_some(())
+        });
+        world.sql(end_sessions);
+    }
+    // The pool opens at most four sessions in the background, and a claim opens one.
+    assert!(mute.accepted() <= 5, "{} connections", mute.accepted());
 }
