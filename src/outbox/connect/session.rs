@@ -25,6 +25,9 @@ use crate::outbox::sql::{self, limits_begin};
 /// takes longer is a COMMIT, or the server is not responding at all.
 const CALL_MAX: Duration = Duration::from_secs(20);
 
+/// A caller that waits for one attempt to connect looks at this interval whether another attempt has finished.
+const PENDING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A closure that runs on a session's thread.
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
 
@@ -114,17 +117,32 @@ impl SessionOpener {
         limit: Duration,
         what: &str,
     ) -> Result<Option<(Sender<Call>, LoginFacts)>> {
-        let attempt = match self.take_pending(server) {
+        let mut attempt = match self.take_pending(server) {
             Some(attempt) => attempt,
             None => spawn(address, server, limit, what)?,
         };
-        match attempt.opened.recv_timeout(limit) {
-            Ok(facts) => Ok(Some((attempt.calls, facts?))),
-            Err(RecvTimeoutError::Timeout) => {
-                self.lock_pending().push(attempt);
-                Ok(None)
+        let started = Instant::now();
+        loop {
+            let left = limit.saturating_sub(started.elapsed());
+            match attempt.opened.recv_timeout(left.min(PENDING_CHECK_INTERVAL)) {
+                Ok(facts) => return Ok(Some((attempt.calls, facts?))),
+                Err(RecvTimeoutError::Timeout) if left.is_zero() => break,
+                Err(RecvTimeoutError::Timeout) => self.swap_for_finished(&mut attempt),
+                Err(RecvTimeoutError::Disconnected) => return Err(thread_gone(what)),
             }
-            Err(RecvTimeoutError::Disconnected) => Err(thread_gone(what)),
+        }
+        self.lock_pending().push(attempt);
+        Ok(None)
+    }
+
+    /// Swaps `attempt` for a pending attempt on the same server that has finished, if there is one. A pooler may have
+    /// given its last connection to that other attempt.
+    fn swap_for_finished(&self, attempt: &mut Connecting) {
+        let mut pending = self.lock_pending();
+        if let Some(other) =
+            pending.iter_mut().find(|it| it.server == attempt.server && !it.opened.is_empty())
+        {
+            std::mem::swap(attempt, other);
         }
     }
 
@@ -372,4 +390,25 @@ pub(crate) fn within_limits<T>(
         .and_then(|()| work(client))
         .and_then(|done| client.batch_execute("commit").map(|()| done))
         .map_err(|error| failure(what, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_gets_the_result_of_whichever_pending_attempt_finishes() {
+        let address = DatabaseAddress::parse("postgres://u@h/d", &[]).unwrap();
+        let server = &address.servers[0];
+        let mut opener = SessionOpener::default();
+        let [_hanging, finishing] = [(); 2].map(|()| {
+            let (report, opened) = bounded(1);
+            opener.lock_pending().push(Connecting { server: server.clone(), opened, calls: bounded(1).0 });
+            report
+        });
+        finishing.send(Err(unavailable("the second attempt".into()))).unwrap();
+        let result = opener.attempt(&address, server, Duration::from_secs(10), "connecting");
+        assert_eq!(result.err(), Some(unavailable("the second attempt".into())));
+        assert_eq!(opener.lock_pending().len(), 1, "the first attempt stays pending");
+    }
 }
