@@ -104,6 +104,27 @@ order by id
 limit $rows_max
 for no key update skip locked
 
+-- part: destination
+-- The columns that decide where an event goes, as one text. `DestinationText` builds the same text from a fetched row.
+(
+    left(coalesce(event_type::text, ''), 256) collate "C"
+    || chr(10) || coalesce('=' || left(exchange, 256), '')
+    || chr(10) || coalesce('=' || nullif(left(routing_key, 256), ''), ':' || left(ordering_key, 256), ':')
+    || chr(10)
+)
+
+-- part: due_unless_paused
+-- Stands in for the part `due` while the relay has paused a destination. An event that is to be ended unsent is claimed all
+-- the same, so that it expires in time and frees its key.
+-- $paused text[]: the beginnings of the destinations to leave out
+-- $not_paused text[]: the whole destinations to take nevertheless
+(
+    case {state}
+        when 'due' then not {destination} ^@ any($paused) or {destination} = any($not_paused)
+        else {due}
+    end
+)
+
 -- part: stored
 -- The table's columns that the part `fetched` reads, except last_error.
 id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,

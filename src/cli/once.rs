@@ -86,6 +86,7 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
                 .as_ref()
                 .is_some_and(|it| it.ended && it.trouble.is_none() && it.unusable.is_none()),
             exit_code: exit.code(),
+            silent: run.as_ref().map(|it| it.silent.clone()).unwrap_or_default(),
             figures: run.as_ref().and_then(|it| it.figures.clone()),
         };
         monitoring::write_last_run(&path, &last);

@@ -1,18 +1,19 @@
 //! Checks the broker: the connection, its alarms, and the exchanges and queues that events go to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::{Kind, Result, Server};
+use crate::event::Reason;
 use crate::outbox::Inspector;
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session};
 use crate::route::{ExchangeType, RouteTable};
 use crate::shell;
 use crate::text;
 
-use super::routing::{Routed, Seen, There};
+use super::routing::{self, Routed, Seen, There};
 use crate::error::finding::{Finding, State};
 
 /// The versions that everything here is tested on.
@@ -55,7 +56,9 @@ pub(super) fn look(
     // Before the probe: during an alarm the broker stops answering a connection that has published.
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
-            findings.push(match session.probe() {
+            let alarms = session.probe();
+            let denials = if alarms.is_ok() { write_denials(&mut session, routes) } else { Vec::new() };
+            findings.push(match alarms {
                 Ok(Alarms::None) => Finding::ok("alarms", "none: it takes messages"),
                 Ok(Alarms::NotKnown) => {
                     not_known(without_default, || permission(url, &settings.routing, routes))
@@ -63,6 +66,7 @@ pub(super) fn look(
                 Err(error) => Finding::of("alarms", &error),
             });
             findings.extend(seen);
+            findings.extend(denials);
         }
         Err(error) => findings.push(Finding::of("exchange", &error)),
     }
@@ -177,10 +181,7 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         findings.push(match presence {
             Presence::There => Finding::ok("exchange", format!("{exchange:?} is there")),
             Presence::Hidden => hidden("exchange", "exchange", &exchange),
-            Presence::Unusable(_, why) | Presence::NotDeclared(why) => {
-                let (text, remedy) = why.rsplit_once(": ").unwrap_or((&why, "declare it"));
-                Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
-            }
+            Presence::Unusable(_, why) | Presence::NotDeclared(why) => missing(&why),
         });
     }
     for queue in routes.iter().filter_map(Routed::queue).map(str::to_owned).collect::<BTreeSet<_>>() {
@@ -193,6 +194,108 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         }
     }
     Ok(findings)
+}
+
+/// Words the broker's reason why an exchange is missing. The remedy follows the last colon.
+fn missing(why: &str) -> Finding {
+    let (text, remedy) = why.rsplit_once(": ").unwrap_or((why, "declare it"));
+    Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
+}
+
+/// Returns an error for each named exchange that exists, and to which the user may not publish.
+fn write_denials(session: &mut Session, routes: &[Routed]) -> Vec<Finding> {
+    let exchanges = routes.iter().filter_map(Routed::to).map(|(exchange, _)| exchange);
+    let mut findings = Vec::new();
+    for exchange in exchanges.filter(|it| !it.is_empty()).collect::<BTreeSet<_>>() {
+        let denial = match session.find_exchange(exchange) {
+            Ok(Presence::There | Presence::Hidden) => session.write_denial(exchange),
+            other => other.map(|_| None),
+        };
+        match denial {
+            Ok(why) => findings.extend(why.map(|why| denied(&why))),
+            Err(error) => return [findings, vec![Finding::of("exchange", &error)]].concat(),
+        }
+    }
+    findings
+}
+
+fn denied(why: &str) -> Finding {
+    Finding::error("exchange", Kind::Denied(Server::Broker), why)
+        .with_remedy("give the broker's user the write permission on it, or route the events elsewhere")
+}
+
+/// A destination of the configuration that would refuse every event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RejectedDestination {
+    pub(crate) exchange: String,
+    /// The missing queue, if the exchange is the default one and is usable itself.
+    pub(crate) queue: Option<String>,
+    pub(crate) finding: Finding,
+}
+
+impl RejectedDestination {
+    pub(crate) fn covers(&self, exchange: &str, routing_key: &str) -> bool {
+        self.exchange == exchange && self.queue.as_ref().is_none_or(|queue| queue == routing_key)
+    }
+}
+
+/// Returns the destinations of the configuration if `check` would reject all of them, and nothing otherwise. An exchange
+/// that a route asks for is declared first.
+///
+/// # Errors
+/// Fails if the broker blocks publishers, or the connection is lost.
+pub(crate) fn rejected_destinations(
+    session: &mut Session,
+    routing: &RouteTable,
+) -> Result<Vec<RejectedDestination>> {
+    session.forget_missing();
+    session.declare_route_exchanges()?;
+    let routes = routing::routes(routing, &[]);
+    let mut destinations = BTreeMap::new();
+    for routed in &routes {
+        let queue = routed.queue().filter(|_| !routed.accepts_unroutable);
+        destinations.extend(routed.to().map(|(exchange, _)| ((exchange, queue), Some(routed))));
+    }
+    if routes.is_empty() {
+        // Every event goes through the default exchange, to a queue whose name depends on the event.
+        destinations.insert(("", None), None);
+    }
+    let mut rejected = Vec::new();
+    for ((exchange, queue), routed) in destinations {
+        let whole = |finding| RejectedDestination { exchange: exchange.into(), queue: None, finding };
+        if let Presence::Unusable(Reason::NoExchange, why) | Presence::NotDeclared(why) =
+            session.find_exchange(exchange)?
+        {
+            rejected.push(whole(missing(&why)));
+        } else if let Some(why) = session.write_denial(exchange)? {
+            rejected.push(whole(denied(&why)));
+        } else if let Some(finding) = missing_queue(session, routed)? {
+            rejected.push(RejectedDestination { queue: queue.map(Into::into), ..whole(finding) });
+        } else {
+            return Ok(Vec::new());
+        }
+    }
+    rejected.dedup();
+    Ok(rejected)
+}
+
+/// Returns the error of a route that leads to one queue, if that queue is missing.
+fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Option<Finding>> {
+    let Some((routed, queue)) = routed.and_then(|it| Some((it, it.queue()?))) else { return Ok(None) };
+    Ok(Routed { there: there(&session.find_queue(queue)?), ..routed.clone() }.finding())
+}
+
+/// Returns the warning for a destination that takes messages and does not confirm them.
+pub(crate) fn silent(exchange: &str, routing_key: &str) -> Finding {
+    let destination = match exchange {
+        "" => format!("queue {routing_key:?}"),
+        _ => format!("a queue behind exchange {exchange:?} and routing key {routing_key:?}"),
+    };
+    Finding::warning(
+        "destination",
+        format!("{destination} confirms nothing, so its events wait while the others are sent"),
+        "see rabbitmqctl list_queues name state, and for a quorum queue rabbitmq-queues quorum_status",
+    )
 }
 
 /// Returns the type with which the relay would declare the exchange of these events, if it were missing.

@@ -3,6 +3,8 @@
 //! The column is a text for operators. It is also all that a row remembers of earlier attempts, so the marks here are
 //! stored data: older relays write and read them too. A mark stands at the start, because a short column cuts the end.
 
+use std::time::Duration;
+
 use crate::event::Reason;
 
 /// How `last_error` begins after an attempt without a confirm. The number of such attempts in a row follows.
@@ -26,6 +28,72 @@ const NACKED: &str = "nacked by the broker";
 /// How `last_error` begins when the event was refused or has expired, but a queue may have a copy.
 const IN_DOUBT: &str = "possibly delivered; ";
 
+/// The words by which every version of the relay recognises a confirm that took too long.
+const TIMED_OUT: &str = ": no confirm ";
+
+/// The words of [`Doubt::Overdue`].
+const OVERDUE: &str = "no confirm from its destination";
+
+/// The words of [`Doubt::WorkersStuck`]. Older relays write them without [`TIMED_OUT`].
+const STUCK: &str = "its workers are stuck";
+
+/// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms.
+pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on";
+
+/// Why a message that was sent has no confirm. The text of each variant is stored, and decides how the event is sent the
+/// next time: see [`timed_out`] and [`was_overdue`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// The confirm of this very message did not come within the given time.
+    Overdue(Duration),
+    /// The relay reset the connection, because some message had no confirm within `publish_timeout`.
+    Timeout(Duration),
+    /// The relay reset the connection, because a channel took seconds for each nack.
+    SlowNacks,
+    /// The relay reset the connection, because its channel workers had stopped reporting.
+    WorkersStuck,
+    /// The connection ended for the given reason.
+    ConnectionLost(String),
+    /// The connection ended with the given error while the relay asked whether the message's exchange exists.
+    AskingForExchange(String),
+    /// The broker closed the message's channel.
+    ChannelClosed,
+    /// The relay stopped waiting for the given reason, such as an alarm or [`HAD_TO_GO_ON`].
+    Abandoned(String),
+}
+
+impl Doubt {
+    /// Returns what happened, in words.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            Self::Overdue(limit) => format!("{OVERDUE} within {limit:?}"),
+            Self::Timeout(limit) => format!("no confirm within publish_timeout {limit:?}"),
+            Self::SlowNacks => "no confirm on a channel that nacks slowly".into(),
+            Self::WorkersStuck => format!("no confirm while {STUCK}"),
+            Self::AskingForExchange(error) => format!("asking for its exchange: {error}"),
+            Self::ChannelClosed => "its channel was closed before its confirm".into(),
+            Self::ConnectionLost(why) | Self::Abandoned(why) => why.clone(),
+        }
+    }
+
+    /// Returns the text that [`unconfirmed`] takes.
+    pub(crate) fn text(&self) -> String {
+        match self {
+            Self::Timeout(_) | Self::SlowNacks | Self::WorkersStuck | Self::ConnectionLost(_) => {
+                format!("connection lost: {}", self.cause())
+            }
+            _ => self.cause(),
+        }
+    }
+
+    pub(crate) fn reason(&self) -> Reason {
+        match self {
+            Self::ConnectionLost(_) | Self::AskingForExchange(_) | Self::ChannelClosed => Reason::Connection,
+            _ => Reason::NoConfirm,
+        }
+    }
+}
+
 /// Parts of stored texts, and the reason that each stands for. The first match counts.
 const MARKS: [(&str, Reason); 17] = [
     ("payload_max is ", Reason::TooLarge),
@@ -36,7 +104,7 @@ const MARKS: [(&str, Reason); 17] = [
     ("(403)", Reason::Denied),
     ("its route", Reason::Route),
     ("no confirm", Reason::NoConfirm),
-    ("its workers are stuck", Reason::NoConfirm),
+    (STUCK, Reason::NoConfirm),
     ("connection lost", Reason::Connection),
     ("connection was lost", Reason::Connection),
     ("its channel was closed", Reason::Connection),
@@ -111,7 +179,14 @@ pub fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
 
 /// Whether the last attempt ended because its confirm took too long.
 pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
-    last_error.is_some_and(|text| text.contains(": no confirm "))
+    let names_a_timeout = |text: &str| text.contains(TIMED_OUT) || text.contains(STUCK);
+    unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(names_a_timeout)
+}
+
+/// Whether the last attempt timed out on this very message. Other messages that time out may only have shared its
+/// connection.
+pub(crate) fn was_overdue(last_error: Option<&str>) -> bool {
+    timed_out(last_error) && last_error.is_some_and(|text| text.contains(OVERDUE))
 }
 
 /// The reason that a stored text stands for. Only for texts whose [`Reason`] is no longer at hand.
@@ -137,6 +212,44 @@ mod tests {
         for text in [nacked(), in_doubt("NO_ROUTE"), unconfirmed(12, "reset"), unwritten("no")] {
             assert!(may_be_duplicate(Some(&fitted(&text, 20))), "{text}");
         }
+    }
+
+    #[test]
+    fn each_stored_doubt_is_read_as_what_it_means() {
+        let second = Duration::from_secs(1);
+        // The columns are: the doubt, whether it is a timeout, and whether the message itself was overdue.
+        for (doubt, is_timeout, is_overdue) in [
+            (Doubt::Overdue(second), true, true),
+            (Doubt::Timeout(second), true, false),
+            (Doubt::SlowNacks, true, false),
+            (Doubt::WorkersStuck, true, false),
+            (Doubt::Abandoned(HAD_TO_GO_ON.into()), true, false),
+            (Doubt::ConnectionLost("reset".into()), false, false),
+            (Doubt::AskingForExchange("reset".into()), false, false),
+            (Doubt::ChannelClosed, false, false),
+        ] {
+            let text = unconfirmed(2, &doubt.text());
+            let stored = Some(text.as_str());
+            assert_eq!((timed_out(stored), was_overdue(stored)), (is_timeout, is_overdue), "{text}");
+            assert_eq!(
+                text.contains(": no confirm "),
+                is_timeout,
+                "older relays look for these words: {text}"
+            );
+            assert_eq!((unconfirmed_in_a_row(stored), reason(&text)), (2, doubt.reason()), "{text}");
+            assert!(may_be_duplicate(stored), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_timeouts_of_older_relays_are_recognised() {
+        for text in [
+            "unconfirmed x1: connection lost: its workers are stuck",
+            "unconfirmed x2: no confirm within 30s, on a separate channel",
+        ] {
+            assert!(timed_out(Some(text)) && !was_overdue(Some(text)), "{text}");
+        }
+        assert!(!timed_out(Some("NO_ROUTE (312): there is no queue \"a: no confirm b\"")));
     }
 
     #[test]

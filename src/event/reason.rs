@@ -2,6 +2,7 @@
 
 use crate::confirm::Receipt;
 use crate::event::Outcome;
+use crate::event::last_error::Doubt;
 
 /// How one attempt to send an event ended. Whoever finds the outcome also names its reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -9,7 +10,8 @@ pub(crate) struct Attempt {
     pub(crate) outcome: Outcome,
     /// None when the event was confirmed or not sent.
     pub(crate) reason: Option<Reason>,
-    /// Whether other messages were in flight too when the connection was lost. Any of them may have been the cause.
+    /// Whether the cause of a missing confirm may lie outside this message: other messages were in flight too when the
+    /// connection was lost, or the message's destination confirms nothing at all.
     pub(crate) is_shared: bool,
 }
 
@@ -44,8 +46,8 @@ impl Attempt {
         }
     }
 
-    pub(crate) fn unknown(reason: Reason, text: impl Into<String>) -> Self {
-        Self::new(Outcome::Unknown(text.into()), Some(reason))
+    pub(crate) fn unknown(doubt: &Doubt) -> Self {
+        Self::new(Outcome::Unknown(doubt.text()), Some(doubt.reason()))
     }
 }
 

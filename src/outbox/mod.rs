@@ -62,7 +62,9 @@ pub use {
     table::advice::advice,
 };
 
-pub(crate) use claim::batch::{Batch, ClaimRequest, ClaimScope, ExcludedRows, WriteProbe};
+pub(crate) use claim::batch::{
+    Batch, ClaimRequest, ClaimScope, DestinationText, ExcludedRows, PausedDestinations, WriteProbe,
+};
 pub(crate) use claim::lease::Lease;
 pub(crate) use claim::steps::BLOCKED_KEYS_MAX;
 pub(crate) use operate::backlog::{are_many_scheduled, backoff_end};

@@ -14,12 +14,12 @@
 //!   unconfirmed attempts in a row.
 //! - After the first and the second such attempt, the event is due again at once. From the third on it backs off,
 //!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off if
-//!   it shared a lost connection with other messages, because any of them may have been the cause.
+//!   the cause may lie elsewhere: if it shared a lost connection with other messages, or its destination confirms nothing.
 //! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
 //! - Later events with the same ordering key wait for this event.
 //!
-//! After a timeout, or from the third unconfirmed attempt on, the event is also a *suspect*: the publisher resends it
-//! on a separate channel, apart from other events.
+//! After a timeout, the relay tests the event's destination before it sends more there (`relay/destinations.rs`). After
+//! three lost connections in a row, the event is a *suspect*: the publisher resends it on a separate channel.
 
 mod rules;
 
@@ -39,7 +39,7 @@ pub use crate::confirm::Receipt;
 pub use crate::event::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
 };
-pub(crate) use rules::{Suspicion, end_unsent, suspicion};
+pub(crate) use rules::{end_unsent, is_suspect};
 #[doc(hidden)]
 pub use rules::{frees_key, frees_key_when_written, unwritten};
 

@@ -47,29 +47,14 @@ pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool 
     frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
 }
 
-/// The reason why an event is a suspect, which is an event whose message may itself have caused a missing confirm or a
-/// lost connection. The publisher resends suspects on a separate channel, apart from other events.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Suspicion {
-    /// The event's last confirm timed out. Its queue may confirm nothing at all. A channel allows only a limited number
-    /// of unconfirmed messages, so such messages would hold up other events on an ordinary channel.
-    NoConfirm,
-    /// The event was in flight on three or more lost connections in a row, so it may be the message that breaks them.
-    EndsConnection,
-}
-
-/// Returns why the event must be resent apart from other events, judging by the earlier attempts that `last_error`
-/// records. Returns `None` if the event can be sent normally.
-pub(crate) fn suspicion(event: &Event) -> Option<Suspicion> {
+/// Returns whether the event is a suspect: it was in flight on three or more lost connections in a row, so its message
+/// may be the one that breaks them. The publisher resends suspects on a separate channel, apart from other events.
+///
+/// One broker outage often ends two connections in a row, so two are no reason to suspect the message. A timeout is no
+/// reason either, because it points to the destination (`relay/destinations.rs`).
+pub(crate) fn is_suspect(event: &Event) -> bool {
     let last_error = event.last_error.as_deref();
-    match last_error::unconfirmed_in_a_row(last_error) {
-        0 => None,
-        _ if last_error::timed_out(last_error) => Some(Suspicion::NoConfirm),
-        // One broker outage often ends two connections in a row, so two lost connections are no reason to suspect the
-        // message. The event is resent together with others, at full speed.
-        1 | 2 => None,
-        _ => Some(Suspicion::EndsConnection),
-    }
+    last_error::unconfirmed_in_a_row(last_error) >= 3 && !last_error::timed_out(last_error)
 }
 
 /// Returns the settlement for an event that the broker has confirmed, but whose update to PUBLISHED the table rejects.

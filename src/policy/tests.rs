@@ -4,7 +4,6 @@ use super::*;
 use crate::config::{OnDead, Retry};
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Event;
-use crate::event::Reason;
 use crate::event::last_error::in_doubt;
 
 const RETRY: Retry =
@@ -93,7 +92,7 @@ fn attempts_without_a_confirm_are_counted_in_a_row_and_back_off_from_the_third()
 fn events_that_shared_a_lost_connection_are_counted_and_do_not_back_off() {
     let row = Row::from(event(0, Some("unconfirmed x7: connection lost: reset")));
     let shared =
-        Attempt { is_shared: true, ..Attempt::unknown(Reason::Connection, "connection lost: reset") };
+        Attempt { is_shared: true, ..Attempt::unknown(&last_error::Doubt::ConnectionLost("reset".into())) };
     let expected = "unconfirmed x8: connection lost: reset; it may have been delivered and is sent again";
     assert_eq!(
         decide(&row, shared, &Settings::defaults()),
@@ -102,18 +101,18 @@ fn events_that_shared_a_lost_connection_are_counted_and_do_not_back_off() {
 }
 
 #[test]
-fn an_event_is_a_suspect_after_a_missing_confirm_or_three_lost_connections() {
+fn an_event_is_a_suspect_after_three_lost_connections() {
     for (last_error, expected) in [
-        (None, None),
-        (Some("NO_ROUTE"), None),
-        (Some("unconfirmed x1: connection lost: reset"), None),
-        (Some("unconfirmed x2: connection lost: reset"), None),
-        (Some("unconfirmed x3: connection lost: reset"), Some(Suspicion::EndsConnection)),
-        (Some("unconfirmed x1: connection lost: no confirm within 30s"), Some(Suspicion::NoConfirm)),
-        (Some("unconfirmed x3: no confirm within 60s, alone"), Some(Suspicion::NoConfirm)),
-        (Some("re-sent by hand; was DEAD: unconfirmed x2: connection lost"), None),
+        (None, false),
+        (Some("NO_ROUTE"), false),
+        (Some("unconfirmed x1: connection lost: reset"), false),
+        (Some("unconfirmed x2: connection lost: reset"), false),
+        (Some("unconfirmed x3: connection lost: reset"), true),
+        (Some("unconfirmed x3: connection lost: no confirm within 30s"), false),
+        (Some("unconfirmed x3: connection lost: its workers are stuck"), false),
+        (Some("re-sent by hand; was DEAD: unconfirmed x3: connection lost"), false),
     ] {
-        assert_eq!(suspicion(&event(0, last_error)), expected, "{last_error:?}");
+        assert_eq!(is_suspect(&event(0, last_error)), expected, "{last_error:?}");
     }
 }
 

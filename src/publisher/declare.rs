@@ -11,12 +11,14 @@ use crate::event::Reason;
 use crate::message::Message;
 use crate::route::ExchangeType;
 
-use super::amiquip::client::Client;
 use super::amiquip::convert::{ChannelError, Closed};
 use super::{Job, Presence, Session, lost};
 
 /// The reply code ACCESS_REFUSED.
 const DENIED: u16 = 403;
+
+/// The reply code PRECONDITION_FAILED.
+const INVALID: u16 = 406;
 
 impl Session {
     /// Declares those of the routes' own exchanges that are missing, so that consumers can bind their queues before the
@@ -62,7 +64,9 @@ impl Session {
     /// Declares an exchange that the broker has reported as missing, and caches the result.
     pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<Presence> {
         self.exchanges.known.remove(exchange);
-        let presence = match self.refusal_of(|client| client.declare_exchange(exchange, kind))? {
+        let denied = (DENIED, "ACCESS_REFUSED - the broker could not say why".into());
+        let answer = self.request_about(exchange, denied, |client| client.declare_exchange(exchange, kind));
+        let presence = match self.refusal_of(answer)? {
             None => {
                 log::info!("declared exchange {exchange:?}, with the type {}", kind.name());
                 Presence::There
@@ -84,7 +88,11 @@ impl Session {
         if self.broker().product != "RabbitMQ" {
             return Ok(None);
         }
-        let refusal = self.refusal_of(|client| client.declare_exchange_invalidly(exchange, kind))?;
+        // A refusal without a reason shows no denial here, because this declare is refused in any case.
+        let invalid = (INVALID, String::new());
+        let answer =
+            self.request_about(exchange, invalid, |client| client.declare_exchange_invalidly(exchange, kind));
+        let refusal = self.refusal_of(answer)?;
         Ok(refusal.filter(|error| error.code == DENIED).map(|error| explain(exchange, &error)))
     }
 
@@ -92,13 +100,10 @@ impl Session {
         self.config.routing.type_to_declare(&message.exchange, &message.event_type)
     }
 
-    /// Sends `request`, and returns the broker's error if it refuses. If the connection ends instead, every job gets its
+    /// Returns the broker's error if it has refused a request. If the connection has ended instead, every job gets its
     /// outcome and an error is returned.
-    fn refusal_of(
-        &mut self,
-        request: impl FnOnce(&mut Client) -> Result<(), Closed>,
-    ) -> Result<Option<ChannelError>> {
-        match request(&mut self.client) {
+    fn refusal_of(&mut self, answer: Result<(), Closed>) -> Result<Option<ChannelError>> {
+        match answer {
             Ok(()) => Ok(None),
             Err(Closed::Channel(error)) => Ok(Some(error)),
             Err(Closed::Connection(why)) => Err(lost(&self.on_connection_end(why))),

@@ -7,10 +7,11 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::event::Outcome;
+use crate::event::last_error::Doubt;
 use crate::event::{Attempt, Reason};
 
 use super::amiquip::convert::ChannelError;
-use super::preflight::{ExchangeCache, Presence};
+use super::preflight::ExchangeCache;
 use super::suspects::SuspectWindow;
 use super::{Job, JobId, JobResult};
 
@@ -34,6 +35,10 @@ pub(super) struct Dispatcher {
     /// The jobs that wait to be sent on a separate channel, because one of them may close its channel or end the
     /// connection.
     suspects: VecDeque<Job>,
+    /// The tests of destinations that wait for a channel of their own.
+    waiting_tests: VecDeque<Job>,
+    /// The ids of the tests of destinations that have not ended, whether or not the relay still waits for them.
+    tests: BTreeSet<JobId>,
     /// The limit on unconfirmed messages for the next worker that resends suspects. It is kept here so that the search
     /// for a faulty message can go on after the broker has closed the previous worker's channel.
     suspect_window: SuspectWindow,
@@ -52,14 +57,20 @@ impl Dispatcher {
     }
 
     /// Queues new jobs. A job that may be faulty (a suspect) or must be sent alone is queued for a separate channel,
-    /// and all others for the ordinary workers.
+    /// a test of a destination for a channel of its own, and all others for the ordinary workers.
     pub(super) fn accept(&mut self, jobs: Vec<Job>) {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
-        let (suspects, others): (Vec<_>, Vec<_>) =
-            jobs.into_iter().partition(|job| job.is_suspect || job.alone);
-        self.is_suspects_only |= suspects.iter().any(|job| job.risky);
-        self.suspects.extend(suspects);
-        self.backlog.extend(others);
+        for job in jobs {
+            if job.is_test {
+                self.tests.insert(job.id);
+                self.waiting_tests.push_back(job);
+            } else if job.is_suspect || job.alone {
+                self.is_suspects_only |= job.risky;
+                self.suspects.push_back(job);
+            } else {
+                self.backlog.push_back(job);
+            }
+        }
     }
 
     /// Takes the result of a check made before sending, such as whether the job's exchange exists, and returns whether
@@ -75,19 +86,26 @@ impl Dispatcher {
         self.is_open = is_open;
     }
 
-    /// Returns the next job for the ordinary workers, if one may be sent now. `refusal` takes an exchange name, and
-    /// returns a failure if that exchange is known to be unusable. Jobs for such an exchange get that failure and are
-    /// skipped.
-    pub(super) fn next_job(&mut self, refusal: impl Fn(&str) -> Option<Attempt>) -> Option<Job> {
+    /// Returns the next job for the ordinary workers, if one may be sent now. A job whose destination is known to be
+    /// unusable fails instead, and a job that the broker is likely to deny becomes a suspect.
+    pub(super) fn next_job(&mut self, exchanges: &ExchangeCache) -> Option<Job> {
         while self.is_open && !self.is_suspects_only && (self.has_answered || !self.is_first_job_in_flight) {
             let job = self.backlog.pop_front()?;
-            let Some(refused) = refusal(&job.message.exchange) else {
+            if let Some(refused) = exchanges.refusal(&job.message) {
+                self.record_outcome(job.id, job.refused(refused));
+            } else if exchanges.may_be_denied(&job.message) {
+                self.suspects.push_back(Job { is_suspect: true, ..job });
+            } else {
                 self.is_first_job_in_flight = !self.has_answered;
                 return Some(job);
-            };
-            self.record_outcome(job.id, job.refused(refused));
+            }
         }
         None
+    }
+
+    /// Returns the next test of a destination, if one may be sent now.
+    pub(super) fn next_test(&mut self) -> Option<Job> {
+        if self.is_open { self.waiting_tests.pop_front() } else { None }
     }
 
     /// Hands out the waiting suspects (messages that may be faulty) for a resend on a separate channel, together with
@@ -143,19 +161,32 @@ impl Dispatcher {
     /// Records a job's outcome, unless the job already has one. If the relay has stopped waiting for the job, an ack is
     /// still reported, as a late confirm, and any other outcome is dropped.
     pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
+        let was_test = self.tests.remove(&id);
         if self.outstanding.remove(&id) {
-            self.results.push_back(JobResult::Attempt(id, attempt));
+            return self.results.push_back(JobResult::Attempt(id, attempt));
+        }
+        let receipt = match attempt.outcome {
+            Outcome::Confirmed(receipt) => Some(receipt),
+            _ => None,
+        };
+        if was_test {
+            self.results.push_back(JobResult::TestEnded(id, receipt));
         } else if self.late.remove(&id) {
-            if let Outcome::Confirmed(receipt) = attempt.outcome {
-                self.results.push_back(JobResult::Late(id, receipt));
-            }
+            self.results.extend(receipt.map(|receipt| JobResult::Late(id, receipt)));
+        }
+    }
+
+    /// Gives a test of a destination the outcome `attempt` without ending it, so that its claim need not wait any longer.
+    pub(super) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
+        if self.tests.contains(&id) && self.outstanding.remove(&id) {
+            self.results.push_back(JobResult::Attempt(id, attempt));
         }
     }
 
     /// Handles a channel that the broker closed because of one of the jobs `in_flight`.
     ///
     /// If only one job was in flight, that job fails with the broker's error, and the cache `exchanges` records an
-    /// exchange that proved unusable. Otherwise the faulty job is not known, and the jobs are resent.
+    /// exchange or a routing key that proved unusable. Otherwise the faulty job is not known, and the jobs are resent.
     pub(super) fn on_channel_closed(
         &mut self,
         in_flight: Vec<Job>,
@@ -166,18 +197,15 @@ impl Dispatcher {
         // The broker closed the channel because of a message, so it is reading messages. It would not read any during a
         // memory or disk alarm.
         self.has_answered = true;
-        if error.is_about(&job.message.exchange) {
-            let unusable = Presence::Unusable(error.reason(), error.to_string());
-            exchanges.known.insert(job.message.exchange.clone(), unusable);
-        }
+        exchanges.remember_refusal(&job.message, error);
         self.record_outcome(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
     }
 
     /// Queues the jobs of a closed channel again. They become suspects, to be resent in small groups on a separate
-    /// channel. If the error names an exchange, only the jobs for that exchange become suspects, and the others are
-    /// resent normally.
+    /// channel. If the error names an exchange or a routing key, only the jobs for that destination become suspects, and
+    /// the others are resent normally.
     ///
-    /// The cache `exchanges` is updated too: it records an exchange that proved unusable, and forgets exchanges that
+    /// The cache `exchanges` is updated too: it records a destination that the broker denied, and forgets exchanges that
     /// may have been deleted.
     pub(super) fn resend_after_close(
         &mut self,
@@ -186,25 +214,27 @@ impl Dispatcher {
         exchanges: &mut ExchangeCache,
     ) {
         self.has_answered = true; // The broker is reading messages, as in `on_channel_closed`.
-        let is_named = |job: &Job| error.is_about(&job.message.exchange);
-        let unusable = || Presence::Unusable(error.reason(), error.to_string());
-        let names_an_exchange = in_flight.iter().any(is_named);
+        let is_named =
+            |job: &Job| error.is_about(&job.message.exchange) || error.denies_topic_of(&job.message);
+        let names_a_destination = in_flight.iter().any(is_named);
         let mut suspects = Vec::new();
         for job in in_flight {
-            // The job was abandoned and has its outcome. With its channel closed, no late confirm can come.
             if !self.outstanding.contains(&job.id) {
-                self.late.remove(&job.id);
-            } else if names_an_exchange && !is_named(&job) {
+                // The job was abandoned and has its outcome. With its channel closed, no late confirm can come.
+                self.record_outcome(job.id, job.cancelled());
+            } else if job.is_test {
+                self.waiting_tests.push_back(Job { is_suspect: true, ..job.into_resend() });
+            } else if names_a_destination && !is_named(&job) {
                 self.backlog.push_back(job.into_resend());
             } else {
-                let exchange = job.message.exchange.clone();
                 // The broker can be asked whether an exchange exists, but not whether the user may write to it. So a
                 // denied write is remembered in the cache. In all other cases the cache entry is removed, so that the
                 // broker is asked about the exchange again before the resend.
-                match names_an_exchange && error.reason() == Reason::Denied {
-                    true => exchanges.known.insert(exchange, unusable()),
-                    false => exchanges.known.remove(&exchange),
-                };
+                if names_a_destination && error.reason() == Reason::Denied {
+                    exchanges.remember_refusal(&job.message, error);
+                } else {
+                    exchanges.known.remove(&job.message.exchange);
+                }
                 suspects.push(Job { is_suspect: true, ..job.into_resend() });
             }
         }
@@ -216,6 +246,7 @@ impl Dispatcher {
     pub(super) fn cancel_unsent(&mut self, unsent_suspects: Vec<Job>) {
         let mut jobs = std::mem::take(&mut self.backlog);
         jobs.append(&mut self.suspects);
+        jobs.append(&mut self.waiting_tests);
         jobs.extend(unsent_suspects);
         for job in jobs {
             self.record_outcome(job.id, job.cancelled());
@@ -228,27 +259,35 @@ impl Dispatcher {
     pub(super) fn abandon(&mut self, reason: &str) -> u64 {
         let last = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
-            self.late.insert(id);
-            self.results.push_back(JobResult::Attempt(id, Attempt::unknown(Reason::NoConfirm, reason)));
+            if !self.tests.contains(&id) {
+                self.late.insert(id);
+            }
+            self.results
+                .push_back(JobResult::Attempt(id, Attempt::unknown(&Doubt::Abandoned(reason.into()))));
         }
         last.map_or(0, |last| last.saturating_add(1))
     }
 
     /// Reports every job without an outcome as unknown, because the connection has ended. No late confirm can come
     /// either.
-    pub(super) fn on_connection_lost(&mut self, reason: Reason, why: &str) {
+    pub(super) fn on_connection_lost(&mut self, doubt: &Doubt) {
         self.is_open = false;
         self.late.clear();
         let is_shared = self.outstanding.len() > 1;
-        let attempt = Attempt { is_shared, ..Attempt::unknown(reason, format!("connection lost: {why}")) };
-        for id in std::mem::take(&mut self.outstanding) {
-            self.results.push_back(JobResult::Attempt(id, attempt.clone()));
+        let attempt = Attempt { is_shared, ..Attempt::unknown(doubt) };
+        for id in &self.outstanding | &self.tests {
+            self.record_outcome(id, attempt.clone());
         }
     }
 
     /// Removes and returns the oldest outcome or late confirm that the caller has not received.
     pub(super) fn next_result(&mut self) -> Option<JobResult> {
         self.results.pop_front()
+    }
+
+    /// Puts back results that were removed, but that the caller is still to receive.
+    pub(super) fn restore_results(&mut self, results: Vec<JobResult>) {
+        results.into_iter().rev().for_each(|result| self.results.push_front(result));
     }
 
     /// Returns whether any job is still without an outcome.
@@ -261,6 +300,11 @@ impl Dispatcher {
         !self.late.is_empty()
     }
 
+    /// Returns whether this test of a destination has not ended yet.
+    pub(super) fn is_testing(&self, id: JobId) -> bool {
+        self.tests.contains(&id)
+    }
+
     /// Returns whether ordinary jobs are paused, because a message that may have ended an earlier connection has to be
     /// resent first.
     pub(super) fn is_suspects_only(&self) -> bool {
@@ -269,7 +313,7 @@ impl Dispatcher {
 
     /// Returns whether any dispatched job is still without an outcome.
     pub(super) fn is_sending(&self) -> bool {
-        self.outstanding.len() > self.backlog.len() + self.suspects.len()
+        self.outstanding.len() > self.backlog.len() + self.suspects.len() + self.waiting_tests.len()
     }
 }
 

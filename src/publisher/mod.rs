@@ -11,8 +11,9 @@
 //! |---|---|
 //! | `dispatcher.rs` | tracks where each job is, so that the job gets exactly one outcome |
 //! | `window.rs` | decides how many messages may be unconfirmed on a channel |
-//! | `preflight.rs` | checks before sending that the exchange exists and that the headers fit a frame |
+//! | `preflight.rs` | checks before sending that the exchange exists, that the user may write there, and that the headers fit a frame |
 //! | `declare.rs` | declares a missing exchange, if a route asks for that |
+//! | `non_latin.rs` | asks about a name that some brokers cannot put into an error |
 //! | `returns.rs` | finds the message that the broker returned as unroutable |
 //! | `recover.rs` | handles a missing confirm, a closed channel and a lost connection |
 //! | `suspects.rs` | decides how many messages are resent at once while looking for a faulty one |
@@ -28,6 +29,7 @@ mod declare;
 mod dispatcher;
 mod nacks;
 mod nodes;
+mod non_latin;
 mod open;
 mod preflight;
 mod recover;
@@ -46,6 +48,7 @@ pub(crate) use preflight::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;
+pub(crate) use worker::TEST_TIMEOUTS;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use {self::amiquip::convert::table, ::amiquip::FieldTable};
@@ -54,11 +57,11 @@ use std::time::{Duration, Instant};
 
 use crate::config::url::broker::{self, BrokerAddress};
 use crate::confirm::{Ledger, Receipt, Verdict};
-use crate::event::last_error;
+use crate::event::last_error::{self, Doubt};
 use crate::event::{Attempt, Reason};
 use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
-use crate::policy::{self, Suspicion};
+use crate::policy;
 
 /// How long [`Session::close`] should wait for the broker to acknowledge the close.
 pub const CLOSE_MAX: Duration = Duration::from_secs(2);
@@ -87,9 +90,12 @@ pub struct Job {
     /// connection. The flag has an effect only if `alone` or `is_suspect` is set too.
     #[doc(alias = "exclusive")]
     pub risky: bool,
-    /// If true, the message is a suspect: it may be the reason why a channel closed, a connection ended or a confirm
-    /// never came. Suspects are published on a separate channel, so that they cannot disturb other messages.
+    /// If true, the message is a suspect: it may be the reason why a channel closed or a connection ended. Suspects are
+    /// published on a separate channel, so that they cannot disturb other messages.
     is_suspect: bool,
+    /// If true, the message tests whether its destination confirms. Such a message gets a channel to itself, and the
+    /// connection stays open if no confirm comes.
+    is_test: bool,
     /// If true, the message was published before on this connection, and may already be in a queue.
     in_doubt: bool,
     /// If true, the broker has already nacked the message once on this connection.
@@ -107,22 +113,23 @@ impl Job {
             alone: false,
             risky: false,
             is_suspect: false,
+            is_test: false,
             in_doubt: false,
             was_nacked: false,
             sent_at: None,
         }
     }
 
-    /// Creates the job for an event of `claim`. If the event's last confirm timed out, or the event was in flight on
-    /// several lost connections in a row, its message may be the cause. The job is then marked as a suspect, so that it
-    /// is published on a separate channel.
+    /// Creates the job for an event of `claim`. If the event was in flight on several lost connections in a row, its
+    /// message may be the cause. The job is then marked as a suspect, so that it is published on a separate channel.
     pub(crate) fn of(claim: u64, event: &Event, message: Message) -> Self {
-        let job = Self::new(JobId { claim, row: event.id }, message);
-        match policy::suspicion(event) {
-            None => job,
-            Some(Suspicion::NoConfirm) => Self { is_suspect: true, ..job },
-            Some(Suspicion::EndsConnection) => Self { is_suspect: true, risky: true, ..job },
-        }
+        let is_suspect = policy::is_suspect(event);
+        Self { is_suspect, risky: is_suspect, ..Self::new(JobId { claim, row: event.id }, message) }
+    }
+
+    /// Makes the job a test of whether its destination confirms.
+    pub(crate) fn into_test(self) -> Self {
+        Self { is_test: true, ..self }
     }
 
     /// Returns whether this job may be published on a channel whose unconfirmed messages are in `ledger`.
@@ -159,7 +166,7 @@ impl Job {
         if self.was_nacked {
             worker::attempt(self, Verdict::Nacked)
         } else if self.in_doubt {
-            Attempt::unknown(Reason::Connection, "its channel was closed before its confirm")
+            Attempt::unknown(&Doubt::ChannelClosed)
         } else {
             Attempt::UNSENT
         }
@@ -173,6 +180,9 @@ pub(crate) enum JobResult {
     Attempt(JobId, Attempt),
     /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
+    /// A test of a destination has ended after the relay had stopped waiting for it. The receipt is there if the broker
+    /// confirmed the message.
+    TestEnded(JobId, Option<Receipt>),
 }
 
 /// A result that [`Session::wait`] returns.

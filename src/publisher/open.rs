@@ -140,6 +140,7 @@ impl Session {
             pool,
             running_workers: 0,
             last_worker: 0,
+            last_probe: 0,
             nacks: Nacks::default(),
             window: Window::new(config),
             shared: Arc::new(WorkerShared::new(sender, config.window)),
@@ -186,7 +187,7 @@ impl Session {
         while self.job_sender.is_none() && self.running_workers > 0 && self.state == State::Open {
             match self.updates.recv_deadline(deadline) {
                 Ok(WorkerUpdate::Exited(_)) => self.running_workers -= 1,
-                Ok(WorkerUpdate::Answered(..)) => {}
+                Ok(WorkerUpdate::Answered(..) | WorkerUpdate::Skipped(_)) => {}
                 Err(_) => return, // Dropping the session resets the connection.
             }
         }

@@ -2,15 +2,18 @@
 //! broker's frame size. The questions here are passive declares, which create nothing. Only `declare.rs` creates an
 //! exchange, and nothing creates a queue.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use crate::error::Error;
+use crate::event::last_error::Doubt;
 use crate::event::{Attempt, Reason};
-use crate::message::{FRAME_MAX, check_frame};
+use crate::message::{FRAME_MAX, Message, check_frame};
 
-use super::amiquip::client::Client;
 use super::amiquip::convert::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
+
+/// The reply code for a missing exchange or queue.
+const NOT_FOUND: u16 = 404;
 
 /// The broker's answer to the question whether an exchange or a queue exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,21 +48,72 @@ impl Presence {
     }
 }
 
-/// Caches the broker's answers about exchanges, for the life of one connection.
+/// At most this many denied routing keys, and as many denied event types, are remembered, to limit memory use.
+const DENIED_MAX: usize = 4096;
+
+/// Caches the broker's answers about exchanges and their routing keys, for the life of one connection.
 #[derive(Default)]
 pub(super) struct ExchangeCache {
     pub(super) known: HashMap<String, Presence>,
+    /// The pairs of exchange and routing key that a topic permission has denied, each with the broker's error. The error
+    /// is dropped when a new claim begins, because the permission may have been granted since.
+    denied_topics: HashMap<(String, String), Option<String>>,
+    /// The pairs of exchange and event type of which a message was denied, and none was accepted since. If each event has
+    /// its own routing key, the type is all that the next denied message shares with the last.
+    denied_types: HashSet<(String, String)>,
     newest_claim: u64,
 }
 
 impl ExchangeCache {
-    /// Returns the failure to report for a message to `exchange`, if that exchange is known to be missing or not
-    /// writable.
-    pub(super) fn refusal(&self, exchange: &str) -> Option<Attempt> {
-        self.known.get(exchange)?.refusal()
+    /// Returns the failure to report for `message`, if its exchange is known to be missing or not writable, or its
+    /// routing key is known to be denied.
+    pub(super) fn refusal(&self, message: &Message) -> Option<Attempt> {
+        let of_exchange = self.known.get(&message.exchange).and_then(Presence::refusal);
+        if of_exchange.is_some() || self.denied_topics.is_empty() {
+            return of_exchange;
+        }
+        let error = self.denied_topics.get(&topic_of(message))?.as_ref()?;
+        Some(Attempt::refused(Reason::Denied, error))
     }
 
-    /// Forgets the unusable exchanges when a new claim begins, because they may have been declared in the meantime.
+    /// Returns whether the broker has denied a message like this one. Such a message is sent on a separate channel, because
+    /// a denial closes the channel, and its other unconfirmed messages then arrive twice.
+    pub(super) fn may_be_denied(&self, message: &Message) -> bool {
+        self.has_denials()
+            && (self.denied_topics.contains_key(&topic_of(message))
+                || self.denied_types.contains(&type_of(message)))
+    }
+
+    /// Records that the broker closed a channel with `error` because of `message`.
+    pub(super) fn remember_refusal(&mut self, message: &Message, error: &ChannelError) {
+        if error.is_about(&message.exchange) {
+            self.known
+                .insert(message.exchange.clone(), Presence::Unusable(error.reason(), error.to_string()));
+        } else if error.denies_topic_of(message) {
+            if self.denied_topics.len() >= DENIED_MAX {
+                self.denied_topics.clear();
+            }
+            self.denied_topics.insert(topic_of(message), Some(error.to_string()));
+        }
+        if error.reason() == Reason::Denied && self.denied_types.len() < DENIED_MAX {
+            self.denied_types.insert(type_of(message));
+        }
+    }
+
+    /// Records that the broker has acked, nacked or returned `message`, which shows that the user may publish it.
+    pub(super) fn remember_permitted(&mut self, message: &Message) {
+        if self.has_denials() {
+            self.denied_topics.remove(&topic_of(message));
+            self.denied_types.remove(&type_of(message));
+        }
+    }
+
+    fn has_denials(&self) -> bool {
+        !self.denied_topics.is_empty() || !self.denied_types.is_empty()
+    }
+
+    /// Forgets the refusals when a new claim begins, because an exchange may have been declared in the meantime, or a
+    /// permission granted.
     pub(super) fn saw_claim(&mut self, claim: u64) {
         if claim > self.newest_claim {
             self.newest_claim = claim;
@@ -69,7 +123,16 @@ impl ExchangeCache {
 
     fn forget_unusable(&mut self) {
         self.known.retain(|_, presence| matches!(presence, Presence::There | Presence::Hidden));
+        self.denied_topics.values_mut().for_each(|error| *error = None);
     }
+}
+
+fn topic_of(message: &Message) -> (String, String) {
+    (message.exchange.clone(), message.routing_key.clone())
+}
+
+fn type_of(message: &Message) -> (String, String) {
+    (message.exchange.clone(), message.event_type.clone())
 }
 
 impl Session {
@@ -105,7 +168,10 @@ impl Session {
         if exchange.is_empty() {
             return Ok(Presence::There);
         }
-        let mut presence = self.ask_broker(|client| client.declare_exchange_passively(exchange))?;
+        let missing = (NOT_FOUND, format!("NOT_FOUND - no exchange '{exchange}'"));
+        let answer =
+            self.request_about(exchange, missing, |client| client.declare_exchange_passively(exchange));
+        let mut presence = self.presence_of(answer)?;
         if let Presence::Unusable(Reason::NoExchange, text) = &mut presence {
             *text = format!("{text}: declare exchange \"{exchange}\", or route the type elsewhere");
         }
@@ -114,23 +180,32 @@ impl Session {
     }
 
     pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Presence, Error> {
-        self.ask_broker(|client| client.declare_queue_passively(queue).map(drop))
+        self.ask_for_queue(queue).map(|(presence, _)| presence)
+    }
+
+    /// Returns whether a queue exists, and the numbers of its ready messages and consumers if the broker reports them.
+    fn ask_for_queue(&mut self, queue: &str) -> Result<(Presence, Option<(u32, u32)>), Error> {
+        let mut counts = None;
+        let answer =
+            self.request_about(queue, (NOT_FOUND, format!("NOT_FOUND - no queue '{queue}'")), |client| {
+                counts = client.declare_queue_passively(queue)?;
+                Ok(())
+            });
+        Ok((self.presence_of(answer)?, counts))
     }
 
     /// Returns whether the broker's auth backend (an LDAP server, for example) is able to check permissions, and kills
     /// the connection if it is not. The broker truncates long error texts, which can hide a backend failure. So this
     /// publishes a test message with short names, whose error text would arrive whole.
     pub(super) fn auth_backend_works(&mut self) -> bool {
-        self.ask_broker(Client::publish_probe).is_ok()
+        let answer = self.client.publish_probe();
+        self.presence_of(answer).is_ok()
     }
 
-    /// Sends `request` to the broker, and converts the answer into whether the exchange or queue exists. If the
-    /// connection ends instead, every job gets its outcome and an error is returned.
-    fn ask_broker(
-        &mut self,
-        request: impl FnOnce(&mut Client) -> Result<(), Closed>,
-    ) -> Result<Presence, Error> {
-        match request(&mut self.client) {
+    /// Converts the broker's answer to a request into whether the exchange or queue exists. If the
+    /// connection has ended instead, every job gets its outcome and an error is returned.
+    fn presence_of(&mut self, answer: Result<(), Closed>) -> Result<Presence, Error> {
+        match answer {
             // The broker answers 405 (RESOURCE_LOCKED) for a queue that exists but is exclusive to another
             // connection.
             Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(Presence::There),
@@ -171,11 +246,7 @@ impl Session {
     /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them.
     #[allow(clippy::type_complexity)]
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
-        let mut counts = None;
-        let presence = self.ask_broker(|client| {
-            counts = client.declare_queue_passively(queue)?;
-            Ok(())
-        })?;
+        let (presence, counts) = self.ask_for_queue(queue)?;
         Ok(presence.into_result().map(|()| counts))
     }
 
@@ -194,7 +265,7 @@ pub(super) fn preflight_failure(found: Result<Presence, Error>, was_open: bool) 
         // delays the event's retries if that keeps happening. But if the broker closed the connection because of its
         // limit on channels, the event is not at fault, and its job counts as unsent.
         Err(error) if was_open && !convert::names_limit(error.what()) => {
-            Some(Attempt::unknown(Reason::Connection, format!("asking for its exchange: {error}")))
+            Some(Attempt::unknown(&Doubt::AskingForExchange(error.to_string())))
         }
         Err(_) => Some(Attempt::UNSENT),
     }

@@ -10,21 +10,19 @@
 //! The job's outcome is `Outcome::Unknown` with `Reason::NoConfirm`, because the message may or may not be in a
 //! queue. Whichever of these four cases comes first ends the wait:
 //!
-//! 1. **An ordinary worker stalls.** It has unconfirmed messages, and no worker has received a confirm for
-//!    `publish_timeout` (15 s by default). If other workers still receive confirms, it waits up to eight times as
-//!    long. The session then resets the whole connection and becomes `State::Lost`. The unconfirmed jobs of *all*
-//!    channels are `Unknown`, and jobs that were never published are `Unsent`. The reset discards bytes that still
-//!    wait in the socket, and no confirm can arrive afterwards.
-//! 2. **The worker that resends suspects stalls.** An event whose confirm timed out is a suspect when the relay next
-//!    claims it (`policy::suspicion`), so it is published on a separate channel, with twice the timeout. If that
-//!    worker stalls, only its own unconfirmed jobs are `Unknown`. Its channel is closed, so a later confirm is never
-//!    read. The connection and the other channels go on.
+//! 1. **A worker stalls.** Its oldest message has had no confirm for `publish_timeout` (15 s by default). The session
+//!    then resets the whole connection and becomes `State::Lost`, because RabbitMQ stops reading from a connection that
+//!    has sent a few hundred messages to a silent queue. The unconfirmed jobs of *all* channels are `Unknown`, and jobs
+//!    that were never published are `Unsent`. The reset discards bytes that still wait in the socket, and no confirm
+//!    can arrive afterwards.
+//! 2. **A test of a destination stalls.** After a timeout, the relay tests destinations with single messages, each on a
+//!    channel of its own (`relay/destinations.rs`). Only that channel is closed, and the connection goes on.
 //! 3. **The workers hang** inside the client library, where they cannot check their deadlines. If no worker reports
 //!    anything for twice `publish_timeout` plus 5 s, the session resets the connection as in case 1.
 //! 4. **The relay stops waiting** and calls [`Session::forsake`]. Every published job is `Unknown` at once, but the
-//!    channels and the connection stay open, and the workers' deadlines keep running. Only in this case can a confirm
-//!    come late: an ack is reported as `JobResult::Late`, with the receipt that lets the relay mark the event as
-//!    published. A late nack or return is dropped.
+//!    channels and the connection stay open, and the workers' deadlines keep running. A confirm can then come late: an
+//!    ack is reported as `JobResult::Late`, with the receipt that lets the relay mark the event as published. A late
+//!    nack or return is dropped.
 //!
 //! While the broker blocks the connection because of an alarm, the deadlines of cases 1 to 3 are suspended, and they
 //! start over when the alarm ends. If the connection breaks before any deadline, the jobs get the outcomes of case 1,
@@ -42,7 +40,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use crate::event::{Attempt, Reason};
+use crate::event::Attempt;
+use crate::event::last_error::Doubt;
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
@@ -97,16 +96,14 @@ impl Session {
     /// connection is killed.
     pub(super) fn on_worker_exit(&mut self, exit: WorkerExit) {
         let WorkerExit { role, cause, in_flight, next_job } = exit;
-        let timeout = self.config.publish_timeout;
         self.running_workers -= 1;
         match role {
             WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
+            // A test is unsent only if its connection has ended, which gives the test its outcome.
+            WorkerRole::Test => {}
             WorkerRole::IsolatedResend(window) => {
                 let window = match cause {
                     ExitCause::Closed(_) => window.after_close(in_flight.len()),
-                    // No confirm came, so a destination queue may be stuck. Many messages for such a queue can hold up
-                    // the whole connection, so the next resend starts with a single message.
-                    ExitCause::Stalled => SuspectWindow::default(),
                     _ => window,
                 };
                 let queue = self.suspect_queue.take();
@@ -116,7 +113,7 @@ impl Session {
         }
         match (cause, role) {
             _ if matches!(self.state, State::Lost(_)) => {}
-            (ExitCause::Finished, WorkerRole::IsolatedResend(_)) => {}
+            (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Test) => {}
             // `nacks.rs` closed this worker's job queue in order to replace its channel.
             (ExitCause::Finished, WorkerRole::Ordinary) => self.add_worker(role, self.job_receiver.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
@@ -141,23 +138,33 @@ impl Session {
                     self.add_worker(role, self.job_receiver.clone());
                 }
             }
-            // Only the separate channel for possibly faulty messages has timed out. Its jobs get an unknown outcome,
-            // and the connection stays open for the other channels.
-            (ExitCause::Stalled, WorkerRole::IsolatedResend(_)) => {
-                let why = format!("no confirm within {:?}, on a separate channel", 2 * timeout);
-                for job in in_flight {
-                    self.dispatcher.record_outcome(job.id, Attempt::unknown(Reason::NoConfirm, &why));
-                }
+            (ExitCause::Stalled, WorkerRole::Test) => self.report_overdue(&in_flight),
+            (ExitCause::Stalled, _) => {
+                self.report_overdue(&in_flight);
+                self.kill_connection(&Doubt::Timeout(self.config.publish_timeout));
             }
-            (ExitCause::Stalled, WorkerRole::Ordinary) => self
-                .kill_connection(Reason::NoConfirm, format!("no confirm within publish_timeout {timeout:?}")),
-            (ExitCause::SlowNacks, _) => {
-                self.kill_connection(Reason::NoConfirm, "no confirm on a channel that nacks slowly".into())
-            }
+            (ExitCause::SlowNacks, _) => self.kill_connection(&Doubt::SlowNacks),
             (ExitCause::Panicked, _) => {
-                self.kill_connection(Reason::Connection, "a worker ended by a panic".into())
+                self.kill_connection(&Doubt::ConnectionLost("a worker ended by a panic".into()))
             }
             (ExitCause::Closed(Closed::Connection(why)), _) => drop(self.on_connection_end(why)),
+        }
+    }
+
+    /// Gives the oldest job of a stalled channel its outcome. Its text differs from that of the later jobs, which may only
+    /// have waited behind it.
+    fn report_overdue(&mut self, in_flight: &[Job]) {
+        let Some(job) = in_flight.first() else { return };
+        let overdue = Attempt::unknown(&Doubt::Overdue(self.config.publish_timeout));
+        self.dispatcher.record_outcome(job.id, Attempt { is_shared: true, ..overdue });
+    }
+
+    /// Starts a worker for each waiting test of a destination.
+    pub(super) fn start_tests(&mut self) {
+        while let Some(job) = self.dispatcher.next_test() {
+            let (job_sender, job_receiver) = unbounded();
+            let _ = job_sender.send(job); // The send cannot fail, because the receiver is right here.
+            self.add_worker(WorkerRole::Test, job_receiver);
         }
     }
 
@@ -167,9 +174,9 @@ impl Session {
         let Some((suspects, window)) = self.dispatcher.begin_isolated_resend() else { return };
         let (job_sender, job_receiver) = unbounded();
         for job in suspects {
-            // The broker is first asked whether the job's exchange exists. If it does not, the job fails here, instead
-            // of closing another channel.
-            match self.find_or_declare_exchange(&job.message).map(|presence| presence.refusal()) {
+            // The broker is first asked whether the job's exchange exists. If it does not, or the destination is known to
+            // be denied, the job fails here, instead of closing another channel.
+            match self.find_or_declare_exchange(&job.message).map(|_| self.exchanges.refusal(&job.message)) {
                 Ok(None) => drop(job_sender.send(job)),
                 Ok(Some(refusal)) => self.dispatcher.record_outcome(job.id, job.refused(refusal)),
                 Err(_) => return, // The connection is lost, and every job has its outcome.
@@ -194,18 +201,18 @@ impl Session {
         // The reason is read before the connection is killed; otherwise the client library would report the kill as
         // the reason.
         let why = self.client.end_reason().map_or(seen, |error| convert::describe(&error));
-        self.kill_connection(Reason::Connection, why.clone());
+        self.kill_connection(&Doubt::ConnectionLost(why.clone()));
         why
     }
 
     /// Resets the connection and gives every job its outcome. Confirms that the workers have already received still
-    /// count, unsent jobs are cancelled, and all other jobs become unknown with `reason`.
-    pub(super) fn kill_connection(&mut self, reason: Reason, why: String) {
+    /// count, unsent jobs are cancelled, and all other jobs become unknown with `doubt`.
+    pub(super) fn kill_connection(&mut self, doubt: &Doubt) {
         if matches!(self.state, State::Lost(_)) {
             return;
         }
         self.client.kill();
-        self.state = State::Lost(why.clone());
+        self.state = State::Lost(doubt.cause());
         self.dispatcher.set_open(false);
         self.job_sender = None;
         let deadline = Instant::now() + EXIT_LIMIT;
@@ -214,6 +221,6 @@ impl Session {
             self.apply(update);
         }
         self.recall();
-        self.dispatcher.on_connection_lost(reason, &why);
+        self.dispatcher.on_connection_lost(doubt);
     }
 }

@@ -13,7 +13,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, select_biased};
 
-use crate::event::Reason;
+use crate::event::Attempt;
+use crate::event::last_error::Doubt;
 
 use super::amiquip::client::Client;
 use super::dispatcher::Dispatcher;
@@ -21,7 +22,7 @@ use super::nacks::Nacks;
 use super::preflight::ExchangeCache;
 use super::window::Window;
 use super::worker::{WorkerShared, WorkerUpdate, attempt};
-use super::{ConnectedNode, Job, JobResult, News, State, TokenExpiry};
+use super::{ConnectedNode, Job, JobId, JobResult, News, State, TokenExpiry};
 use crate::config::Settings;
 
 /// At most this many confirm latencies are kept until [`Session::answers`] collects them.
@@ -46,6 +47,8 @@ pub struct Session {
     pub(super) running_workers: usize,
     /// The number given to the most recently started worker. Workers are numbered from 1.
     pub(super) last_worker: u64,
+    /// The number of messages that were published only to see the broker's answer.
+    pub(super) last_probe: i64,
     pub(super) shared: Arc<WorkerShared>,
     /// The sending end of the job queue, which all ordinary workers share. Dropping this sender makes the workers
     /// exit.
@@ -93,9 +96,23 @@ impl Session {
     pub(super) fn dispatch(&mut self) {
         self.resend_suspects();
         let Some(job_sender) = &self.job_sender else { return };
-        while let Some(job) = self.dispatcher.next_job(|exchange| self.exchanges.refusal(exchange)) {
+        while let Some(job) = self.dispatcher.next_job(&self.exchanges) {
             let _ = job_sender.send(job); // The send cannot fail, because the session holds a receiver.
         }
+        // The dispatcher may just have set jobs aside as suspects.
+        self.resend_suspects();
+        self.start_tests();
+    }
+
+    /// Gives a test of a destination the outcome `attempt`, unless it has one. The test goes on, and its end is reported as
+    /// [`JobResult::TestEnded`].
+    pub(crate) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
+        self.dispatcher.stop_waiting_for_test(id, attempt);
+    }
+
+    /// Returns whether this test of a destination is still running on this connection.
+    pub(crate) fn is_testing(&self, id: JobId) -> bool {
+        self.dispatcher.is_testing(id)
     }
 
     /// Waits for the next outcome or late confirm. Returns `None` when `deadline` passes, when the connection's state
@@ -123,7 +140,7 @@ impl Session {
                 recv(self.updates) -> update => self.apply(update.ok()?),
                 recv(self.client.alarms) -> alarm => self.on_alarm(alarm.ok()),
                 default(stuck_at.unwrap_or(wake_at).saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
-                    self.kill_connection(Reason::NoConfirm, "its workers are stuck".into());
+                    self.kill_connection(&Doubt::WorkersStuck);
                 },
             }
         }
@@ -132,9 +149,11 @@ impl Session {
     /// Waits for the next outcome or late confirm. Returns `None` when `deadline` passes, when the connection's state
     /// changes, or when the connection is lost and every outcome has been returned.
     pub fn wait(&mut self, deadline: Instant) -> Option<News> {
-        self.receive(deadline).map(|result| match result {
-            JobResult::Attempt(id, attempt) => News::Outcome(id, attempt.outcome),
-            JobResult::Late(id, receipt) => News::Late(id, receipt),
+        self.receive(deadline).and_then(|result| match result {
+            JobResult::Attempt(id, attempt) => Some(News::Outcome(id, attempt.outcome)),
+            JobResult::Late(id, receipt) => Some(News::Late(id, receipt)),
+            // Only the relay tests destinations, and it calls `receive`.
+            JobResult::TestEnded(..) => None,
         })
     }
 
@@ -147,12 +166,14 @@ impl Session {
                 self.shared.window.store(self.window.size, Ordering::Relaxed);
                 let room = ANSWERS_MAX.saturating_sub(self.answers.len());
                 self.answers.extend(times.into_iter().take(room));
-                let outcome = |(job, verdict)| {
+                let outcome = |(job, verdict): (Job, _)| {
+                    self.exchanges.remember_permitted(&job.message);
                     self.unless_held(worker, job, &verdict).map(|job| (job.id, attempt(&job, verdict)))
                 };
                 let attempts = verdicts.into_iter().filter_map(outcome).collect();
                 self.dispatcher.record_answers(attempts);
             }
+            WorkerUpdate::Skipped(id) => self.dispatcher.record_outcome(id, Attempt::UNSENT),
             WorkerUpdate::Exited(exit) => self.on_worker_exit(*exit),
         }
         self.dispatch();

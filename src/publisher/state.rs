@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::TryRecvError;
 
 use crate::error::{Error, Kind, Result, Server};
-use crate::event::Outcome;
+use crate::event::{Attempt, Outcome};
 use crate::message::Message;
 
 use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
-use super::{Job, JobId, News, Session};
+use super::amiquip::convert;
+use super::{CLOSE_MAX, Job, JobId, JobResult, Presence, Session};
 
 /// How long to wait for the confirm of the test message that [`Session::probe`] publishes. If the broker has a memory
 /// or disk alarm, it reports that within milliseconds of the publish.
@@ -78,19 +79,65 @@ impl Session {
     /// # Errors
     /// Fails if the broker blocks publishers, does not answer in time, or the connection is lost.
     pub fn probe(&mut self) -> Result<Alarms> {
-        // The test message needs a job id. Claims are numbered from 1, so claim 0 cannot clash with the id of a real
-        // event.
-        self.send(vec![Job::new(JobId { claim: 0, row: 0 }, Message::probe())]);
-        let answer = self.wait(Instant::now() + PROBE_MAX);
+        match self.answer_to(Message::probe())? {
+            Some(Attempt { outcome: Outcome::Confirmed(_), .. }) => Ok(Alarms::None),
+            Some(_) => Ok(Alarms::NotKnown),
+            None => Err(Error::new(
+                Kind::Unavailable(Server::Broker),
+                format!("the broker gave no answer to a message within {PROBE_MAX:?}"),
+            )),
+        }
+    }
+
+    /// Returns the broker's error if the user may not publish to `exchange`. No queue gets a message.
+    ///
+    /// # Errors
+    /// Fails if the broker blocks publishers, or the connection is lost.
+    pub(crate) fn write_denial(&mut self, exchange: &str) -> Result<Option<String>> {
+        let Some(mut other) = self.connection_for(exchange) else { return self.try_to_write(exchange) };
+        let denial =
+            other.try_to_write(exchange).or_else(|error| match convert::is_internal_error(error.what()) {
+                true => Ok(Some(format!("the broker refuses messages for exchange {exchange:?}"))),
+                false => Err(error),
+            });
+        other.close(CLOSE_MAX);
+        denial
+    }
+
+    fn try_to_write(&mut self, exchange: &str) -> Result<Option<String>> {
+        let mut message = Message { exchange: exchange.into(), ..Message::probe() };
+        if !exchange.is_empty() {
+            // Another product might accept the invalid message, and deliver it.
+            if self.broker().product != "RabbitMQ" {
+                return Ok(None);
+            }
+            // Any valid message might be routed to a queue. RabbitMQ refuses a `CC` header that is no list, but checks
+            // the write permission first, so it answers 403 if the user lacks that permission, and 406 otherwise.
+            message.headers.insert("CC".into(), "outboxd tests its write permission".into());
+        }
+        self.answer_to(message)?;
+        Ok(self.exchanges.known.get(exchange).and_then(Presence::refusal).map(Attempt::into_text))
+    }
+
+    /// Publishes a message that belongs to no event, and returns its outcome if that comes within [`PROBE_MAX`].
+    fn answer_to(&mut self, message: Message) -> Result<Option<Attempt>> {
+        // The message needs a job id. Claims are numbered from 1, so claim 0 cannot clash with the id of a real event.
+        self.last_probe += 1;
+        let id = JobId { claim: 0, row: self.last_probe };
+        self.send(vec![Job::new(id, message)]);
+        let (deadline, latencies) = (Instant::now() + PROBE_MAX, self.answers.len());
+        let mut others = Vec::new();
+        let answer = loop {
+            match self.receive(deadline) {
+                Some(JobResult::Attempt(job, attempt)) if job == id => break Some(attempt),
+                Some(other) => others.push(other),
+                None => break None,
+            }
+        };
+        self.dispatcher.restore_results(others);
+        self.answers.truncate(latencies);
         match self.state() {
-            State::Open => match answer {
-                Some(News::Outcome(_, Outcome::Confirmed(_))) => Ok(Alarms::None),
-                Some(_) => Ok(Alarms::NotKnown),
-                None => Err(Error::new(
-                    Kind::Unavailable(Server::Broker),
-                    format!("the broker gave no answer to a message within {PROBE_MAX:?}"),
-                )),
-            },
+            State::Open => Ok(answer),
             State::Blocked { reason, .. } => Err(blocked(reason)),
             State::Lost(reason) => Err(lost(reason)),
         }

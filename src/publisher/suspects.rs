@@ -1,6 +1,6 @@
 //! Decides how many messages are resent at once while the publisher looks for a faulty one. This file does no I/O.
 //!
-//! A suspect is a message that was in flight when a channel or a connection ended, or whose confirm never came. Most
+//! A suspect is a message that was in flight when a channel or a connection ended. Most
 //! suspects are harmless, so their window starts at one message and doubles with each round trip. When the broker
 //! closes the suspects' channel, the faulty message is among the messages in flight, and these are bisected: half of
 //! them are sent at a time until one is left. Doubling and bisecting each take a number of round trips that grows

@@ -8,6 +8,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use amiquip::{Channel, Confirm, Return};
@@ -20,23 +21,26 @@ use crate::event::last_error;
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
 use super::suspects::SuspectWindow;
-use super::{Job, Session, returns};
+use super::{Job, JobId, Session, returns};
 
 /// How often a waiting worker wakes up to check whether a confirm is overdue.
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// On a slow link, a worker's messages can wait behind those of other workers. So while other workers keep receiving
-/// confirms, a worker waits up to this many times its timeout for a confirm of its own.
-const STALL_TIMEOUTS_MAX: u32 = 8;
+/// A test of a destination waits for its confirm for this many times `publish_timeout`. The wait is long, because the
+/// confirm comes as soon as the destination is back, and each further test leaves a duplicate in its queue.
+pub(crate) const TEST_TIMEOUTS: u32 = 4;
 
 /// The kind of jobs that a worker publishes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WorkerRole {
     /// The worker publishes ordinary jobs from the queue that all ordinary workers share.
     Ordinary,
-    /// The worker publishes only suspects, which are messages that may have closed a channel or gone unconfirmed
+    /// The worker publishes only suspects, which are messages that may have closed a channel or ended a connection
     /// before. It has its own job queue, and its own limit on unconfirmed messages.
     IsolatedResend(SuspectWindow),
+    /// The worker publishes one message, which tests whether its destination confirms. No other message may share the
+    /// channel, because RabbitMQ handles nothing else on a channel that waits for a quorum queue without a majority.
+    Test,
 }
 
 /// A report from a worker to its session.
@@ -44,6 +48,8 @@ pub(super) enum WorkerUpdate {
     /// The broker answered some jobs. The fields are the worker's number, each job with its verdict, and each job's
     /// time from publish to confirm.
     Answered(u64, Vec<(Job, Verdict)>, Vec<Duration>),
+    /// The worker did not publish this job, because the relay had stopped waiting for it.
+    Skipped(JobId),
     Exited(Box<WorkerExit>),
 }
 
@@ -82,23 +88,29 @@ pub(super) struct WorkerShared {
     pub(super) abandoned_below: AtomicU64,
     /// The maximum number of unconfirmed messages on an ordinary worker's channel.
     pub(super) window: AtomicUsize,
-    /// The time at which any worker last received a confirm.
-    last_confirm: Mutex<Instant>,
+    /// The latest confirm that any worker has received.
+    last_confirm: Mutex<Option<LastConfirm>>,
+}
+
+/// When a message was published, and when its confirm came.
+#[derive(Clone, Copy)]
+struct LastConfirm {
+    sent_at: Instant,
+    received_at: Instant,
 }
 
 impl WorkerShared {
     pub(super) fn new(updates: Sender<WorkerUpdate>, window: usize) -> Self {
-        let last_confirm = Instant::now().into();
         Self {
             updates,
             blocked: false.into(),
             abandoned_below: 0.into(),
             window: window.into(),
-            last_confirm,
+            last_confirm: None.into(),
         }
     }
 
-    fn last_confirm(&self) -> MutexGuard<'_, Instant> {
+    fn last_confirm(&self) -> MutexGuard<'_, Option<LastConfirm>> {
         self.last_confirm.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -121,9 +133,9 @@ struct ChannelWorker {
     unconfirmed_bytes: usize,
     /// A job that was taken from the queue, and waits until enough of the channel's earlier messages are confirmed.
     next_job: Option<Job>,
-    /// How long the worker waits for the next confirm before it counts as stalled.
+    /// How long the worker waits for the confirm of its oldest message before it counts as stalled.
     timeout: Duration,
-    /// The start of the wait for the next confirm.
+    /// The start of the wait for the confirm of the oldest message in `ledger`.
     waiting_since: Instant,
     /// The total time that the worker has waited for nacks since it was asked to finish. If this exceeds
     /// `ANSWER_LIMIT`, the worker exits without waiting for the remaining nacks (see `nacks.rs`).
@@ -139,10 +151,8 @@ impl Session {
         limit: Duration,
     ) -> amiquip::Result<()> {
         let timeout = match role {
-            WorkerRole::Ordinary => self.config.publish_timeout,
-            // This worker resends messages that may be faulty. It waits twice as long for a confirm, so that a message
-            // that is merely slow is not blamed.
-            WorkerRole::IsolatedResend(_) => 2 * self.config.publish_timeout,
+            WorkerRole::Ordinary | WorkerRole::IsolatedResend(_) => self.config.publish_timeout,
+            WorkerRole::Test => TEST_TIMEOUTS * self.config.publish_timeout,
         };
         self.last_worker += 1;
         let asked = Instant::now();
@@ -173,7 +183,13 @@ impl Session {
                 slow_nack_time: Duration::ZERO,
             })
         })?;
-        self.pool.spawn(move || worker.run());
+        if role == WorkerRole::Test {
+            // A test may wait for a minute, so it must not occupy one of the pool's few threads.
+            let thread = thread::Builder::new().name("outboxd-test".into());
+            thread.spawn(move || worker.run()).map_err(|source| amiquip::Error::ForkFailed { source })?;
+        } else {
+            self.pool.spawn(move || worker.run());
+        }
         self.running_workers += 1;
         Ok(())
     }
@@ -238,18 +254,23 @@ impl ChannelWorker {
         ExitCause::Stalled
     }
 
-    /// Returns whether a confirm is overdue on this channel. During a memory or disk alarm the broker reads no
-    /// messages, so the timeout starts again when the alarm ends.
+    /// Returns whether the confirm of the channel's oldest message is overdue. Confirms of later messages do not extend the
+    /// wait, because one queue may confirm nothing while the other queues work.
     fn is_stalled(&mut self) -> bool {
+        let Some(sent_at) = self.oldest().and_then(|job| job.sent_at) else { return false };
+        // During a memory or disk alarm the broker reads no messages, so the timeout starts again when the alarm ends.
         if self.shared.blocked.load(Ordering::Relaxed) {
             self.waiting_since = Instant::now();
         }
-        let waited = self.waiting_since.elapsed();
-        // On a slow link this worker's messages wait behind those of other workers, so a confirm for any worker shows
-        // that the broker is alive. The wait still has an upper limit, because one broken queue may never confirm while
-        // the other queues do.
-        let is_silent = waited > self.timeout && self.shared.last_confirm().elapsed() > self.timeout;
-        !self.ledger.is_empty() && (is_silent || waited > STALL_TIMEOUTS_MAX * self.timeout)
+        // On a slow link, this message waits behind those that other workers have published before it.
+        if let Some(earlier) = self.shared.last_confirm().filter(|confirm| confirm.sent_at <= sent_at) {
+            self.waiting_since = self.waiting_since.max(earlier.received_at);
+        }
+        self.waiting_since.elapsed() > self.timeout
+    }
+
+    fn oldest(&self) -> Option<&Job> {
+        self.ledger.outstanding().next()
     }
 
     /// Publishes jobs until the job queue is empty, or the channel has reached its limit on unconfirmed messages or
@@ -270,7 +291,10 @@ impl ChannelWorker {
             };
             let Some(mut job) = self.next_job.take_if(fits) else { return Ok(()) };
             if job.id.claim < self.shared.abandoned_below.load(Ordering::Relaxed) {
-                continue; // The job's claim was abandoned, so the job already has its outcome.
+                // The job's claim was abandoned, so the job already has its outcome. The session must learn that no late
+                // confirm can come.
+                let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id));
+                continue;
             }
             if self.ledger.is_empty() {
                 self.waiting_since = Instant::now();
@@ -287,7 +311,7 @@ impl ChannelWorker {
     fn can_take_job(&self) -> bool {
         let ordinary = self.shared.window.load(Ordering::Relaxed);
         let window = match self.role {
-            WorkerRole::Ordinary => ordinary,
+            WorkerRole::Ordinary | WorkerRole::Test => ordinary,
             WorkerRole::IsolatedResend(window) => window.limit(ordinary),
         };
         !self.is_queue_closed && self.next_job.is_none() && self.ledger.len() < window
@@ -300,7 +324,7 @@ impl ChannelWorker {
         if self.is_queue_closed && matches!(first, Confirm::Nack(_)) {
             self.slow_nack_time += self.waiting_since.elapsed();
         }
-        self.waiting_since = Instant::now();
+        let (received_at, oldest) = (Instant::now(), self.oldest().map(|job| job.id));
         for confirm in std::iter::once(first).chain(self.confirms.try_iter()) {
             // The broker returns an unroutable message before it acks that message, so any return has arrived by now.
             for returned in self.returns.try_iter() {
@@ -312,11 +336,16 @@ impl ChannelWorker {
             };
             for (job, verdict) in verdicts {
                 self.unconfirmed_bytes = self.unconfirmed_bytes.saturating_sub(job.message.body.len());
-                times.extend(job.sent_at.map(|at| self.waiting_since.saturating_duration_since(at)));
+                times.extend(job.sent_at.map(|at| received_at.saturating_duration_since(at)));
                 answered.push((job, verdict));
             }
         }
-        *self.shared.last_confirm() = self.waiting_since;
+        if self.oldest().map(|job| job.id) != oldest {
+            self.waiting_since = received_at;
+        }
+        if let Some(sent_at) = answered.iter().filter_map(|(job, _)| job.sent_at).min() {
+            *self.shared.last_confirm() = Some(LastConfirm { sent_at, received_at });
+        }
         if let WorkerRole::IsolatedResend(window) = &mut self.role {
             *window = window.after_answers(answered.len());
         }

@@ -1,12 +1,15 @@
 //! The relay uses the broker only through these traits, so that the simulation can put a model in its place.
 
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, bounded};
 
 use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::publisher::{ConnectedNode, Job, JobResult, NodeOrder, Session, State, TokenExpiry};
+use crate::event::Attempt;
+use crate::publisher::{ConnectedNode, Job, JobId, JobResult, NodeOrder, Session, State, TokenExpiry};
 
 /// Opens connections to the broker.
 pub(super) trait Connector {
@@ -19,7 +22,7 @@ pub(super) trait Connector {
         &self,
         _config: &Settings,
         _order: NodeOrder,
-    ) -> Option<JoinHandle<Result<Self::Connection>>> {
+    ) -> Option<Receiver<Result<Self::Connection>>> {
         None
     }
 }
@@ -45,6 +48,12 @@ pub(super) trait Connection: Sized {
 
     /// Returns whether the broker may still confirm a message that the relay has stopped waiting for.
     fn awaits_late(&self) -> bool;
+
+    /// Gives a test of a destination this outcome, unless it has one. The test goes on, and `receive` reports its end.
+    fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt);
+
+    /// Returns whether this test of a destination is still running on this connection.
+    fn is_testing(&self, job: JobId) -> bool;
 
     /// Returns how many unconfirmed messages all channels together may have at once.
     fn windows(&self) -> usize {
@@ -84,12 +93,10 @@ impl Connector for RabbitMq {
         Ok(session)
     }
 
-    fn open_in_background(&self, config: &Settings, order: NodeOrder) -> Option<JoinHandle<Result<Session>>> {
-        let config = config.clone();
-        thread::Builder::new()
-            .name("outboxd-broker-open".into())
-            .spawn(move || Self.open_in(&config, order))
-            .ok()
+    fn open_in_background(&self, config: &Settings, order: NodeOrder) -> Option<Receiver<Result<Session>>> {
+        let (config, (sender, opened)) = (config.clone(), bounded(1));
+        let open = move || drop(sender.send(Self.open_in(&config, order)));
+        thread::Builder::new().name("outboxd-broker-open".into()).spawn(open).ok().map(|_| opened)
     }
 }
 
@@ -120,6 +127,14 @@ impl Connection for Session {
 
     fn awaits_late(&self) -> bool {
         Self::awaits_late(self)
+    }
+
+    fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt) {
+        Self::stop_waiting_for_test(self, job, attempt);
+    }
+
+    fn is_testing(&self, job: JobId) -> bool {
+        Self::is_testing(self, job)
     }
 
     fn windows(&self) -> usize {

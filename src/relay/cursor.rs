@@ -13,6 +13,9 @@ pub(super) trait Cursor {
     /// Prepares the cursor for a new drain.
     fn begin(&mut self);
 
+    /// Makes the next drain look at the whole table, because earlier drains have left out events that may be sent now.
+    fn rewind(&mut self) {}
+
     /// Returns the scope for a claim of up to `rows_max` events, or `None` if there is nowhere to look now. `busy_keys`
     /// are the ordering keys of the open claims.
     fn next(
@@ -32,6 +35,9 @@ pub(super) trait Cursor {
 
     /// Informs the cursor of one event's outcome, before that outcome is written to the table.
     fn decided(&mut self, _event: &Event, _settlement: &Settlement) {}
+
+    /// Informs the cursor that an event stays in the table, because its destination is paused.
+    fn paused(&mut self, _event: &Event) {}
 
     /// Informs the cursor that a claim has committed. `left` says which of the claim's ordering keys have more events or
     /// are blocked, and `tally` counts the claim's outcomes.

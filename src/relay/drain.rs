@@ -12,7 +12,7 @@ use crate::clock;
 use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::{Error, Result};
-use crate::event::Tally;
+use crate::event::{Tally, last_error};
 use crate::outbox::{Batch, ClaimRequest, ClaimScope, Lease, Settled, Store};
 use crate::publisher::{JobResult, State, blocked, lost};
 
@@ -21,7 +21,8 @@ use super::broker::{Connection, Connector};
 use super::claim_size::{ClaimSize, FIRST_ROWS};
 use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, should_wait_for_session};
 use super::cursor::Cursor;
-use super::engine::{Engine, receive_late_confirms};
+use super::destinations::Destinations;
+use super::engine::{Engine, end_test, receive_late_confirms};
 use super::limits::RunLimits;
 use super::open_claim::{ClaimedRows, OpenClaim};
 use super::pending::PendingWrites;
@@ -85,6 +86,7 @@ pub(super) struct Drain<'a, T: Store, C> {
     table: &'a mut T,
     broker: &'a mut C,
     pending: &'a mut PendingWrites,
+    destinations: &'a mut Destinations,
     limits: &'a mut RunLimits,
     claim_size: &'a mut ClaimSize,
     last_claim_number: &'a mut u64,
@@ -114,24 +116,36 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         stop: &Stop,
     ) -> Result<Self> {
         engine.maintain_broker();
-        let Engine { config, table, link, pending, limits, claim_size, last_claim_number, report, id } =
-            engine;
         // A lost connection may still hold confirms, which must be read before it is replaced.
-        if let Some(connection) = &mut link.connection {
-            receive_late_confirms(connection, pending, Duration::ZERO);
-        }
-        let broker = link.usable(config)?;
+        engine.receive_late();
+        let Engine {
+            config,
+            table,
+            link,
+            pending,
+            destinations,
+            limits,
+            claim_size,
+            last_claim_number,
+            report,
+            id,
+        } = engine;
+        let broker = link.usable(config, stop)?;
         report.connected_to(broker.node());
         table.show_to_peers(broker.node().map(|node| split::facts(node, id)).unwrap_or_default());
         report.broker_is(broker.state());
-        receive_late_confirms(broker, pending, LATE_CONFIRMS_MAX);
+        receive_late_confirms(broker, pending, destinations, LATE_CONFIRMS_MAX);
         pending.write(table, report, stop)?;
+        if std::mem::take(&mut destinations.has_resumed) {
+            cursor.rewind();
+        }
         cursor.begin();
         Ok(Self {
             config,
             table,
             broker,
             pending,
+            destinations,
             limits,
             claim_size,
             last_claim_number,
@@ -193,6 +207,11 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         // Skip the rows of this relay's open claims explicitly. One of them may have lost its locks unnoticed, and the
         // new claim would then send the same events again.
         request.excluded.rows.extend(self.claims.iter().flat_map(|claim| claim.rows.within(&scope)));
+        // A caller who names an event is told that its destination is paused, so such a claim has to take the event.
+        if self.mode != DrainMode::OnRequest {
+            request.paused = self.destinations.paused();
+        }
+        request.excluded.rows.extend(self.destinations.rows_in_test());
         let task = self.table.begin_claim(request);
         self.claims.push(OpenClaim::new(*self.last_claim_number + 1, scope, task));
     }
@@ -201,7 +220,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
     fn publish(&mut self) {
         self.keep_claims_alive();
         for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {
-            let jobs = claim.take_jobs(self.phase.is_running(), self.config);
+            let jobs = claim.take_jobs(self.phase.is_running(), self.destinations, self.config);
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
             }
@@ -295,7 +314,10 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
-        let is_over = self.cursor.is_over();
+        self.destinations.forget_unused();
+        // Only a polling relay looks for the events of a destination whose pause has ended.
+        let has_resumed = self.destinations.has_resumed && self.mode != DrainMode::OnRequest;
+        let is_over = self.cursor.is_over() && !has_resumed;
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
             // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,
@@ -318,6 +340,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             self.pending.leave_out_sent(&mut batch, is_open);
         }
         self.cursor.claimed(&claim.scope, &batch, clock::since(claim.requested_at));
+        self.destinations.claimed(&batch.events);
         self.report.claimed(batch.events.len(), claim.requested_at);
         let Some(transaction) = transaction else {
             self.next_claim_at = self.wake_up_deadline();
@@ -355,7 +378,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         match result {
             JobResult::Attempt(job, attempt) => {
                 if let Some(claim) = self.claims.iter_mut().find(|claim| claim.number == job.claim) {
-                    claim.receive_outcome(job.row, attempt, self.config);
+                    claim.receive_outcome(job, attempt, self.destinations, self.config);
                 }
             }
             // This confirm came after the relay had stopped waiting and recorded the outcome "unknown". Keep the confirm,
@@ -364,6 +387,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
             }
+            JobResult::TestEnded(job, receipt) => end_test(job, receipt, self.pending, self.destinations),
         }
     }
 
@@ -373,6 +397,9 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         for (row, settlement, reason) in self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..)) {
             self.cursor.decided(&row, &settlement);
             self.report.decided(&row, &settlement, reason);
+        }
+        for row in self.claims.iter_mut().flat_map(|claim| claim.paused.drain(..)) {
+            self.cursor.paused(&row);
         }
     }
 
@@ -472,6 +499,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         self.report.alive(self.broker.confirm_times());
         let state = self.broker.state();
         self.report.broker_is(state);
+        let is_open = *state == State::Open;
         let error = match state {
             State::Lost(reason) => Some(lost(reason)),
             State::Blocked { since, reason } if clock::since(*since) > self.config.publish_timeout => {
@@ -484,7 +512,13 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             self.fail(error);
         }
         if self.phase.is_overdue() {
-            self.broker.abandon("no confirm before the relay had to go on");
+            self.broker.abandon(last_error::HAD_TO_GO_ON);
+        }
+        // During an alarm no destination confirms, so a test shows nothing.
+        if is_open {
+            for (job, attempt) in self.destinations.fail_overdue_tests() {
+                self.broker.stop_waiting_for_test(job, attempt);
+            }
         }
     }
 

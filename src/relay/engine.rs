@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use crate::clock;
 use crate::config::Settings;
+use crate::confirm::Receipt;
 use crate::error::Result;
 use crate::outbox::{Outbox, Store};
-use crate::publisher::{CLOSE_MAX, JobResult, State};
+use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
 
 use super::broker::{Connection, Connector, RabbitMq};
 use super::claim_size::ClaimSize;
+use super::destinations::Destinations;
 use super::limits::RunLimits;
 use super::link::BrokerLink;
 use super::pending::PendingWrites;
@@ -22,6 +24,9 @@ use super::{Stop, Trouble};
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// A run that waits for a test of a destination looks for its confirm this often.
+const TEST_CHECK_EVERY: Duration = Duration::from_millis(20);
+
 /// The connections to both servers, and all that is remembered between drains. The simulation replaces the servers with
 /// models through the two type parameters.
 pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
@@ -29,6 +34,7 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
     pub(super) table: T,
     pub(super) link: BrokerLink<B>,
     pub(super) pending: PendingWrites,
+    pub(super) destinations: Destinations,
     pub(super) limits: RunLimits,
     pub(super) claim_size: ClaimSize,
     /// The serial number of the latest claim that found events. The numbers start at 1 and continue across drains, so
@@ -51,7 +57,7 @@ impl Engine {
 
     /// Implements [`Relay::probe_broker`](super::Relay::probe_broker).
     pub(super) fn probe_broker(&mut self) -> Option<Trouble> {
-        let probed = self.link.usable(&self.config).and_then(|connection| connection.probe());
+        let probed = self.link.usable(&self.config, &Stop::new()).and_then(|connection| connection.probe());
         self.report.record_result(probed.err());
         self.report.health.outage().cloned()
     }
@@ -72,6 +78,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             table,
             link: BrokerLink::new(connector),
             pending: PendingWrites::new(&config),
+            destinations: Destinations::new(&config),
             limits: RunLimits::default(),
             claim_size: ClaimSize::new(&config),
             last_claim_number: 0,
@@ -83,15 +90,47 @@ impl<T: Store, B: Connector> Engine<T, B> {
 
     /// Returns whether any confirm is waiting to be written, or may still come from the broker.
     pub(super) fn has_pending_confirms(&self) -> bool {
-        self.pending.confirms.len() > 0 || self.link.connection.as_ref().is_some_and(Connection::awaits_late)
+        let awaits_late = self.link.connection.as_ref().is_some_and(Connection::awaits_late);
+        self.pending.confirms.len() > 0 || awaits_late || self.destinations.has_tests()
+    }
+
+    /// Collects the confirms that have come after their claim had ended, without waiting for any.
+    pub(super) fn receive_late(&mut self) {
+        if let Some(connection) = &mut self.link.connection {
+            receive_late_confirms(connection, &mut self.pending, &mut self.destinations, Duration::ZERO);
+        }
+    }
+
+    /// Looks after the tests of destinations between drains. Returns whether one has just been confirmed, so that its
+    /// destination's events should be sent now.
+    pub(super) fn watch_tests(&mut self) -> bool {
+        let before = self.destinations.confirmed_late;
+        if self.destinations.has_tests() {
+            self.receive_late();
+            self.report.silent(self.destinations.silent());
+        }
+        self.destinations.confirmed_late > before
+    }
+
+    /// Waits until a test of a destination is confirmed, and returns whether one was. A run that is about to exit calls
+    /// this, so that it gives up on no message before `publish_timeout`.
+    pub(super) fn wait_for_test(&mut self, stop: &Stop) -> bool {
+        while let Some(overdue_at) = self.destinations.tests_overdue_at() {
+            let is_last_look = clock::now() >= overdue_at || self.limits.are_reached();
+            if self.watch_tests() {
+                return true;
+            }
+            if is_last_look || stop.wait_until(clock::after(TEST_CHECK_EVERY)) {
+                break;
+            }
+        }
+        false
     }
 
     /// Marks as PUBLISHED the events whose confirms are not in the table yet. Confirms that have just arrived are
     /// included.
     pub(super) fn write_pending(&mut self, stop: &Stop) -> Result<()> {
-        if let Some(connection) = &mut self.link.connection {
-            receive_late_confirms(connection, &mut self.pending, Duration::ZERO);
-        }
+        self.receive_late();
         self.pending.write(&mut self.table, &mut self.report, stop)
     }
 
@@ -100,7 +139,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
     pub(super) fn maintain_broker(&mut self) -> bool {
         let Some(connection) = &mut self.link.connection else { return false };
         if connection.needs_renewal() {
-            receive_late_confirms(connection, &mut self.pending, Duration::ZERO);
+            self.receive_late();
             self.link.renew(&self.config);
         }
         let Some(connection) = &self.link.connection else { return true };
@@ -120,15 +159,33 @@ impl<T: Store, B: Connector> Engine<T, B> {
 pub(super) fn receive_late_confirms(
     broker: &mut impl Connection,
     pending: &mut PendingWrites,
+    destinations: &mut Destinations,
     limit: Duration,
 ) {
     let deadline = clock::after(limit);
     while let Some(result) = broker.receive(if broker.awaits_late() { deadline } else { clock::now() }) {
-        if let JobResult::Late(job, receipt) = result {
-            pending.confirms.keep_late(job, receipt, None);
+        match result {
+            JobResult::Late(job, receipt) => pending.confirms.keep_late(job, receipt, None),
+            JobResult::TestEnded(job, receipt) => end_test(job, receipt, pending, destinations),
+            JobResult::Attempt(..) => {}
         }
     }
     if !broker.awaits_late() {
         pending.confirms.expect_no_more();
+    }
+    destinations.keep_tests(|job| broker.is_testing(job));
+}
+
+/// Ends a test that its claim has stopped waiting for. A confirm is kept, so that the event is marked as PUBLISHED.
+pub(super) fn end_test(
+    job: JobId,
+    receipt: Option<Receipt>,
+    pending: &mut PendingWrites,
+    destinations: &mut Destinations,
+) {
+    let version = destinations.end_test(job, receipt.is_some());
+    if let Some((receipt, version)) = receipt.zip(version) {
+        pending.confirms.keep_after_claim(job.row, receipt, version);
+        destinations.confirmed_late += 1;
     }
 }

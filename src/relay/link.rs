@@ -1,20 +1,26 @@
 //! Keeps the connection to the broker from drain to drain, and decides when another one is opened and on which node.
 
-use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::clock;
 use crate::config::Settings;
-use crate::error::Result;
+use crate::error::{Error, Kind, Result, Server};
 use crate::publisher::{CLOSE_MAX, NodeOrder, State, TokenExpiry, blocked};
 
+use super::Stop;
 use super::broker::{Connection, Connector};
+
+/// While a connection is being opened, the relay checks this often whether it should stop.
+const STOP_CHECK_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) struct BrokerLink<B: Connector> {
     connector: B,
     pub(super) connection: Option<B::Connection>,
-    /// The thread that is opening a replacement for a connection whose token expires soon. This happens in the
+    /// The result of the thread that is opening a replacement for a connection whose token expires soon. This happens in the
     /// background, so that a slow password command delays neither events nor a stop.
-    successor: Option<JoinHandle<Result<B::Connection>>>,
+    successor: Option<Receiver<Result<B::Connection>>>,
     order: NodeOrder,
 }
 
@@ -56,7 +62,7 @@ impl<B: Connector> BrokerLink<B> {
     }
 
     fn take_successor(&mut self) -> Option<B::Connection> {
-        let opened = self.successor.take_if(|it| it.is_finished())?.join().ok()?;
+        let opened = self.successor.take_if(|it| !it.is_empty())?.try_recv().ok()?;
         opened
             .inspect_err(|error| {
                 log::warn!("the broker connection is kept until its password expires: {error}")
@@ -66,7 +72,7 @@ impl<B: Connector> BrokerLink<B> {
 
     /// Returns the open connection, or opens a new one. Fails if a broker alarm has blocked the connection. That
     /// connection is kept, because RabbitMQ announces the end of the alarm on it.
-    pub(super) fn usable(&mut self, config: &Settings) -> Result<&mut B::Connection> {
+    pub(super) fn usable(&mut self, config: &Settings, stop: &Stop) -> Result<&mut B::Connection> {
         match self.connection.as_mut().map(Connection::state) {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
             Some(State::Lost(reason)) => {
@@ -79,7 +85,35 @@ impl<B: Connector> BrokerLink<B> {
         }
         match &mut self.connection {
             Some(connection) => Ok(connection),
-            slot => Ok(slot.insert(self.connector.open_in(config, self.order.clone())?)),
+            slot => Ok(slot.insert(open(&self.connector, config, &self.order, stop)?)),
         }
     }
+}
+
+/// Opens a connection on another thread, so that a stop need not wait for a broker that does not answer. A thread that is
+/// left behind ends within `open_timeout`.
+fn open<B: Connector>(
+    connector: &B,
+    config: &Settings,
+    order: &NodeOrder,
+    stop: &Stop,
+) -> Result<B::Connection> {
+    let Some(opened) = connector.open_in_background(config, order.clone()) else {
+        return connector.open_in(config, order.clone());
+    };
+    loop {
+        match opened.recv_timeout(STOP_CHECK_EVERY) {
+            Ok(result) => return result,
+            Err(RecvTimeoutError::Timeout) if stop.requested() => return Err(stopped_while_connecting()),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(Error::new(Kind::Internal, "connecting to the broker ended by a panic"));
+            }
+        }
+    }
+}
+
+/// Returns the error that ends a drain which was asked to stop before it had a connection.
+pub(super) fn stopped_while_connecting() -> Error {
+    Error::new(Kind::Unavailable(Server::Broker), "the relay was stopped while it connected to the broker")
 }

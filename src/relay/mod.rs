@@ -40,7 +40,9 @@ mod broker;
 mod claim_size;
 mod concurrency;
 mod cursor;
+mod destinations;
 mod engine;
+mod first_confirm;
 mod key_queues;
 mod limits;
 mod link;
@@ -77,7 +79,9 @@ pub use report::happening::Happening;
 pub use report::health::Trouble;
 pub use stop::Stop;
 
+use concurrency::DrainMode;
 use engine::Engine;
+use first_confirm::FirstConfirm;
 use host::retention::Retention;
 use limits::RunLimits;
 use report::LogScope;
@@ -120,6 +124,7 @@ pub struct Relay {
     walk: Walk,
     sources: Sources,
     retention: Retention,
+    first_confirm: FirstConfirm,
     /// The moment at which `run` last checked the table for problems, such as a missing index.
     inspected: Option<Instant>,
 }
@@ -143,6 +148,7 @@ impl Relay {
             walk: Walk::new(),
             sources: Sources::default(),
             retention: Retention::default(),
+            first_confirm: FirstConfirm::new(),
             inspected: None,
         }
     }
@@ -209,7 +215,11 @@ impl Relay {
         self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
         while !stop.requested() {
-            let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
+            let mut tick = match self.first_confirm.before_tick(&mut self.engine, stop) {
+                Ok(()) => self.sources.tick(&mut self.engine, &mut self.walk, stop),
+                Err(error) => self.engine.tick_with(&mut self.walk, DrainMode::Poll, stop, |_, _| Err(error)),
+            };
+            tick.more |= self.first_confirm.after_tick(&mut self.engine, &tick.tally);
             total += tick.tally;
             on_tick(&tick);
             self.inspect(&tick, stop);
@@ -264,12 +274,12 @@ impl Relay {
     }
 
     /// Calls `wait` in short steps until the given moment, and returns true as soon as `wait` does. A lost connection
-    /// also ends the wait, so that the next tick opens a new one.
+    /// also ends the wait, so that the next tick opens a new one, and so does a silent destination that confirms again.
     fn wait_in_steps(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
         loop {
             let is_lost = self.engine.maintain_broker();
             self.engine.report.idle();
-            if is_lost {
+            if is_lost || self.engine.watch_tests() {
                 return false;
             }
             if wait(until.min(Instant::now() + IDLE_WAKE_UP)) {
@@ -307,6 +317,13 @@ impl Relay {
         self.tick_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
+    /// Works like [`Relay::tick_within`], for a process that exits afterwards.
+    pub(crate) fn once(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
+        self.engine.report.logs = LogScope::Events;
+        self.engine.limits = RunLimits::new(time.map(clock::after), events);
+        self.last_ticks_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
+    }
+
     /// Ticks until nothing is due, and retries after errors that may pass by themselves. Claims nothing after `limit` or
     /// a request to stop, and then finishes the events in flight. This is for a host that publishes what is due and
     /// exits.
@@ -316,21 +333,35 @@ impl Relay {
         let until = clock::after(limit);
         self.engine.report.logs = LogScope::Outages;
         self.engine.limits = RunLimits::new(Some(until), None);
-        self.tick_while(stop, |tick, engine| {
+        self.last_ticks_while(stop, |tick, engine| {
             let left = until.saturating_duration_since(Instant::now());
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
             pause.is_some_and(|pause| pause < left && !stop.wait_until(clock::after(pause)))
         })
     }
 
+    /// Works like [`Relay::tick_while`], for a caller that will not tick again. No later tick could receive the confirm of a
+    /// test of a destination, so this method waits for it, and then sends that destination's events.
+    fn last_ticks_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
+        let before = self.engine.destinations.confirmed_late;
+        let mut tick = self.tick_while(stop, |tick, engine| {
+            again(tick, engine) || (tick.trouble.is_none() && engine.wait_for_test(stop))
+        });
+        // An event whose test was confirmed late has been counted twice: as unconfirmed, and then as published.
+        let counted_twice = tick.tally.unconfirmed.min(self.engine.destinations.confirmed_late - before);
+        tick.tally.unconfirmed -= counted_twice;
+        tick.tally.claimed -= counted_twice;
+        tick
+    }
+
     /// Runs ticks until `again` returns false. Returns the last tick, with its tally replaced by the sum over all ticks.
-    fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &Engine) -> bool) -> Tick {
+    fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
         self.engine.pending.confirms.begin_run();
         let mut total = Tally::default();
         loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
-            if !again(&tick, &self.engine) {
+            if !again(&tick, &mut self.engine) {
                 return Tick { tally: self.engine.pending.confirms.end_run(total), ..tick };
             }
         }

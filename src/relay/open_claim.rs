@@ -9,7 +9,8 @@
 //!
 //! Within a claim, each event moves from `ready` to `sent` to `settlements`. The publisher gives every sent event exactly
 //! one outcome within a deadline, so a claim always ends. If a confirm never comes, that outcome is "unknown":
-//! `policy::decide` then leaves the row unfinished, and a later drain sends the event again.
+//! `policy::decide` then leaves the row unfinished, and a later drain sends the event again. An event whose destination is
+//! paused (`destinations/`) is dropped from the claim without an outcome, and its row stays as it is.
 //!
 //! When a claim is lost, PostgreSQL has freed its rows for other relays, so nothing more of the claim is sent. Its
 //! confirms become pending writes (`pending/`), which are written on a new session before the next claim. Its other
@@ -26,9 +27,10 @@ use crate::event::{Attempt, Reason, Row, Version};
 use crate::message::Message;
 use crate::outbox::{Batch, ClaimResult, ClaimScope, Lease, Settled, Store, confirms};
 use crate::policy::{self, Settlement};
-use crate::publisher::Job;
+use crate::publisher::{Job, JobId};
 
 use super::claim_size::ClaimTiming;
+use super::destinations::{Admission, Destinations};
 use super::key_queues::{EventQueue, KeyQueues};
 
 /// A claim from the moment that it is requested until the result of its commit is known.
@@ -52,6 +54,8 @@ pub(super) struct OpenClaim<T: Store> {
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
     pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
+    /// These events were dropped because their destination is paused. The drain has not yet reported them to the cursor.
+    pub(super) paused: EventQueue,
     /// The decision on each event, such as "published" or "failed", with the id of its row. The decisions are written to
     /// the table together, just before the commit.
     pub(super) settlements: Vec<(i64, Settlement)>,
@@ -95,6 +99,7 @@ impl<T: Store> OpenClaim<T> {
             ready: EventQueue::new(),
             sent: HashMap::new(),
             unreported: Vec::new(),
+            paused: EventQueue::new(),
             settlements: Vec::new(),
         }
     }
@@ -173,16 +178,22 @@ impl<T: Store> OpenClaim<T> {
     /// Turns the ready events into jobs for the publisher. An event that has expired or is invalid gets its outcome here.
     ///
     /// With `may_send` false the drain is winding down, and the ready events are released unsent instead.
-    pub(super) fn take_jobs(&mut self, may_send: bool, config: &Settings) -> Vec<Job> {
+    pub(super) fn take_jobs(
+        &mut self,
+        may_send: bool,
+        destinations: &mut Destinations,
+        config: &Settings,
+    ) -> Vec<Job> {
         // Send nothing unless the last keep-alive showed that the claim is healthy. If the claim has lost its row locks,
         // another relay may be sending the same events.
         if may_send && self.lease() != Some(Lease::Held) {
             return Vec::new();
         }
-        let mut jobs = Vec::with_capacity(self.ready.len());
+        let (mut jobs, mut waiting) = (Vec::with_capacity(self.ready.len()), EventQueue::new());
+        destinations.sort(self.ready.make_contiguous());
         while let Some(mut row) = self.ready.pop_front() {
-            let waited = clock::since(self.rows.locked_at);
-            row.event.expires_in = row.expires_in.map(|left| left.saturating_sub(waited));
+            let (expires_in, waited) = (row.expires_in, clock::since(self.rows.locked_at));
+            row.event.expires_in = expires_in.map(|left| left.saturating_sub(waited));
             if let Some(settlement) = policy::end_unsent(&row, config) {
                 let reason = Reason::of(&settlement);
                 self.record(row, settlement, reason, config);
@@ -192,21 +203,56 @@ impl<T: Store> OpenClaim<T> {
                 self.decide(row, Attempt::UNSENT, config);
                 continue;
             }
-            let payload = row.take_payload();
-            match Message::of(&row, payload, &config.routing) {
-                Ok(message) => {
-                    jobs.push(Job::of(self.number, &row, message));
-                    self.sent.insert(row.id, row);
+            match destinations.admit(&row) {
+                Admission::Send => jobs.extend(self.job_of(row, config)),
+                Admission::Test => {
+                    let id = JobId { claim: self.number, row: row.id };
+                    if let Some((job, row)) = self.job_of(row, config).zip(self.sent.get(&id.row)) {
+                        destinations.begin_test(id, row, &job.message);
+                        jobs.push(job.into_test());
+                    }
                 }
-                Err(attempt) => self.decide(row, attempt, config),
+                Admission::Wait => {
+                    // The next round subtracts the whole wait again.
+                    row.event.expires_in = expires_in;
+                    waiting.push_back(row);
+                }
+                Admission::Pause => {
+                    self.key_queues.next_after(row.id, &Settlement::Released, config.on_dead);
+                    self.paused.push_back(row);
+                }
             }
         }
+        self.ready = waiting;
         jobs
     }
 
-    /// Records the result of publishing the event in row `row_id`, for example a confirm or a nack.
-    pub(super) fn receive_outcome(&mut self, row_id: i64, attempt: Attempt, config: &Settings) {
-        if let Some(row) = self.sent.remove(&row_id) {
+    /// Moves an event to `sent`, and returns its job. An event that makes no valid message gets its outcome instead.
+    fn job_of(&mut self, mut row: Box<Row>, config: &Settings) -> Option<Job> {
+        let payload = row.take_payload();
+        match Message::of(&row, payload, &config.routing) {
+            Ok(message) => {
+                let job = Job::of(self.number, &row, message);
+                self.sent.insert(row.id, row);
+                Some(job)
+            }
+            Err(attempt) => {
+                self.decide(row, attempt, config);
+                None
+            }
+        }
+    }
+
+    /// Records the result of publishing one of the claim's events, for example a confirm or a nack.
+    pub(super) fn receive_outcome(
+        &mut self,
+        job: JobId,
+        attempt: Attempt,
+        destinations: &mut Destinations,
+        config: &Settings,
+    ) {
+        if let Some(row) = self.sent.remove(&job.row) {
+            destinations.received(job, &row, &attempt, self.rows.locked_at);
             self.decide(row, attempt, config);
         }
     }

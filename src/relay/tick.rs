@@ -10,6 +10,7 @@ use super::concurrency::DrainMode;
 use super::cursor::Cursor;
 use super::drain::drain;
 use super::engine::Engine;
+use super::link::stopped_while_connecting;
 use super::pending::abandoned_at_stop;
 use super::phase::DrainEnd;
 use super::{Stop, Tick};
@@ -51,7 +52,13 @@ impl<T: Store, B: Connector> Engine<T, B> {
             }
             end = drain(self, cursor, mode, stop);
         }
+        if end == Err(stopped_while_connecting()) {
+            // A stop is no outage, but it does not end one either.
+            end =
+                self.report.health.outage().map_or(Ok(DrainEnd::Stopped), |outage| Err(outage.error.clone()));
+        }
         let end = self.write_pending_after(end, stop);
+        self.report.silent(self.destinations.silent());
         self.report_broker_state();
         if let Some(peers) = self.table.peers() {
             self.report.saw_peers(&peers);

@@ -165,6 +165,13 @@ struct NewestClaims {
     backlog_claims: Option<u32>,
 }
 
+impl PassStart {
+    fn at_first_row() -> Self {
+        let search = StartSearch::Done { began: clock::now(), took: Duration::ZERO };
+        Self { previous_drain: START, this_drain: None, search }
+    }
+}
+
 impl NewestClaims {
     fn new() -> Self {
         Self { throttle: NEWEST_THROTTLE, backlog_claims: None }
@@ -209,11 +216,9 @@ impl Pass {
 
 impl Walk {
     pub(super) fn new() -> Self {
-        let search = StartSearch::Done { began: clock::now(), took: Duration::ZERO };
-        let pass_start = PassStart { previous_drain: START, this_drain: None, search };
         Self {
             pass: Pass::after(START),
-            pass_start,
+            pass_start: PassStart::at_first_row(),
             resumed_keys: VecDeque::new(),
             next_scope: NextScope::Keys,
             few_keys: FEW_KEYS_THROTTLE,
@@ -268,6 +273,10 @@ impl Cursor for Walk {
             self.pass.repeat = Repeat::Yes;
         }
         self.start_over();
+    }
+
+    fn rewind(&mut self) {
+        self.pass_start = PassStart::at_first_row();
     }
 
     fn next(

@@ -36,7 +36,10 @@ pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) ->
 
 /// Returns why the relay is not ready to publish, or `None` if it is ready.
 pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String> {
-    let errors = numbers.errors("table").chain(numbers.errors("sources")).map(Finding::to_string);
+    let errors = ["table", "sources", "routes"]
+        .into_iter()
+        .flat_map(|about| numbers.errors(about))
+        .map(Finding::to_string);
     let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
     reason.or_else(|| numbers.last_tick.is_none().then(|| "the first poll has not ended".into()))
 }

@@ -58,6 +58,8 @@ pub(super) struct Numbers {
     pub(super) database: ServerRecord,
     /// The relay's latest findings for each subject.
     pub(super) findings: BTreeMap<&'static str, Vec<Finding>>,
+    /// The exchange and routing key of each destination that confirms nothing.
+    pub(super) silent: Vec<(String, String)>,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
     pub(super) last_tick: Option<SystemTime>,
@@ -106,6 +108,7 @@ impl Numbers {
             database: ServerRecord::default(),
             node: None,
             findings: BTreeMap::new(),
+            silent: Vec::new(),
             wakeups: 0,
             last_success: None,
             last_tick: None,
@@ -162,6 +165,7 @@ impl Numbers {
             }
             Happening::OtherBrokerGone => drop(self.findings.remove("relays")),
             Happening::Findings { about, findings } => drop(self.findings.insert(about, findings.into())),
+            Happening::SilentDestinations(addresses) => self.silent = addresses.into(),
             Happening::Woken => self.wakeups += 1,
             _ => {}
         }

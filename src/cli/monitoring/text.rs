@@ -28,6 +28,8 @@ pub(crate) struct LastRun {
     pub(crate) tally: Tally,
     pub(crate) succeeded: bool,
     pub(crate) exit_code: u8,
+    /// The exchange and routing key of each destination that confirmed nothing.
+    pub(crate) silent: Vec<(String, String)>,
     pub(crate) figures: Option<Figures>,
 }
 
@@ -66,6 +68,7 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
         [("database", database.into()), ("broker", is_up(&numbers.broker.state).into())],
     );
     out.single("outboxd_broker_blocked", matches!(numbers.broker.state, ServerState::Blocked(_)).into());
+    out.silent(&numbers.silent);
     out.labelled("outboxd_reconnects_total", "server", servers.map(|(name, it)| (name, it.reconnects)));
     out.single("outboxd_wakeups_total", numbers.wakeups as f64);
     out.figures(numbers.figures.as_ref());
@@ -84,6 +87,7 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     out.single("outboxd_last_run_success", run.succeeded.into());
     out.single("outboxd_last_run_exit_code", f64::from(run.exit_code));
     out.labelled("outboxd_last_run_events", "outcome", run.tally.all_counts());
+    out.silent(&run.silent);
     out.figures(run.figures.as_ref());
     out.sources(run.figures.as_ref(), None);
     out.0
@@ -145,6 +149,14 @@ impl Text {
         }
         self.line(metric, "_sum", &[], histogram.sum);
         self.line(metric, "_count", &[], histogram.count() as f64);
+    }
+
+    fn silent(&mut self, addresses: &[(String, String)]) {
+        const METRIC: &str = "outboxd_silent_destination";
+        self.family(METRIC);
+        for (exchange, routing_key) in addresses {
+            self.line(METRIC, "", &[("exchange", exchange), ("routing_key", routing_key)], 1.0);
+        }
     }
 
     fn build_info(&mut self) {

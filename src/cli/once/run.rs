@@ -44,6 +44,8 @@ pub(super) struct RunSummary {
     pub(super) backoff_note: String,
     /// Whether the backlog was not read, because many events are scheduled.
     pub(super) is_uncounted: bool,
+    /// The exchange and routing key of each destination that confirms nothing.
+    pub(super) silent: Vec<(String, String)>,
     pub(super) figures: Option<Figures>,
 }
 
@@ -113,12 +115,17 @@ fn relay(
             }
             lock(&observed).tally += *tally;
         }
+        if let Happening::SilentDestinations(addresses) = happening {
+            lock(&observed).silent = addresses.into();
+        }
     });
     let began = Instant::now();
-    let tick = relay.tick_within(stop, asked.max_duration, asked.max_events);
+    let tick = relay.once(stop, asked.max_duration, asked.max_events);
     let (mut trouble, mut backlog) = (tick.trouble.clone(), None);
     let of_sources = Vec::from_iter(relay.mover().into_iter().flat_map(Mover::findings).cloned());
+    let silent = std::mem::take(&mut lock(run).silent);
     *lock(run) = RunSummary {
+        silent,
         tally: tick.tally,
         ended: true,
         stopped: tick.stopped,

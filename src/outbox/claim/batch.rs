@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use crate::event::{Identity, Row};
+use crate::event::{Event, Identity, Row};
 
 /// Tells a claim where to look for due events, how many to take, and which rows to leave out.
 #[derive(Debug, Clone)]
@@ -14,6 +14,7 @@ pub(crate) struct ClaimRequest {
     /// left for the next drain, so that one drain does not keep retrying it.
     pub(crate) drain_began: Instant,
     pub(crate) excluded: ExcludedRows,
+    pub(crate) paused: PausedDestinations,
     pub(crate) write_probe: WriteProbe,
 }
 
@@ -38,6 +39,7 @@ impl ClaimRequest {
             rows_max,
             drain_began,
             excluded: ExcludedRows::default(),
+            paused: PausedDestinations::default(),
             write_probe: WriteProbe::None,
         }
     }
@@ -95,6 +97,42 @@ impl ExcludedRows {
         self.rows.retain(|row| !stale.contains_key(row));
         self.confirmed.retain(|row| !stale.contains_key(row));
         stale
+    }
+}
+
+/// The destinations whose events a claim leaves out, unless an event is to be ended unsent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PausedDestinations {
+    /// An event is left out if its [`DestinationText`] begins with one of these texts.
+    pub(crate) beginnings: Vec<String>,
+    /// An event is claimed all the same if its whole [`DestinationText`] is one of these.
+    pub(crate) exceptions: Vec<String>,
+}
+
+/// The columns that decide where an event goes, as one text. The SQL part `destination` builds the same text.
+pub(crate) struct DestinationText<'a> {
+    /// The event's type and the row's exchange, and a mark that says where `key` comes from.
+    pub(crate) head: String,
+    /// The row's routing key if it has one, and otherwise the event's ordering key.
+    pub(crate) key: &'a str,
+    pub(crate) has_own_routing_key: bool,
+}
+
+impl<'a> DestinationText<'a> {
+    pub(crate) fn of(event: &'a Event) -> Self {
+        let routing_key = event.routing_key.as_deref().filter(|key| !key.is_empty());
+        let exchange = event.exchange.as_ref().map(|name| format!("={name}")).unwrap_or_default();
+        let mark = if routing_key.is_some() { '=' } else { ':' };
+        Self {
+            head: format!("{}\n{exchange}\n{mark}", event.event_type),
+            key: routing_key.or(event.ordering_key.as_deref()).unwrap_or_default(),
+            has_own_routing_key: routing_key.is_some(),
+        }
+    }
+
+    /// Returns the whole text. Its last line is ended too, so that it is not the beginning of a longer key's text.
+    pub(crate) fn whole(&self) -> String {
+        format!("{}{}\n", self.head, self.key)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
 
-use super::batch::{ClaimRequest, ClaimScope, Left};
+use super::batch::{ClaimRequest, ClaimScope, Left, PausedDestinations};
 use super::fetch;
 use super::order::Locked;
 use super::steps::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
@@ -281,11 +281,15 @@ impl<'a> PostgresQueries<'a> {
         mut read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
         let drain_age = seconds(clock::since(self.request.drain_began));
-        let values = own.or(&values![drain_age, min_age = self.min_age()]).or(&claim_values(self.config));
+        let PausedDestinations { beginnings: paused, exceptions: not_paused } = &self.request.paused;
+        let values = own.or(&values![drain_age, min_age = self.min_age(), paused, not_paused]);
+        let values = values.or(&claim_values(self.config));
+        // The test for paused destinations is added only while there are some, so that it costs nothing otherwise.
+        let sql = if paused.is_empty() { sql.into() } else { sql.replace("{due}", "{due_unless_paused}") };
         // Unless the setting `max_age` is used, the SQL that tests whether an event is too old is replaced with a plain
         // `false`. The server would otherwise parse that long expression for nothing, which slows a small claim.
         let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
-        let sql = self.statements.with(sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
+        let sql = self.statements.with(&sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
         let (sql, parameters) = values.bind(&sql);
         // Convert the rows as they arrive. Collecting them first would keep every payload in memory twice.
         let rows = self.client.query_typed_raw(&sql, parameters);

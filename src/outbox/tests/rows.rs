@@ -72,7 +72,7 @@ impl ModelRow {
     }
 
     /// Returns true if the event has expired, is older than `max_age`, or has used up `max_failures`.
-    fn is_over(&self, config: &Settings, now: u64) -> bool {
+    pub(super) fn is_over(&self, config: &Settings, now: u64) -> bool {
         self.expired_at.is_some_and(|at| at <= now)
             || self.is_over_max_age(config, now)
             || (self.status == ModelStatus::Failed && self.fail_count >= config.max_failures)

@@ -11,7 +11,7 @@ use super::sessions::Wire;
 use crate::event::Row as Fetched;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::steps::{ClaimQueries, SPAN_ROWS};
-use crate::outbox::{ClaimRequest, ClaimScope, ExcludedRows, Left};
+use crate::outbox::{ClaimRequest, ClaimScope, DestinationText, ExcludedRows, Left};
 
 pub(super) struct ModelQueries<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
@@ -22,6 +22,15 @@ pub(super) struct ModelQueries<'a, 'y> {
 impl ModelQueries<'_, '_> {
     fn round_trip<T>(&self, what: impl FnOnce(&mut ModelDatabase) -> T) -> Result<T> {
         self.wire.round_trip(self.session, what)
+    }
+
+    /// Models the SQL part `due_unless_paused`.
+    fn is_paused(&self, row: &ModelRow, now: u64) -> bool {
+        let (config, paused) = (&self.wire.config, &self.request.paused);
+        paused.beginnings.iter().any(|beginning| {
+            let text = DestinationText::of(&row.event(config, now)).whole();
+            text.starts_with(beginning) && !paused.exceptions.contains(&text) && !row.is_over(config, now)
+        })
     }
 }
 
@@ -59,7 +68,8 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         // The statement judges which rows are due by the time of its snapshot, even if the clock advances while it
         // runs.
         let seen = |rows: &mut ModelDatabase| {
-            let is_due = |row: &&ModelRow| row.is_due(config, rows.now, drain_age);
+            let is_due =
+                |row: &&ModelRow| row.is_due(config, rows.now, drain_age) && !self.is_paused(row, rows.now);
             let due = rows.rows.iter().filter(is_due);
             let seen: Vec<(i64, Option<&'static str>)> = match scope {
                 ClaimScope::Walk { after, blocked_keys, .. } => {
@@ -185,7 +195,11 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             };
             let behind =
                 rows.rows.iter().filter(|row| row.id > last && row.is_due(config, rows.now, drain_age));
-            behind.filter(|row| !excluded.contains(&row.id)).filter(is_head).map(|row| row.id - 1).next()
+            behind
+                .filter(|row| !excluded.contains(&row.id) && !self.is_paused(row, rows.now))
+                .filter(is_head)
+                .map(|row| row.id - 1)
+                .next()
         })
     }
 }

@@ -133,6 +133,13 @@ impl ChannelError {
         let is_named = self.text.contains(&format!("exchange '{name}'"));
         matches!(self.code, 403 | 404) && is_named && !self.text.contains("access to topic")
     }
+
+    /// Returns whether a topic permission denies the message's routing key on its exchange.
+    pub(in crate::publisher) fn denies_topic_of(&self, message: &Message) -> bool {
+        let Message { exchange, routing_key, .. } = message;
+        self.code == 403
+            && self.text.contains(&format!("access to topic '{routing_key}' in exchange '{exchange}'"))
+    }
 }
 
 impl std::fmt::Display for ChannelError {
@@ -224,6 +231,11 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
 /// "limit" alone would also match names that contain the word.
 pub(in crate::publisher) fn names_limit(text: &str) -> bool {
     ["connection limit (", "number of channels opened"].iter().any(|words| text.contains(words))
+}
+
+/// Returns whether the broker ended a connection with this text because of a crash of its own.
+pub(in crate::publisher) fn is_internal_error(text: &str) -> bool {
+    text.ends_with("INTERNAL_ERROR (541)")
 }
 
 /// Returns whether an error text says that an auth backend failed, as opposed to denying access. Only the text after

@@ -27,7 +27,8 @@ use crate::publisher::nodes::{TimeShare, no_thread, unavailable};
 const FRAMES_QUEUED_MAX: usize = 1024;
 
 /// The highest channel number to use. Without a low limit the client would hang once its channel numbers overflowed.
-const CHANNEL_MAX: u16 = 64;
+/// The limit leaves room for the tests of silent destinations, whose channels the broker may take a minute to close.
+const CHANNEL_MAX: u16 = 256;
 
 /// The client library's own connection timeout is set this much later than our deadline. Ours must expire first,
 /// because the library would report a silent broker as a failed login.

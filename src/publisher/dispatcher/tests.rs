@@ -48,6 +48,10 @@ fn every_job_has_exactly_one_true_outcome_whatever_happens() {
         let without: Vec<_> =
             scenario.natures.keys().filter(|key| !scenario.outcomes.contains_key(key)).collect();
         assert!(without.is_empty(), "seed {seed}: no outcome for {without:?}");
+        assert!(
+            !scenario.connection.dispatcher.awaits_late(),
+            "seed {seed}: a late confirm is awaited for ever"
+        );
         late += scenario.late;
     }
     assert!(late > 0, "no confirm came late in any history");
@@ -83,11 +87,11 @@ fn the_first_job_of_a_connection_goes_alone() {
     let mut dispatcher = Dispatcher::new();
     let job = |id| Job::new(JobId { claim: 1, row: id }, Message::probe());
     dispatcher.accept((1..=3).map(job).collect());
-    assert_eq!(dispatcher.next_job(|_| None).map(|job| job.id.row), Some(1));
-    assert!(dispatcher.next_job(|_| None).is_none());
+    assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(1));
+    assert!(dispatcher.next_job(&ExchangeCache::default()).is_none());
     dispatcher.record_answers(vec![(JobId { claim: 1, row: 1 }, Attempt::busy("nacked"))]);
-    assert_eq!(dispatcher.next_job(|_| None).map(|job| job.id.row), Some(2));
-    assert_eq!(dispatcher.next_job(|_| None).map(|job| job.id.row), Some(3));
+    assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(2));
+    assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(3));
 }
 
 #[test]

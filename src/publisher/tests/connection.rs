@@ -2,8 +2,10 @@
 //! `worker.rs`, `session.rs` and `recover.rs` is modelled here without threads or sockets.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::confirm::Ledger;
+use crate::event::last_error::Doubt;
 use crate::event::{Attempt, Reason};
 use crate::message::Message;
 
@@ -12,12 +14,8 @@ use crate::publisher::amiquip::convert::ChannelError;
 use crate::publisher::dispatcher::Dispatcher;
 use crate::publisher::preflight::{ExchangeCache, Presence};
 use crate::publisher::suspects::SuspectWindow;
-use crate::publisher::worker::attempt;
+use crate::publisher::worker::{TEST_TIMEOUTS, attempt};
 use crate::publisher::{Job, JobResult, State};
-
-/// While other workers receive confirms, a worker waits up to this many times its timeout. The value mirrors
-/// `worker.rs`.
-const STALL_TIMEOUTS_MAX: u64 = 8;
 
 /// A modelled worker, together with the broker's end of its channel.
 pub(crate) struct ModelledWorker {
@@ -69,11 +67,12 @@ pub(crate) struct ModelledConnection {
     job_queue: VecDeque<Job>,
     workers: Vec<ModelledWorker>,
     resend: Option<(ModelledWorker, VecDeque<Job>)>,
+    /// The workers that each test a destination with one message.
+    tests: Vec<ModelledWorker>,
     abandoned_below: u64,
     window: usize,
     /// The setting `publish_timeout`, in microseconds.
     publish_timeout: u64,
-    last_confirm: u64,
     has_published: bool,
 }
 
@@ -89,10 +88,10 @@ impl ModelledConnection {
             job_queue: VecDeque::new(),
             workers: (0..workers).map(|_| ModelledWorker::new(None, now)).collect(),
             resend: None,
+            tests: Vec::new(),
             abandoned_below: 0,
             window,
             publish_timeout,
-            last_confirm: now,
             has_published: false,
         }
     }
@@ -104,12 +103,20 @@ impl ModelledConnection {
     /// Returns whether this connection can still make progress without a further call from the relay.
     pub(crate) fn is_busy(&self, broker: &ModelledBroker) -> bool {
         if matches!(self.state, State::Blocked { .. }) {
-            return !broker.has_alarm || self.workers.iter().any(|it| !it.verdicts.is_empty());
+            return !broker.has_alarm || self.all_workers().any(|it| !it.verdicts.is_empty());
         }
         !self.is_lost()
             && (!self.job_queue.is_empty()
                 || self.resend.is_some()
-                || self.workers.iter().any(|it| !it.ledger.is_empty()))
+                || self.all_workers().any(|it| !it.ledger.is_empty()))
+    }
+
+    fn all_workers(&self) -> impl Iterator<Item = &ModelledWorker> {
+        self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker)).chain(&self.tests)
+    }
+
+    fn all_workers_mut(&mut self) -> impl Iterator<Item = &mut ModelledWorker> {
+        self.workers.iter_mut().chain(self.resend.iter_mut().map(|(worker, _)| worker)).chain(&mut self.tests)
     }
 
     /// Returns whether the connection has work that needs no waiting: a queued job, or a message that the broker can
@@ -117,21 +124,19 @@ impl ModelledConnection {
     pub(crate) fn is_quick(&self, broker: &ModelledBroker) -> bool {
         let can_confirm = |it: &ModelledWorker| it.verdicts.iter().any(|(_, _, key)| broker.answers_to(key));
         let is_quick = |it: &ModelledWorker| can_confirm(it) || (!it.wire.is_empty() && !broker.has_alarm);
-        !self.job_queue.is_empty()
-            || self.workers.iter().chain(self.resend.iter().map(|(it, _)| it)).any(is_quick)
+        !self.job_queue.is_empty() || self.all_workers().any(is_quick)
     }
 
     /// Returns the number of published messages whose confirm the workers have not received.
     pub(crate) fn in_flight(&self) -> u64 {
-        let workers = self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker));
-        workers.map(|it| u64::try_from(it.ledger.len()).unwrap()).sum()
+        self.all_workers().map(|it| u64::try_from(it.ledger.len()).unwrap()).sum()
     }
 
     pub(crate) fn send(&mut self, broker: &mut ModelledBroker, jobs: Vec<Job>, now: u64) {
         self.dispatcher.accept(jobs);
         if let State::Lost(reason) = &self.state {
             self.dispatcher.cancel_unsent(Vec::new());
-            return self.dispatcher.on_connection_lost(Reason::Connection, reason);
+            return self.dispatcher.on_connection_lost(&Doubt::ConnectionLost(reason.clone()));
         }
         if self.dispatcher.is_suspects_only() {
             self.take_back_unsent();
@@ -145,7 +150,7 @@ impl ModelledConnection {
     }
 
     /// Models `Session::dispatch`. If possibly faulty messages wait, it starts their resend on a separate channel. Then
-    /// it queues the ordinary jobs that may be sent now.
+    /// it queues the ordinary jobs that may be sent now, and publishes the tests of destinations.
     pub(crate) fn dispatch(&mut self, broker: &mut ModelledBroker, now: u64) {
         while let Some((jobs, window)) = self.dispatcher.begin_isolated_resend() {
             let mut queue = VecDeque::new();
@@ -161,8 +166,15 @@ impl ModelledConnection {
             }
             self.dispatcher.end_isolated_resend(Vec::new(), SuspectWindow::default());
         }
-        while let Some(job) = self.dispatcher.next_job(|exchange| self.exchanges.refusal(exchange)) {
+        while let Some(job) = self.dispatcher.next_job(&self.exchanges) {
             self.job_queue.push_back(job);
+        }
+        while let Some(job) = self.dispatcher.next_test() {
+            let mut worker = ModelledWorker::new(None, now);
+            self.has_published = true;
+            broker.sent.push((self.relay, job.message.message_id.clone()));
+            worker.publish(job, now);
+            self.tests.push(worker);
         }
     }
 
@@ -192,7 +204,8 @@ impl ModelledConnection {
         if !is_frozen && self.has_published && !broker.chance.one_in(4) {
             self.receive_alarm(broker, now);
         }
-        for number in 0..=self.workers.len() {
+        self.tests.retain(|worker| !worker.ledger.is_empty());
+        for number in 0..=self.workers.len() + self.tests.len() {
             // Publishing is the most likely action, so that the windows fill up.
             match broker.chance.below(6) {
                 0..=2 if !is_frozen => self.publish(broker, number, now),
@@ -234,10 +247,14 @@ impl ModelledConnection {
         let abandoned_below = self.abandoned_below;
         if let Some(worker) = self.workers.get_mut(number) {
             if worker.ledger.len() < self.window {
-                if let Some(job) = self.job_queue.pop_front().filter(|job| job.id.claim >= abandoned_below) {
-                    self.has_published = true;
-                    broker.sent.push((self.relay, job.message.message_id.clone()));
-                    worker.publish(job, now);
+                match self.job_queue.pop_front() {
+                    Some(job) if job.id.claim >= abandoned_below => {
+                        self.has_published = true;
+                        broker.sent.push((self.relay, job.message.message_id.clone()));
+                        worker.publish(job, now);
+                    }
+                    Some(job) => self.dispatcher.record_outcome(job.id, Attempt::UNSENT),
+                    None => {}
                 }
             }
             return;
@@ -252,7 +269,7 @@ impl ModelledConnection {
                     broker.sent.push((self.relay, job.message.message_id.clone()));
                     worker.publish(job, now);
                 }
-                Some(_) => {}
+                Some(job) => self.dispatcher.record_outcome(job.id, Attempt::UNSENT),
                 None => {
                     self.resend = None;
                     self.dispatcher.end_isolated_resend(Vec::new(), window);
@@ -262,10 +279,12 @@ impl ModelledConnection {
         }
     }
 
+    /// Returns a worker by its number. The ordinary workers come first, then the one for suspects, and then the tests.
     fn worker(&mut self, number: usize) -> Option<&mut ModelledWorker> {
-        match self.workers.get_mut(number) {
-            Some(worker) => Some(worker),
-            None => self.resend.as_mut().map(|(worker, _)| worker),
+        match number.checked_sub(self.workers.len()) {
+            None => self.workers.get_mut(number),
+            Some(0) => self.resend.as_mut().map(|(worker, _)| worker),
+            Some(place) => self.tests.get_mut(place - 1),
         }
     }
 
@@ -298,12 +317,10 @@ impl ModelledConnection {
 
     /// Lets the broker close the channel of worker `number`. Confirms that the broker had not sent yet are lost.
     fn close_channel(&mut self, broker: &mut ModelledBroker, number: usize, code: u16, text: &str, now: u64) {
-        let (mut worker, queue) = match self.workers.get_mut(number) {
-            Some(worker) => (std::mem::replace(worker, ModelledWorker::new(None, now)), None),
-            None => match self.resend.take() {
-                Some((worker, queue)) => (worker, Some(queue)),
-                None => return,
-            },
+        let is_for_suspects = number == self.workers.len();
+        let (mut worker, queue) = match self.resend.take_if(|_| is_for_suspects) {
+            Some((worker, queue)) => (worker, Some(queue)),
+            None => (std::mem::replace(self.worker(number).unwrap(), ModelledWorker::new(None, now)), None),
         };
         broker.duplicates_max += u64::try_from(worker.ledger.len()).unwrap();
         if let (Some(queue), Some(window)) = (queue, worker.suspect_window) {
@@ -341,7 +358,7 @@ impl ModelledConnection {
         if multiple {
             worker.verdicts.retain(|(other, _, _)| *other > tag);
         }
-        worker.waiting_since = now;
+        let oldest = worker.ledger.outstanding().next().map(|job| job.id);
         // The broker returns a message before it acks that message, so the ledger records the returns first.
         let (delivered, kept) = std::mem::take(&mut worker.returns)
             .into_iter()
@@ -351,40 +368,41 @@ impl ModelledConnection {
             worker.ledger.returned(|job| job.message.message_id == id, "NO_ROUTE");
         }
         let verdicts = if ack { worker.ledger.ack(tag, multiple) } else { worker.ledger.nack(tag, multiple) };
+        if worker.ledger.outstanding().next().map(|job| job.id) != oldest {
+            worker.waiting_since = now;
+        }
         worker.suspect_window = worker.suspect_window.map(|window| window.after_answers(verdicts.len()));
         let outcomes = verdicts.into_iter().map(|(job, verdict)| (job.id, attempt(&job, verdict)));
-        self.last_confirm = now;
         self.dispatcher.record_answers(outcomes.collect());
         self.dispatch(broker, now);
     }
 
     fn check_for_stalls(&mut self, broker: &mut ModelledBroker, now: u64) {
         if matches!(self.state, State::Blocked { .. }) {
-            self.workers.iter_mut().for_each(|worker| worker.waiting_since = now);
-            self.resend.iter_mut().for_each(|(worker, _)| worker.waiting_since = now);
-            return;
+            return self.all_workers_mut().for_each(|worker| worker.waiting_since = now);
         }
-        let (timeout, silence) = (self.publish_timeout, now - self.last_confirm);
-        let is_stalled = |worker: &ModelledWorker, timeout: u64| {
-            let own = now - worker.waiting_since;
-            !worker.ledger.is_empty()
-                && ((own > timeout && silence > timeout) || own > STALL_TIMEOUTS_MAX * timeout)
+        let (timeout, limit) = (self.publish_timeout, Duration::from_micros(self.publish_timeout));
+        let overdue = Attempt { is_shared: true, ..Attempt::unknown(&Doubt::Overdue(limit)) };
+        let stalled_job = |worker: &ModelledWorker, timeout: u64| {
+            worker
+                .ledger
+                .outstanding()
+                .next()
+                .map(|job| job.id)
+                .filter(|_| now - worker.waiting_since > timeout)
         };
-        if self.workers.iter().any(|worker| is_stalled(worker, timeout)) {
-            return self.lose(broker, "no confirm within publish_timeout");
-        }
-        if let Some((mut worker, queue)) = self.resend.take_if(|(worker, _)| is_stalled(worker, 2 * timeout))
-        {
-            broker.duplicates_max += u64::try_from(worker.ledger.len()).unwrap();
-            for job in worker.ledger.abandon() {
-                self.dispatcher.record_outcome(
-                    job.id,
-                    Attempt::unknown(Reason::NoConfirm, "no confirm within twice the time"),
-                );
+        for test in &mut self.tests {
+            if let Some(id) = stalled_job(test, u64::from(TEST_TIMEOUTS) * timeout) {
+                let closed = std::mem::replace(test, ModelledWorker::new(None, now));
+                broker.duplicates_max += 1;
+                broker.in_transit.extend(closed.wire.into_iter().map(|(_, message)| message));
+                self.dispatcher.record_outcome(id, overdue.clone());
             }
-            broker.in_transit.extend(worker.wire.into_iter().map(|(_, message)| message));
-            self.dispatcher.end_isolated_resend(queue.into(), SuspectWindow::default());
-            self.dispatch(broker, now);
+        }
+        let mut others = self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker));
+        if let Some(id) = others.find_map(|worker| stalled_job(worker, timeout)) {
+            self.dispatcher.record_outcome(id, overdue);
+            self.end(broker, &Doubt::Timeout(limit));
         }
     }
 
@@ -403,19 +421,23 @@ impl ModelledConnection {
     /// Ends the connection. As on a real network, messages that were already sent may still arrive: on each channel, a
     /// random number of the oldest unread messages may reach the broker later, in order.
     pub(crate) fn lose(&mut self, broker: &mut ModelledBroker, reason: &str) {
+        self.end(broker, &Doubt::ConnectionLost(reason.into()));
+    }
+
+    fn end(&mut self, broker: &mut ModelledBroker, doubt: &Doubt) {
         if self.is_lost() {
             return;
         }
         broker.duplicates_max += self.in_flight();
-        for worker in self.workers.iter_mut().chain(self.resend.as_mut().map(|(worker, _)| worker)) {
+        for worker in self.all_workers_mut() {
             let arrive = broker.chance.below(u64::try_from(worker.wire.len()).unwrap() + 1);
             let arrive = usize::try_from(arrive).unwrap();
             broker.in_transit.extend(worker.wire.drain(..arrive).map(|(_, message)| message));
         }
-        self.state = State::Lost(reason.into());
+        self.state = State::Lost(doubt.cause());
         self.dispatcher.set_open(false);
         self.recall();
-        self.dispatcher.on_connection_lost(Reason::Connection, reason);
+        self.dispatcher.on_connection_lost(doubt);
     }
 
     pub(crate) fn news(&mut self) -> Option<JobResult> {

@@ -9,13 +9,14 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
+use crate::event::Attempt;
 use crate::message::Message;
 use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::ModelledBroker;
 use super::connection::ModelledConnection;
 use crate::publisher::preflight::{Presence, preflight_failure};
-use crate::publisher::{Job, JobResult, State, lost};
+use crate::publisher::{Job, JobId, JobResult, State, lost};
 
 /// The modelled broker, together with all connections that are open to it.
 pub(crate) struct BrokerHub {
@@ -134,6 +135,14 @@ impl Session<'_> {
 
     pub(crate) fn forsake(&mut self, reason: &str) {
         self.with(|it, broker, _| it.forsake(broker, reason));
+    }
+
+    pub(crate) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
+        self.with(|it, _, _| it.dispatcher.stop_waiting_for_test(id, attempt));
+    }
+
+    pub(crate) fn is_testing(&self, id: JobId) -> bool {
+        self.with(|it, _, _| it.dispatcher.is_testing(id))
     }
 
     pub(crate) fn awaits_late(&self) -> bool {

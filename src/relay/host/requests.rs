@@ -201,6 +201,10 @@ impl Cursor for Requests {
         self.answer(&event.event_id, &answer);
     }
 
+    fn paused(&mut self, event: &Event) {
+        self.answer(&event.event_id, &Answer::Left("its destination confirms nothing".into()));
+    }
+
     fn settled(&mut self, left: KeysLeft, _: &Tally) {
         let waiting_for_key = std::mem::take(&mut self.waiting_for_key);
         self.queue_again(waiting_for_key);

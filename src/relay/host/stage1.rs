@@ -49,7 +49,7 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 /// | `BeingSent` | Another transaction has locked the event's row. | Nothing; the event is sent later. |
 /// | `HeldBack` | An earlier event with the same key must go first. | Nothing; the event is sent later. |
 /// | `NotDue` | The event is scheduled for a later time. | Nothing; the event is sent then. |
-/// | `Left` | Stage 1 was busy, too slow, or had an outage. | Nothing; the relay sends the event. |
+/// | `Left` | Stage 1 was busy or too slow, or the broker or a queue had an outage. | Nothing; the relay sends the event. |
 /// | `Unknown` | The event was sent, but no confirm came. | Nothing; the event is sent again. |
 /// | `Refused` | The event was rejected, and is FAILED or DEAD. | Alert the operator; a queue or a route may be missing. |
 /// | `Finished` | The event is DEAD, EXPIRED or SKIPPED. | Alert the operator if that is unexpected. |

@@ -68,11 +68,13 @@ impl PendingConfirms {
     /// if that claim is still open.
     pub(crate) fn keep_late(&mut self, job: JobId, receipt: Receipt, open: Option<&ClaimedRows>) {
         if let Some(version) = self.expected.remove(&job).or_else(|| open?.versions.get(&job.row).cloned()) {
-            self.keep(
-                LateConfirm { row: job.row, receipt, version, since: clock::now() },
-                PendingReason::ClaimEnded,
-            );
+            self.keep_after_claim(job.row, receipt, version);
         }
+    }
+
+    /// Keeps the confirm of an event whose claim has recorded the outcome "unknown".
+    pub(crate) fn keep_after_claim(&mut self, row: i64, receipt: Receipt, version: Version) {
+        self.keep(LateConfirm { row, receipt, version, since: clock::now() }, PendingReason::ClaimEnded);
     }
 
     /// Keeps all confirms of a claim that was lost, or whose settle failed.

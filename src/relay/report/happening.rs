@@ -106,15 +106,19 @@ pub enum Happening<'a> {
     },
     /// The relay that published to another broker is no longer seen.
     OtherBrokerGone,
-    /// The relay has checked either the outbox table or the source tables, and reports all problems that it found. An
+    /// The relay has checked the outbox table, the source tables or the broker, and reports all problems that it found. An
     /// observer should discard the previous list that had the same `about`.
     Findings {
-        /// Says what was checked: `"table"` for the outbox table, or `"sources"` for the application's own tables from
-        /// which the relay moves rows into the outbox.
+        /// Says what was checked: `"table"` for the outbox table, `"sources"` for the application's own tables from
+        /// which the relay moves rows into the outbox, `"routes"` for a configuration without a usable destination, and
+        /// `"destinations"` for queues that confirm nothing.
         about: &'static str,
         /// The problems that were found. The list is empty if there are none.
         findings: &'a [Finding],
     },
+    /// The list of destinations that confirm nothing has changed. Each is an exchange and a routing key, in which `*`
+    /// stands for an id that differs from event to event. Their events wait in the table, while the others are sent.
+    SilentDestinations(&'a [(String, String)]),
 }
 
 /// A change in the state of a server.

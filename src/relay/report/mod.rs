@@ -19,7 +19,7 @@ use log::Level;
 
 use crate::clock;
 use crate::config::TableName;
-use crate::diagnosis::{ServerState, split};
+use crate::diagnosis::{ServerState, broker, split};
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::Reason;
@@ -58,9 +58,11 @@ pub(super) struct Reporter {
     node: Option<ConnectedNode>,
     /// This is set while another relay on the table seems to publish to another broker.
     split: Option<SplitSighting>,
-    /// The problems that the latest checks found in the outbox table (key `table`) and in the source tables (key
-    /// `sources`). They are kept so that a lasting problem is logged only once.
+    /// The problems that the latest checks found, by what was checked. They are kept so that a lasting problem is logged
+    /// only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
+    /// The exchange and routing key of each destination that was last reported as silent.
+    silent: Vec<(String, String)>,
     /// The outcomes that the current tick has settled so far.
     tally: Tally,
     /// The number of events in the current tick that got no confirm from the broker, and must wait for a back-off
@@ -99,7 +101,7 @@ impl Reporter {
     }
 
     /// Reports the problems that a check has found, and logs those that the previous check had not found. `about` says
-    /// what was checked: `"table"` or `"sources"`.
+    /// what was checked, as in [`Happening::Findings`].
     pub(super) fn found(&mut self, about: &'static str, findings: Vec<Finding>) {
         self.emit(Happening::Findings { about, findings: &findings });
         // Many warnings about single rows must not push an error out of the log.
@@ -112,6 +114,17 @@ impl Reporter {
             log::info!("nothing is wrong with the {about} any more");
         }
         *known = findings;
+    }
+
+    /// Reports the destinations that confirm nothing, if they are not the ones that were reported last.
+    pub(super) fn silent(&mut self, addresses: Vec<(String, String)>) {
+        if addresses != self.silent {
+            self.emit(Happening::SilentDestinations(&addresses));
+            let findings =
+                addresses.iter().map(|(exchange, routing_key)| broker::silent(exchange, routing_key));
+            self.found("destinations", findings.collect());
+            self.silent = addresses;
+        }
     }
 
     /// Calls every observer with `happening`.

@@ -223,6 +223,22 @@ impl Rabbit {
         );
     }
 
+    /// Suspends the process of a classic queue, so that the queue takes messages and confirms none until `resume_queue`.
+    pub fn suspend_queue(&self, queue: &str) {
+        self.call_on_queue("sys:suspend", queue);
+    }
+
+    pub fn resume_queue(&self, queue: &str) {
+        self.call_on_queue("sys:resume", queue);
+    }
+
+    fn call_on_queue(&self, function: &str, queue: &str) {
+        let name = format!("rabbit_misc:r(<<\"/\">>, queue, <<\"{queue}\">>)");
+        self.eval(&format!(
+            "{{ok, Q}} = rabbit_amqqueue:lookup({name}), ok = {function}(amqqueue:get_pid(Q))."
+        ));
+    }
+
     /// Calls the function behind a command of `rabbitmqctl`, which saves that tool's start.
     fn administer(&self, function: &str, texts: &[&str]) {
         let texts: Vec<_> = texts.iter().map(|it| format!("list_to_binary({:?})", it.as_bytes())).collect();

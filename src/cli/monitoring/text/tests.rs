@@ -51,6 +51,7 @@ fn run() -> String {
         Happening::Settled { tally: &tally, took: ms(2) },
         Happening::Ticked { tally: &tally, took: ms(500), trouble: None },
         Happening::Contact { server: Server::Database, contact: Contact::Connected },
+        Happening::SilentDestinations(&[("orders".into(), "order.*".into())]),
         Happening::Woken,
         Happening::Alive,
     ] {
@@ -72,6 +73,7 @@ fn run() -> String {
 
 fn once() -> String {
     let run = LastRun {
+        silent: vec![("orders".into(), "order.*".into())],
         ended: at(1_700_000_200),
         took: Duration::from_millis(1500),
         tally: Tally { claimed: 2, published: 1, dead: 1, ..Tally::default() },

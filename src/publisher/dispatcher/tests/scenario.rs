@@ -64,6 +64,7 @@ impl Scenario {
             job.alone = self.chance.one_in(12);
             job.is_suspect = self.chance.one_in(4);
             job.risky = (job.alone || job.is_suspect) && self.chance.one_in(2);
+            job.is_test = self.chance.one_in(12);
             job
         });
         let jobs = jobs.collect();
@@ -75,11 +76,11 @@ impl Scenario {
         self.receive();
     }
 
-    /// Advances the modelled connection until every job has an outcome. The number of steps is limited, so that a stuck
+    /// Advances the modelled connection until every job has ended. The number of steps is limited, so that a stuck
     /// job fails the test instead of hanging it.
     pub(super) fn run_until_idle(&mut self) {
         for _ in 0..5_000 {
-            if !self.connection.dispatcher.has_outstanding() {
+            if !self.connection.dispatcher.has_outstanding() && !self.connection.dispatcher.awaits_late() {
                 break;
             }
             self.step();
@@ -115,7 +116,10 @@ impl Scenario {
                     let before = self.outcomes.insert(key, outcome);
                     assert!(before.is_none(), "{key:?} has two outcomes, the first {before:?}");
                 }
-                JobResult::Late(key, _) => {
+                JobResult::TestEnded(key, None) => {
+                    assert!(self.outcomes.contains_key(&key), "{key:?} has no outcome")
+                }
+                JobResult::Late(key, _) | JobResult::TestEnded(key, Some(_)) => {
                     self.late += 1;
                     assert!(taken.contains(id(key).as_str()), "{key:?} is confirmed late and was not taken");
                     let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown(_));

@@ -9,12 +9,13 @@ use corosensei::{Coroutine, Yielder};
 
 use crate::config::Settings;
 use crate::error::Result;
+use crate::event::Attempt;
 use crate::outbox::tests::rows::ModelDatabase;
 use crate::outbox::tests::sessions::{ModelClaim, ModelClaiming, ModelOutbox, ModelSettling, Wire};
 use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Settled, Store};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{BrokerHub, ModelledConnector, Session};
-use crate::publisher::{Job, JobResult, NodeOrder, State};
+use crate::publisher::{Job, JobId, JobResult, NodeOrder, State};
 use crate::relay::Stop;
 use crate::relay::broker::{Connection, Connector};
 use crate::relay::concurrency::DrainMode;
@@ -142,5 +143,13 @@ impl Connection for Session<'_> {
 
     fn awaits_late(&self) -> bool {
         Self::awaits_late(self)
+    }
+
+    fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt) {
+        Self::stop_waiting_for_test(self, job, attempt);
+    }
+
+    fn is_testing(&self, job: JobId) -> bool {
+        Self::is_testing(self, job)
     }
 }

@@ -1,0 +1,43 @@
+//! Asks the broker about an exchange or a queue whose name is not in Latin-1, on a connection of its own.
+//!
+//! RabbitMQ 3.12 to 4.0.4 cannot word an error that has such a name in it. In place of closing one channel, they end the
+//! whole connection with 541 (INTERNAL_ERROR). On the publishing connection, one missing exchange would then keep the
+//! events of all routes from being sent.
+
+use crate::config::Settings;
+
+use super::amiquip::client::Client;
+use super::amiquip::convert::{self, ChannelError, Closed};
+use super::{CLOSE_MAX, NodeOrder, Session};
+
+impl Session {
+    /// Makes a request about the exchange or queue `name`. If the broker cannot word its refusal, the refusal is reported
+    /// with `code` and `text`, which say how the request usually fails.
+    pub(super) fn request_about(
+        &mut self,
+        name: &str,
+        (code, text): (u16, String),
+        mut request: impl FnMut(&mut Client) -> Result<(), Closed>,
+    ) -> Result<(), Closed> {
+        let Some(mut other) = self.connection_for(name) else { return request(&mut self.client) };
+        match request(&mut other.client) {
+            Err(Closed::Connection(why)) => match convert::is_internal_error(&other.on_connection_end(why)) {
+                true => Err(Closed::Channel(ChannelError { code, text })),
+                false => request(&mut self.client),
+            },
+            answer => {
+                other.close(CLOSE_MAX);
+                answer
+            }
+        }
+    }
+
+    /// Opens a second connection to the same node, if `name` needs one and the broker allows it.
+    pub(super) fn connection_for(&self, name: &str) -> Option<Self> {
+        if name.chars().all(|c| u8::try_from(c).is_ok()) {
+            return None;
+        }
+        let config = Settings { workers: 1, ..self.config.clone() };
+        Self::open_in(&config, NodeOrder::First(self.connected_to.node.clone())).ok()
+    }
+}

@@ -1,0 +1,55 @@
+//! Says which events count as having the same destination. No I/O.
+//!
+//! AMQP does not say to which queues a message was routed, so the relay goes by what decides the routing: the event's
+//! type, and its row's exchange and routing key, or its ordering key if the route puts that into the routing key.
+//!
+//! If each order has its own routing key, no two events may ever have the same destination. So destinations that differ
+//! only in such an id form a *group*, and a few of them stand for all:
+//!
+//! | routing key | group |
+//! |---|---|
+//! | `order.paid`, made from the type | this destination alone |
+//! | `billing-2`, on the default exchange | this destination alone, because the key names its queue |
+//! | `eu.order.17` | the events of this type and exchange whose key begins with `eu.order.` |
+//! | `tenant-a` | all events of this type and exchange |
+
+use crate::event::Event;
+use crate::outbox::DestinationText;
+use crate::route::RouteTable;
+
+/// Both texts are beginnings of the event's [`DestinationText`], so that a claim can leave such events out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Destination {
+    pub(super) group: String,
+    pub(super) key: String,
+}
+
+/// A destination as an operator knows it: an exchange and a routing key.
+pub(crate) type Address = (String, String);
+
+impl Destination {
+    pub(super) fn of(event: &Event, routing: &RouteTable) -> Self {
+        let (text, route) = (DestinationText::of(event), routing.route(&event.event_type));
+        let uses_ordering_key = route.routing_key.fill_all("", None, Some("")).is_err();
+        if !text.has_own_routing_key && !uses_ordering_key {
+            return Self { group: text.head.clone(), key: text.head };
+        }
+        let exchange = route.overrides(event).0.unwrap_or(&route.exchange);
+        let group = if exchange.is_empty() { text.whole() } else { text.head.clone() + stem(text.key) };
+        Self { group, key: text.whole() }
+    }
+}
+
+/// Returns the address of the event's whole group, in which `*` stands for the part that differs.
+pub(super) fn address_of_group(event: &Event, (exchange, routing_key): &Address) -> Address {
+    let key = DestinationText::of(event).key;
+    let id = key.strip_prefix(stem(key)).unwrap_or(key);
+    let pattern = routing_key.rsplit_once(id).map(|(before, after)| format!("{before}*{after}"));
+    (exchange.clone(), pattern.unwrap_or_else(|| routing_key.clone()))
+}
+
+/// Returns the words of `key` before the first word with a digit, or nothing if no word has one.
+fn stem(key: &str) -> &str {
+    let before_digit = key.split_once(|c: char| c.is_ascii_digit()).map_or("", |(before, _)| before);
+    before_digit.trim_end_matches(|c| c != '.')
+}

@@ -1,0 +1,438 @@
+//! The relay's record of destinations in trouble. It decides for each event whether it is sent, is sent as a test, or stays
+//! in the table. This file does no I/O; it only reads the clock.
+//!
+//! A queue can be *silent*: it takes messages and never confirms them, as a quorum queue without a majority does. Its
+//! messages would keep their claims open and fill the channels, so the relay keeps them out of the way:
+//!
+//! 1. A confirm for the queue `billing` is overdue, and the publisher resets the connection. The destinations of the
+//!    unconfirmed events are now *in doubt*. Another relay, or the next run of `once`, reads the same from `last_error`.
+//! 2. While any destination is in trouble, every destination has to pass a *test* once: one of its events is sent on a
+//!    channel of its own. The queue `orders` confirms at once, so its events are sent as usual from then on.
+//! 3. `billing` does not confirm within [`PATIENCE`]. The claim is settled without that confirm, and `billing` is *paused*:
+//!    claims leave its events out, so their rows are neither locked nor written.
+//! 4. The test goes on waiting on its channel, and is repeated when it ends. Its confirm marks its event as published,
+//!    and ends the pause.
+//!
+//! A relay that has published nothing yet also pauses the destinations that `check` would reject; see `first_confirm.rs`.
+//! The broker's refusals are quick and hold nothing up, so the publisher caches those for its connection.
+
+mod destination;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::config::Settings;
+use crate::diagnosis::broker::RejectedDestination;
+use crate::event::last_error::{self, Doubt};
+use crate::event::{Attempt, Event, Outcome, Reason, Row, Version};
+use crate::message::Message;
+use crate::outbox::PausedDestinations;
+use crate::publisher::{JobId, TEST_TIMEOUTS};
+use crate::route::RouteTable;
+
+use destination::Address;
+use destination::{Destination, address_of_group};
+
+/// A claim waits this long for the confirm of a test. The wait can be short, because a later confirm still counts.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// A nack that takes longer than this is treated like a timeout. A full queue nacks at once, but a quorum queue without a
+/// leader blocks the whole channel for seconds before its nack.
+const SLOW_NACK: Duration = Duration::from_secs(5);
+
+/// While this many destinations of one group are being tested, the rest of the group is paused. Each destination of the
+/// group that has passed its test allows one more, because such a group has several queues.
+const TESTS_PER_GROUP: usize = 8;
+
+/// At most this many tests run at once, each with a channel and a thread. Groups that have been silent get only half of
+/// them, so that other destinations still find room.
+const TESTS_MAX: usize = 64;
+
+/// The record holds at most this many groups, and as many destinations that have passed their tests. Events of further
+/// groups are sent as usual.
+const ENTRIES_MAX: usize = 1000;
+
+/// What is done with an event that is ready to be sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    Send,
+    /// The event is sent as a test. The caller reports that with [`Destinations::begin_test`].
+    Test,
+    /// The event stays in its claim until a test has its outcome, which takes at most [`PATIENCE`].
+    Wait,
+    /// The event is left in the table, unchanged.
+    Pause,
+}
+
+#[derive(Debug)]
+pub(super) struct Destinations {
+    routing: RouteTable,
+    publish_timeout: Duration,
+    /// The groups in trouble, each with its destinations that are in doubt or silent. A group without any is still to be
+    /// tested.
+    troubled: BTreeMap<String, BTreeMap<String, Trouble>>,
+    /// The destinations of each group that have passed a test since the last timeout.
+    passed: BTreeMap<String, BTreeSet<String>>,
+    tests: BTreeMap<JobId, Test>,
+    rejected: Vec<RejectedDestination>,
+    /// The groups whose events were seen to go to one of the `rejected` destinations.
+    rejected_groups: BTreeSet<String>,
+    /// True if a pause has ended since the last drain began, so that the table has events which that drain left out.
+    pub(super) has_resumed: bool,
+    /// The number of events that were settled as unconfirmed, and whose test was confirmed afterwards.
+    pub(super) confirmed_late: u64,
+}
+
+#[derive(Debug)]
+struct Trouble {
+    /// The last time at which the destination failed to confirm.
+    seen: Instant,
+    /// This is set once the destination has failed a test. Until then it is only in doubt.
+    silence: Option<Silence>,
+}
+
+#[derive(Debug, Clone)]
+struct Silence {
+    since: Instant,
+    address: Address,
+    address_of_group: Address,
+}
+
+#[derive(Debug)]
+struct Test {
+    /// This is `None` if the destination has passed already, and only this event has been overdue.
+    destination: Option<Destination>,
+    version: Version,
+    /// What is recorded if the test fails. Its `since` is the start of the test.
+    silence: Silence,
+    /// True while the test's claim waits for its outcome.
+    is_awaited: bool,
+}
+
+// These methods decide what is done with events.
+impl Destinations {
+    pub(super) fn new(config: &Settings) -> Self {
+        Self {
+            routing: config.routing.clone(),
+            publish_timeout: config.publish_timeout,
+            troubled: BTreeMap::new(),
+            passed: BTreeMap::new(),
+            tests: BTreeMap::new(),
+            rejected: Vec::new(),
+            rejected_groups: BTreeSet::new(),
+            has_resumed: false,
+            confirmed_late: 0,
+        }
+    }
+
+    /// Orders ready events so that the right ones become tests. Destinations in doubt come first, because they have
+    /// probably caused the timeout, and silent ones last, so that untested ones get their turn. Within a destination, the
+    /// event with the fewest tries comes first, so that one odd event cannot fail every test.
+    pub(super) fn sort(&self, ready: &mut [Box<Row>]) {
+        if self.troubled.is_empty() {
+            return;
+        }
+        ready.sort_by_cached_key(|row| {
+            let tries = last_error::unconfirmed_in_a_row(row.last_error.as_deref());
+            match self.trouble(&Destination::of(row, &self.routing)) {
+                Some(Trouble { silence: None, .. }) => (0, tries),
+                None => (1, 0),
+                Some(_) => (2, tries),
+            }
+        });
+    }
+
+    pub(super) fn admit(&mut self, row: &Row) -> Admission {
+        let was_overdue = last_error::was_overdue(row.last_error.as_deref());
+        let is_all_well = self.troubled.is_empty() && self.rejected.is_empty() && !was_overdue;
+        if is_all_well || row.unreadable.is_some() {
+            return Admission::Send;
+        }
+        let destination = Destination::of(row, &self.routing);
+        if self.is_rejected(row) && self.rejected_groups.len() < ENTRIES_MAX {
+            self.rejected_groups.insert(destination.group.clone());
+        }
+        match self.admission(&destination) {
+            _ if self.rejected_groups.contains(&destination.group) => Admission::Pause,
+            // An event may be the only one of its destination that gets no confirm, for example because a header routes
+            // it to another queue. It must not stall an ordinary channel again.
+            Admission::Send if was_overdue && self.tests.len() < TESTS_MAX => self.test_or_wait(),
+            // A message that may end the connection goes the way of the suspects, where it backs off if it does.
+            Admission::Test if crate::policy::is_suspect(row) && !self.has_silent(&destination.group) => {
+                Admission::Send
+            }
+            // Claims leave out only the groups in the record, and would otherwise take this event over and over.
+            Admission::Pause if !self.record_group(&destination.group) => Admission::Send,
+            admission => admission,
+        }
+    }
+
+    fn admission(&self, destination: &Destination) -> Admission {
+        let Destination { group, key } = destination;
+        let tests_of_group = || self.tests_of_destinations().filter(|(tested, _)| tested.group == *group);
+        if let Some((_, test)) = tests_of_group().find(|(tested, _)| tested.key == *key) {
+            return if test.is_awaited { Admission::Wait } else { Admission::Pause };
+        }
+        let passed = self.passed.get(group);
+        if self.troubled.is_empty() || passed.is_some_and(|keys| keys.contains(key)) {
+            return Admission::Send;
+        }
+        let has_silent = self.has_silent(group);
+        if !has_silent && self.trouble(destination).is_none() {
+            // As long as none of its destinations is silent, one test stands for the whole group.
+            if tests_of_group().any(|(_, test)| test.is_awaited) {
+                return Admission::Wait;
+            } else if passed.is_some() {
+                return Admission::Send;
+            }
+        }
+        let group_is_full = tests_of_group().count() >= TESTS_PER_GROUP + passed.map_or(0, BTreeSet::len);
+        let all_are_taken = self.tests.len() >= if has_silent { TESTS_MAX / 2 } else { TESTS_MAX };
+        if !group_is_full && !all_are_taken {
+            if has_silent { Admission::Test } else { self.test_or_wait() }
+        } else if self.tests.values().any(|test| test.is_awaited) {
+            Admission::Wait
+        } else {
+            Admission::Pause
+        }
+    }
+
+    /// Allows one test at a time, and one more for each that has failed. After an outage of the whole broker, the tests
+    /// thus need only one further channel, which matters where the broker limits channels.
+    fn test_or_wait(&self) -> Admission {
+        let awaited = self.tests.values().filter(|test| test.is_awaited).count();
+        if awaited <= self.tests.len() - awaited { Admission::Test } else { Admission::Wait }
+    }
+
+    /// Returns the destinations whose events the next claim leaves out.
+    pub(super) fn paused(&self) -> PausedDestinations {
+        let mut paused = PausedDestinations::default();
+        paused.beginnings.extend(self.rejected_groups.iter().cloned());
+        for (group, troubles) in &self.troubled {
+            let is_paused = |key: &&String| {
+                self.admission(&Destination { group: group.clone(), key: (*key).clone() }) == Admission::Pause
+            };
+            // The group's own text stands for all of its destinations that have no entry.
+            if is_paused(&group) {
+                paused.beginnings.push(group.clone());
+                paused.exceptions.extend(self.passed.get(group).into_iter().flatten().cloned());
+            } else {
+                paused.beginnings.extend(troubles.keys().filter(is_paused).cloned());
+            }
+        }
+        paused
+    }
+
+    /// Returns the rows whose message is out as a test. Claims leave them out, because their confirms may still come.
+    pub(super) fn rows_in_test(&self) -> impl Iterator<Item = i64> {
+        self.tests.keys().map(|job| job.row)
+    }
+
+    /// Returns the addresses that have confirmed no test for `publish_timeout`. A group that is paused as a whole is named
+    /// once.
+    pub(super) fn silent(&self) -> Vec<Address> {
+        let mut addresses = BTreeSet::new();
+        for troubles in self.troubled.values() {
+            let silences: Vec<&Silence> = troubles.values().filter_map(|it| it.silence.as_ref()).collect();
+            let is_whole_group = silences.len() >= TESTS_PER_GROUP;
+            for silence in silences.iter().filter(|it| clock::since(it.since) >= self.publish_timeout) {
+                addresses.insert(if is_whole_group { &silence.address_of_group } else { &silence.address });
+            }
+        }
+        addresses.into_iter().cloned().collect()
+    }
+
+    fn trouble(&self, destination: &Destination) -> Option<&Trouble> {
+        self.troubled.get(&destination.group)?.get(&destination.key)
+    }
+
+    fn has_silent(&self, group: &str) -> bool {
+        self.troubled.get(group).is_some_and(|troubles| troubles.values().any(|it| it.silence.is_some()))
+    }
+
+    fn is_rejected(&self, event: &Event) -> bool {
+        let goes_there = |rejected: &RejectedDestination| {
+            let address = self.routing.route(&event.event_type).address(event);
+            address.is_ok_and(|(exchange, routing_key)| rejected.covers(&exchange, &routing_key))
+        };
+        self.rejected.iter().any(goes_there)
+    }
+
+    fn tests_of_destinations(&self) -> impl Iterator<Item = (&Destination, &Test)> {
+        self.tests.values().filter_map(|test| Some((test.destination.as_ref()?, test)))
+    }
+}
+
+// These methods learn about destinations from rows and outcomes.
+impl Destinations {
+    /// Puts in doubt the destinations of claimed events whose last attempt has timed out, in this process or in another.
+    pub(super) fn claimed(&mut self, rows: &[Row]) {
+        for row in rows.iter().filter(|row| last_error::timed_out(row.last_error.as_deref())) {
+            let destination = Destination::of(row, &self.routing);
+            let passed = self.passed.get(&destination.group);
+            // An event that merely shared a connection with an overdue one says little, so its group's test is enough.
+            let is_refuted = match last_error::was_overdue(row.last_error.as_deref()) {
+                true => passed.is_some_and(|keys| keys.contains(&destination.key)),
+                false => passed.is_some(),
+            };
+            if !is_refuted {
+                self.doubt(destination);
+            }
+        }
+    }
+
+    /// Learns from the outcome of an event that was claimed at `claimed_at`.
+    pub(super) fn received(&mut self, job: JobId, event: &Event, attempt: &Attempt, claimed_at: Instant) {
+        if let Some(test) = self.tests.get_mut(&job) {
+            // A test without an answer may still be running.
+            test.is_awaited = false;
+            if !matches!(attempt.outcome, Outcome::Unknown(_)) {
+                self.end_test(job, is_answer_of_destination(attempt));
+            }
+            return;
+        }
+        let has_timed_out = match &attempt.outcome {
+            Outcome::Unknown(why) => last_error::timed_out(Some(&last_error::unconfirmed(1, why))),
+            Outcome::Busy(_) => clock::since(claimed_at) > SLOW_NACK,
+            _ => false,
+        };
+        if has_timed_out {
+            // Queues often fall silent together, so earlier tests prove nothing any more.
+            self.passed.clear();
+            self.doubt(Destination::of(event, &self.routing));
+        }
+    }
+
+    fn doubt(&mut self, destination: Destination) {
+        self.record_group(&destination.group);
+        let Some(troubles) = self.troubled.get_mut(&destination.group) else { return };
+        if troubles.len() < TESTS_PER_GROUP {
+            troubles.entry(destination.key).or_insert(Trouble { seen: clock::now(), silence: None });
+        }
+    }
+
+    /// Adds the group to those in trouble. Returns false if the record has no room for it.
+    fn record_group(&mut self, group: &str) -> bool {
+        if self.troubled.len() < ENTRIES_MAX && !self.troubled.contains_key(group) {
+            self.troubled.insert(group.into(), BTreeMap::new());
+        }
+        self.troubled.contains_key(group)
+    }
+
+    /// Replaces the list of destinations that `check` would reject.
+    pub(super) fn reject(&mut self, rejected: Vec<RejectedDestination>) {
+        if self.rejected != rejected {
+            self.rejected = rejected;
+            self.has_resumed |= !std::mem::take(&mut self.rejected_groups).is_empty();
+        }
+    }
+
+    /// Forgets the destinations that have had no event for a test in a long time. Their groups stay in the record, so that
+    /// the next such event is tested.
+    pub(super) fn forget_unused(&mut self) {
+        let unused_after = 2 * TEST_TIMEOUTS * self.publish_timeout;
+        let is_tested =
+            |key: &String| self.tests.values().flat_map(|it| &it.destination).any(|it| it.key == *key);
+        self.troubled.retain(|group, troubles| {
+            troubles.retain(|key, trouble| clock::since(trouble.seen) < unused_after || is_tested(key));
+            !troubles.is_empty() || !self.passed.contains_key(group)
+        });
+    }
+}
+
+// These methods follow a test from its beginning to its end.
+impl Destinations {
+    pub(super) fn begin_test(&mut self, job: JobId, row: &Row, message: &Message) {
+        let destination = Destination::of(row, &self.routing);
+        let has_passed =
+            self.passed.get(&destination.group).is_some_and(|keys| keys.contains(&destination.key));
+        let address = (message.exchange.clone(), message.routing_key.clone());
+        let silence =
+            Silence { since: clock::now(), address_of_group: address_of_group(row, &address), address };
+        let destination = (!has_passed).then_some(destination);
+        self.tests.insert(job, Test { destination, version: row.version(), silence, is_awaited: true });
+    }
+
+    /// Records as silent the destinations whose tests have had no answer within [`PATIENCE`]. Returns those tests, each with
+    /// the outcome that its claim settles.
+    pub(super) fn fail_overdue_tests(&mut self) -> Vec<(JobId, Attempt)> {
+        let mut outcomes = Vec::new();
+        for (job, test) in &mut self.tests {
+            if !test.is_awaited || clock::since(test.silence.since) < PATIENCE {
+                continue;
+            }
+            test.is_awaited = false;
+            // An event that tests its destination is not at fault, so it does not back off.
+            let is_shared = test.destination.is_some();
+            outcomes.push((*job, Attempt { is_shared, ..Attempt::unknown(&Doubt::Overdue(PATIENCE)) }));
+            let Some(Destination { group, key }) = test.destination.clone() else { continue };
+            let troubles = self.troubled.entry(group).or_default();
+            let earlier = troubles.remove(&key).and_then(|trouble| trouble.silence);
+            let silence = earlier.or_else(|| Some(test.silence.clone()));
+            troubles.insert(key, Trouble { seen: clock::now(), silence });
+        }
+        outcomes
+    }
+
+    /// Ends a test, and returns the version of its event. If the destination `has_answered`, its trouble is over.
+    pub(super) fn end_test(&mut self, job: JobId, has_answered: bool) -> Option<Version> {
+        let test = self.tests.remove(&job)?;
+        if let Some(destination) = test.destination.filter(|_| has_answered) {
+            self.pass(destination);
+        }
+        Some(test.version)
+    }
+
+    fn pass(&mut self, Destination { group, key }: Destination) {
+        if let Some(troubles) = self.troubled.get_mut(&group) {
+            let trouble = troubles.remove(&key);
+            self.has_resumed |= trouble.as_ref().is_none_or(|it| it.silence.is_some());
+            // The group's other silent destinations may be the same queue. Those that no test is watching are only in
+            // doubt again, so that they do not keep the whole group from being sent.
+            if trouble.is_some_and(|it| it.silence.is_some()) {
+                let tested: Vec<_> = self.tests.values().flat_map(|it| &it.destination).collect();
+                for (_, other) in
+                    troubles.iter_mut().filter(|(key, _)| tested.iter().all(|it| it.key != **key))
+                {
+                    other.silence = None;
+                }
+            }
+            if troubles.is_empty() {
+                self.troubled.remove(&group);
+            }
+        }
+        if self.passed.values().map(BTreeSet::len).sum::<usize>() >= ENTRIES_MAX {
+            // One entry is enough for a group without silent destinations.
+            self.passed.values_mut().for_each(|keys| *keys = keys.pop_first().into_iter().collect());
+        }
+        if self.passed.len() >= ENTRIES_MAX {
+            self.passed.pop_first();
+        }
+        self.passed.entry(group).or_default().insert(key);
+    }
+
+    /// Forgets the tests that have ended with their connection.
+    pub(super) fn keep_tests(&mut self, is_running: impl Fn(JobId) -> bool) {
+        self.tests.retain(|job, _| is_running(*job));
+    }
+
+    pub(super) fn has_tests(&self) -> bool {
+        !self.tests.is_empty()
+    }
+
+    /// Returns the moment at which every running test will have waited for `publish_timeout`.
+    pub(super) fn tests_overdue_at(&self) -> Option<Instant> {
+        self.tests.values().map(|test| test.silence.since + self.publish_timeout).max()
+    }
+}
+
+/// Returns whether an outcome shows that the destination answers. An error of the message itself does not.
+fn is_answer_of_destination(attempt: &Attempt) -> bool {
+    let of_destination = [Reason::Nacked, Reason::Unroutable, Reason::NoExchange, Reason::Denied];
+    matches!(attempt.outcome, Outcome::Confirmed(_))
+        || attempt.reason.is_some_and(|it| of_destination.contains(&it))
+}
+
+#[cfg(test)]
+mod tests;

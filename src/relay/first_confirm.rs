@@ -1,0 +1,74 @@
+//! Keeps a relay that can publish nothing from passing for one that works. In a rollout, a relay with a mistyped exchange
+//! would otherwise replace the working one, and then make every event DEAD.
+//!
+//! Until its first confirm, a polling relay asks the broker about the destinations of its configuration, as `check` does.
+//! While all of them are rejected, it reports that as an error, and leaves their events in the table. After the first
+//! confirm the configuration has proved itself, and a refusal counts against its event as usual.
+
+use std::time::Duration;
+
+use crate::clock::Throttle;
+use crate::diagnosis::broker::rejected_destinations;
+use crate::error::Result;
+use crate::event::Tally;
+
+use super::Stop;
+use super::engine::Engine;
+
+/// The broker is asked at most this often, because it logs an error for each destination that it rejects.
+const ASK_THROTTLE: Throttle = Throttle::new(0, Duration::from_secs(2));
+
+#[derive(Debug)]
+pub(super) struct FirstConfirm {
+    state: State,
+    throttle: Throttle,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The broker has not been asked yet, or has rejected every destination.
+    Asking,
+    /// The broker has a usable destination, but has confirmed no event yet.
+    Usable,
+    Confirmed,
+}
+
+impl FirstConfirm {
+    pub(super) fn new() -> Self {
+        Self { state: State::Asking, throttle: ASK_THROTTLE }
+    }
+
+    /// Asks the broker about the destinations, if that is due. A tick must not claim anything if this fails.
+    pub(super) fn before_tick(&mut self, engine: &mut Engine, stop: &Stop) -> Result<()> {
+        if self.state != State::Asking || !self.throttle.is_due() {
+            return Ok(());
+        }
+        engine.receive_late();
+        let session = engine.link.usable(&engine.config, stop)?;
+        let rejected = rejected_destinations(session, &engine.config.routing)?;
+        self.throttle.ran(Duration::ZERO);
+        if rejected.is_empty() {
+            self.state = State::Usable;
+        }
+        engine.report.found("routes", rejected.iter().map(|it| it.finding.clone()).collect());
+        engine.destinations.reject(rejected);
+        Ok(())
+    }
+
+    /// Takes note of a tick's outcomes. Returns whether events that were left in the table may be sent now.
+    pub(super) fn after_tick(&mut self, engine: &mut Engine, tally: &Tally) -> bool {
+        match self.state {
+            State::Confirmed => return false,
+            _ if tally.published > 0 => {
+                self.state = State::Confirmed;
+                engine.report.found("routes", Vec::new());
+                engine.destinations.reject(Vec::new());
+                return engine.destinations.has_resumed;
+            }
+            // The destination may have been deleted since the broker was asked.
+            _ if tally.failed > 0 => self.state = State::Asking,
+            State::Asking | State::Usable => {}
+        }
+        false
+    }
+}
