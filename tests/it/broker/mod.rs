@@ -3,6 +3,7 @@
 mod confirms;
 mod connecting;
 mod declare;
+mod denied;
 mod late_confirms;
 mod outages;
 mod recovery;

@@ -2,13 +2,13 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use url::Url;
 
-use crate::harness::{Broker, ExchangeType, wait_until};
+use crate::harness::{Broker, ExchangeType, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
 
@@ -17,15 +17,17 @@ const DUPLICATE: &str = "x-outboxd-possible-duplicate";
 /// Class and number of AMQP methods.
 const OPEN_OK: [u8; 4] = [0, 10, 0, 41];
 const CLOSE: [u8; 4] = [0, 10, 0, 50];
+const CHANNEL_CLOSE: [u8; 4] = [0, 20, 0, 40];
 const ACK: [u8; 4] = [0, 60, 0, 80];
 const NACK: [u8; 4] = [0, 60, 0, 120];
 
-/// The URL of a proxy for one connection at a time. `edit` gets each frame of the broker, and the client's socket.
-fn rewriting(url: &str, mut edit: impl FnMut(&mut Vec<u8>, &TcpStream) + Send + 'static) -> String {
+/// The URL of a proxy. `edit` gets each frame of the broker, and the client's socket.
+fn rewriting(url: &str, edit: impl FnMut(&mut Vec<u8>, &TcpStream) + Send + 'static) -> String {
     let (mut url, listener) = (Url::parse(url).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     let broker = url.socket_addrs(|| Some(5672)).unwrap()[0];
     url.set_port(Some(listener.local_addr().unwrap().port())).unwrap();
-    let mut serve = move |mut client: TcpStream| -> io::Result<()> {
+    let edit = Arc::new(Mutex::new(edit));
+    let serve = move |mut client: TcpStream| -> io::Result<()> {
         let mut server = TcpStream::connect(broker)?;
         let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
         thread::spawn(move || (io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)));
@@ -34,11 +36,16 @@ fn rewriting(url: &str, mut edit: impl FnMut(&mut Vec<u8>, &TcpStream) + Send + 
             server.read_exact(&mut frame)?;
             frame.resize(8 + u32::from_be_bytes(frame[3..].try_into().unwrap()) as usize, 0);
             server.read_exact(&mut frame[7..])?;
-            edit(&mut frame, &client);
+            edit.lock().unwrap()(&mut frame, &client);
             client.write_all(&frame)?;
         }
     };
-    thread::spawn(move || listener.incoming().for_each(|client| drop(client.and_then(&mut serve))));
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let serve = serve.clone();
+            thread::spawn(move || serve(client));
+        }
+    });
     url.into()
 }
 
@@ -91,10 +98,14 @@ fn a_confirm_timeout_is_not_counted_as_a_lost_connection() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
-    let mut is_first = true;
+    let mut acks = 0;
     world.amqp_url = rewriting(&world.amqp_url, move |frame, _| {
-        if channel_of(frame, ACK).is_some() && std::mem::take(&mut is_first) {
-            frame.clear();
+        // The first ack is for the message with which the relay tests its write permission.
+        if channel_of(frame, ACK).is_some() {
+            acks += 1;
+            if acks == 2 {
+                frame.clear();
+            }
         }
     });
     let mut relay =
@@ -127,6 +138,28 @@ fn a_node_that_cannot_query_its_limits_is_skipped() {
         world.once(&[], 0);
         refusals.try_recv().ok()
     });
+}
+
+/// RabbitMQ 3.12 to 4.0.4 end the connection in place of any error that has a non-Latin name in it.
+#[test]
+fn a_missing_exchange_with_a_non_latin_name_costs_other_routes_nothing() {
+    let mut world = World::new();
+    let (queue, declared, missing) = (world.queue(), unique("заказы"), unique("счета"));
+    world.amqp_url = rewriting(&world.amqp_url, |frame, _| {
+        const TEXT: &[u8] = b"INTERNAL_ERROR";
+        if channel_of(frame, CHANNEL_CLOSE).is_some() && frame.windows(2).any(|it| it == "а".as_bytes()) {
+            *frame = method_frame(0, &[&CLOSE, &541_u16.to_be_bytes(), &[TEXT.len() as u8], TEXT, &[0; 4]]);
+        }
+    });
+    world.configure(&format!(
+        "[[route]]\nevent_type = \"order\"\nexchange = \"{declared}\"\ndeclare = \"topic\"\nunroutable = \"accept\"\n\
+         [[route]]\nevent_type = \"invoice\"\nexchange = \"{missing}\"\n"
+    ));
+    let check = world.outboxd(&["check", "--config", world.config_path()]);
+    assert!(check.stdout.contains("the relay will declare it") && !check.stdout.contains("541"), "{check:?}");
+    let [refused, _, _] = ["invoice", "order", &queue].map(|event_type| world.insert(event_type, "{}"));
+    assert_eq!(world.once(&[], 75).stdout, "claimed 3: published 2, failed 1\n");
+    assert!(world.row(refused).last_error.unwrap().contains(&format!("declare exchange \"{missing}\"")));
 }
 
 /// These tests wait for the second that a relay holds a nack back, or for nacks that come once a second.

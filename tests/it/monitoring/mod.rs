@@ -8,6 +8,7 @@ mod health;
 mod logs;
 mod metrics;
 mod page;
+mod rollout;
 mod secrets;
 mod sources;
 mod trigger_errors;

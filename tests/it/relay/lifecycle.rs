@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use crate::harness::{
-    Broker, Direction, Message, Postgres, PostgresOptions, Proc, Proxy, Servers, breakable, wait_until,
+    Behaviour, Broker, Direction, Hostile, Message, Postgres, PostgresOptions, Proc, Proxy, Servers,
+    breakable, wait_until,
 };
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
@@ -24,6 +25,17 @@ fn backlog() -> (World, String, Proxy) {
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
     world.insert_many(&queue, EVENTS);
     (world, queue, proxy)
+}
+
+#[test]
+fn a_stop_does_not_wait_for_a_broker_that_is_slow_to_connect() {
+    let (mut world, broker) = (World::new(), Hostile::start(Behaviour::Silent));
+    world.amqp_url = broker.url();
+    let mut relay = world.start(&["--open-timeout", "2m"]);
+    wait_until("it connects", DEADLINE, || (broker.accepted() > 0).then_some(()));
+    relay.signal("TERM");
+    let output = relay.wait(DEADLINE);
+    assert!(output.code == Some(0) && !output.stderr.contains("level=error"), "{output:?}");
 }
 
 #[test]

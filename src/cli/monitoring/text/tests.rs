@@ -160,7 +160,7 @@ fn labels(samples: &str) -> String {
         }
     }
     let told = found.iter().filter(|(label, _)| *label != "le").map(|(label, values)| match *label {
-        "version" | "tls" | "source" => format!("`{label}`"),
+        "version" | "tls" | "source" | "exchange" | "routing_key" => format!("`{label}`"),
         "reason" => "`reason`, see below".into(),
         _ => format!("`{label}`: {}", values.join(", ")),
     });
