@@ -97,6 +97,7 @@
 //
 // If a confirm never comes, `publisher/recover.rs` or `relay/drain.rs` ends the wait with the outcome "unknown",
 // `relay/open_claim.rs` collects that outcome, and `policy/mod.rs` leaves the row to be sent again.
+// `relay/destinations/` then keeps a queue that confirms nothing from holding up the others.
 //
 // `docs/development.md` says how to add a setting, a statement or a column.
 //

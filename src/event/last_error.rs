@@ -44,8 +44,8 @@ pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on"
 /// next time: see [`timed_out`] and [`was_overdue`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// The confirm of this very message did not come within the given time.
-    Overdue(Duration),
+    /// The confirm of this very message did not come in time.
+    Overdue,
     /// The relay reset the connection, because some message had no confirm within `publish_timeout`.
     Timeout(Duration),
     /// The relay reset the connection, because a channel took seconds for each nack.
@@ -66,7 +66,7 @@ impl Doubt {
     /// Returns what happened, in words.
     pub(crate) fn cause(&self) -> String {
         match self {
-            Self::Overdue(limit) => format!("{OVERDUE} within {limit:?}"),
+            Self::Overdue => OVERDUE.into(),
             Self::Timeout(limit) => format!("no confirm within publish_timeout {limit:?}"),
             Self::SlowNacks => "no confirm on a channel that nacks slowly".into(),
             Self::WorkersStuck => format!("no confirm while {STUCK}"),
@@ -219,7 +219,7 @@ mod tests {
         let second = Duration::from_secs(1);
         // The columns are: the doubt, whether it is a timeout, and whether the message itself was overdue.
         for (doubt, is_timeout, is_overdue) in [
-            (Doubt::Overdue(second), true, true),
+            (Doubt::Overdue, true, true),
             (Doubt::Timeout(second), true, false),
             (Doubt::SlowNacks, true, false),
             (Doubt::WorkersStuck, true, false),

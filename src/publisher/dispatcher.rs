@@ -159,20 +159,17 @@ impl Dispatcher {
     }
 
     /// Records a job's outcome, unless the job already has one. If the relay has stopped waiting for the job, an ack is
-    /// still reported, as a late confirm, and any other outcome is dropped.
+    /// still reported, as a late confirm, and any other outcome is dropped unless it ends a test.
     pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
         let was_test = self.tests.remove(&id);
         if self.outstanding.remove(&id) {
-            return self.results.push_back(JobResult::Attempt(id, attempt));
-        }
-        let receipt = match attempt.outcome {
-            Outcome::Confirmed(receipt) => Some(receipt),
-            _ => None,
-        };
-        if was_test {
-            self.results.push_back(JobResult::TestEnded(id, receipt));
+            self.results.push_back(JobResult::Attempt(id, attempt));
+        } else if was_test {
+            self.results.push_back(JobResult::TestEnded(id, attempt));
         } else if self.late.remove(&id) {
-            self.results.extend(receipt.map(|receipt| JobResult::Late(id, receipt)));
+            if let Outcome::Confirmed(receipt) = attempt.outcome {
+                self.results.push_back(JobResult::Late(id, receipt));
+            }
         }
     }
 

@@ -180,9 +180,8 @@ pub(crate) enum JobResult {
     Attempt(JobId, Attempt),
     /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
-    /// A test of a destination has ended after the relay had stopped waiting for it. The receipt is there if the broker
-    /// confirmed the message.
-    TestEnded(JobId, Option<Receipt>),
+    /// A test of a destination has ended in this way, after the relay had stopped waiting for it.
+    TestEnded(JobId, Attempt),
 }
 
 /// A result that [`Session::wait`] returns.

@@ -155,7 +155,7 @@ impl Session {
     /// have waited behind it.
     fn report_overdue(&mut self, in_flight: &[Job]) {
         let Some(job) = in_flight.first() else { return };
-        let overdue = Attempt::unknown(&Doubt::Overdue(self.config.publish_timeout));
+        let overdue = Attempt::unknown(&Doubt::Overdue);
         self.dispatcher.record_outcome(job.id, Attempt { is_shared: true, ..overdue });
     }
 

@@ -387,7 +387,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
             }
-            JobResult::TestEnded(job, receipt) => end_test(job, receipt, self.pending, self.destinations),
+            JobResult::TestEnded(job, attempt) => end_test(job, attempt, self.pending, self.destinations),
         }
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::clock;
 use crate::config::Settings;
-use crate::confirm::Receipt;
 use crate::error::Result;
+use crate::event::{Attempt, Outcome};
 use crate::outbox::{Outbox, Store};
 use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
 
@@ -166,7 +166,7 @@ pub(super) fn receive_late_confirms(
     while let Some(result) = broker.receive(if broker.awaits_late() { deadline } else { clock::now() }) {
         match result {
             JobResult::Late(job, receipt) => pending.confirms.keep_late(job, receipt, None),
-            JobResult::TestEnded(job, receipt) => end_test(job, receipt, pending, destinations),
+            JobResult::TestEnded(job, attempt) => end_test(job, attempt, pending, destinations),
             JobResult::Attempt(..) => {}
         }
     }
@@ -179,12 +179,12 @@ pub(super) fn receive_late_confirms(
 /// Ends a test that its claim has stopped waiting for. A confirm is kept, so that the event is marked as PUBLISHED.
 pub(super) fn end_test(
     job: JobId,
-    receipt: Option<Receipt>,
+    attempt: Attempt,
     pending: &mut PendingWrites,
     destinations: &mut Destinations,
 ) {
-    let version = destinations.end_test(job, receipt.is_some());
-    if let Some((receipt, version)) = receipt.zip(version) {
+    let version = destinations.end_test(job, &attempt);
+    if let (Outcome::Confirmed(receipt), Some(version)) = (attempt.outcome, version) {
         pending.confirms.keep_after_claim(job.row, receipt, version);
         destinations.confirmed_late += 1;
     }

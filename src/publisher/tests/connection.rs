@@ -382,7 +382,7 @@ impl ModelledConnection {
             return self.all_workers_mut().for_each(|worker| worker.waiting_since = now);
         }
         let (timeout, limit) = (self.publish_timeout, Duration::from_micros(self.publish_timeout));
-        let overdue = Attempt { is_shared: true, ..Attempt::unknown(&Doubt::Overdue(limit)) };
+        let overdue = Attempt { is_shared: true, ..Attempt::unknown(&Doubt::Overdue) };
         let stalled_job = |worker: &ModelledWorker, timeout: u64| {
             worker
                 .ledger

@@ -38,14 +38,15 @@ impl Destination {
         let group = if exchange.is_empty() { text.whole() } else { text.head.clone() + stem(text.key) };
         Self { group, key: text.whole() }
     }
-}
 
-/// Returns the address of the event's whole group, in which `*` stands for the part that differs.
-pub(super) fn address_of_group(event: &Event, (exchange, routing_key): &Address) -> Address {
-    let key = DestinationText::of(event).key;
-    let id = key.strip_prefix(stem(key)).unwrap_or(key);
-    let pattern = routing_key.rsplit_once(id).map(|(before, after)| format!("{before}*{after}"));
-    (exchange.clone(), pattern.unwrap_or_else(|| routing_key.clone()))
+    /// Returns the address of the whole group, in which `*` stands for the part that differs from event to event.
+    pub(super) fn address_of_group(&self, event: &Event, (exchange, routing_key): &Address) -> Address {
+        let key = DestinationText::of(event).key;
+        let id = key.strip_prefix(stem(key)).filter(|_| self.group != self.key);
+        let pattern =
+            id.and_then(|id| routing_key.rsplit_once(id)).map(|(before, after)| format!("{before}*{after}"));
+        (exchange.clone(), pattern.unwrap_or_else(|| routing_key.clone()))
+    }
 }
 
 /// Returns the words of `key` before the first word with a digit, or nothing if no word has one.

@@ -32,9 +32,10 @@ use crate::publisher::{JobId, TEST_TIMEOUTS};
 use crate::route::RouteTable;
 
 use destination::Address;
-use destination::{Destination, address_of_group};
+use destination::Destination;
 
-/// A claim waits this long for the confirm of a test. The wait can be short, because a later confirm still counts.
+/// A claim waits this long for the confirm of a test, and not at all if the test is likely to fail. The wait can be short,
+/// because a later confirm still counts.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// A nack that takes longer than this is treated like a timeout. A full queue nacks at once, but a quorum queue without a
@@ -45,9 +46,14 @@ const SLOW_NACK: Duration = Duration::from_secs(5);
 /// group that has passed its test allows one more, because such a group has several queues.
 const TESTS_PER_GROUP: usize = 8;
 
-/// At most this many tests run at once, each with a channel and a thread. Groups that have been silent get only half of
-/// them, so that other destinations still find room.
+/// At most this many tests run at once, each with a channel and a thread.
 const TESTS_MAX: usize = 64;
+
+/// Groups with a silent destination leave this many tests free, so that other destinations still find room.
+const SPARE_TESTS: usize = 16;
+
+/// Groups of which nothing has passed share this many tests beyond their first, so that each of them gets a first.
+const FURTHER_TESTS_MAX: usize = 16;
 
 /// The record holds at most this many groups, and as many destinations that have passed their tests. Events of further
 /// groups are sent as usual.
@@ -106,6 +112,8 @@ struct Test {
     version: Version,
     /// What is recorded if the test fails. Its `since` is the start of the test.
     silence: Silence,
+    /// How long the test's claim waits for its outcome.
+    patience: Duration,
     /// True while the test's claim waits for its outcome.
     is_awaited: bool,
 }
@@ -179,22 +187,31 @@ impl Destinations {
             return Admission::Send;
         }
         let has_silent = self.has_silent(group);
-        if !has_silent && self.trouble(destination).is_none() {
-            // As long as none of its destinations is silent, one test stands for the whole group.
-            if tests_of_group().any(|(_, test)| test.is_awaited) {
-                return Admission::Wait;
-            } else if passed.is_some() {
-                return Admission::Send;
-            }
-        }
-        let group_is_full = tests_of_group().count() >= TESTS_PER_GROUP + passed.map_or(0, BTreeSet::len);
-        let all_are_taken = self.tests.len() >= if has_silent { TESTS_MAX / 2 } else { TESTS_MAX };
-        if !group_is_full && !all_are_taken {
+        // As long as none of its destinations is silent, one test stands for the whole group.
+        if !has_silent && tests_of_group().any(|(_, test)| test.is_awaited) {
+            Admission::Wait
+        } else if !has_silent && passed.is_some() && self.trouble(destination).is_none() {
+            Admission::Send
+        } else if self.has_room_for_test(group) {
             if has_silent { Admission::Test } else { self.test_or_wait() }
         } else if self.tests.values().any(|test| test.is_awaited) {
             Admission::Wait
         } else {
             Admission::Pause
+        }
+    }
+
+    fn has_room_for_test(&self, group: &str) -> bool {
+        let groups: Vec<&String> = self.tests_of_destinations().map(|(tested, _)| &tested.group).collect();
+        let of_group = groups.iter().filter(|tested| **tested == group).count();
+        let passed = self.passed.get(group).map_or(0, BTreeSet::len);
+        if !self.has_silent(group) {
+            self.tests.len() < TESTS_MAX
+        } else if of_group >= TESTS_PER_GROUP + passed || self.tests.len() >= TESTS_MAX - SPARE_TESTS {
+            false
+        } else {
+            let further_tests = groups.len() - BTreeSet::from_iter(&groups).len();
+            of_group == 0 || passed > 0 || further_tests < FURTHER_TESTS_MAX
         }
     }
 
@@ -229,18 +246,11 @@ impl Destinations {
         self.tests.keys().map(|job| job.row)
     }
 
-    /// Returns the addresses that have confirmed no test for `publish_timeout`. A group that is paused as a whole is named
-    /// once.
+    /// Returns the addresses that have confirmed no test for `publish_timeout`, each once.
     pub(super) fn silent(&self) -> Vec<Address> {
-        let mut addresses = BTreeSet::new();
-        for troubles in self.troubled.values() {
-            let silences: Vec<&Silence> = troubles.values().filter_map(|it| it.silence.as_ref()).collect();
-            let is_whole_group = silences.len() >= TESTS_PER_GROUP;
-            for silence in silences.iter().filter(|it| clock::since(it.since) >= self.publish_timeout) {
-                addresses.insert(if is_whole_group { &silence.address_of_group } else { &silence.address });
-            }
-        }
-        addresses.into_iter().cloned().collect()
+        let silences = self.troubled.values().flat_map(BTreeMap::values).flat_map(|trouble| &trouble.silence);
+        let lasting = silences.filter(|silence| clock::since(silence.since) >= self.publish_timeout);
+        BTreeSet::from_iter(lasting.map(|silence| silence.address.clone())).into_iter().collect()
     }
 
     fn trouble(&self, destination: &Destination) -> Option<&Trouble> {
@@ -288,7 +298,7 @@ impl Destinations {
             // A test without an answer may still be running.
             test.is_awaited = false;
             if !matches!(attempt.outcome, Outcome::Unknown(_)) {
-                self.end_test(job, is_answer_of_destination(attempt));
+                self.end_test(job, attempt);
             }
             return;
         }
@@ -345,39 +355,69 @@ impl Destinations {
 impl Destinations {
     pub(super) fn begin_test(&mut self, job: JobId, row: &Row, message: &Message) {
         let destination = Destination::of(row, &self.routing);
-        let has_passed =
-            self.passed.get(&destination.group).is_some_and(|keys| keys.contains(&destination.key));
+        let passed = self.passed.get(&destination.group);
+        let has_passed = passed.is_some_and(|keys| keys.contains(&destination.key));
+        let is_likely_to_fail = match self.trouble(&destination) {
+            Some(Trouble { silence: Some(_), .. }) => true,
+            _ => passed.is_none() && self.has_silent(&destination.group),
+        };
+        let patience = if is_likely_to_fail { Duration::ZERO } else { PATIENCE };
         let address = (message.exchange.clone(), message.routing_key.clone());
-        let silence =
-            Silence { since: clock::now(), address_of_group: address_of_group(row, &address), address };
+        let silence = Silence {
+            since: clock::now(),
+            address_of_group: destination.address_of_group(row, &address),
+            address,
+        };
         let destination = (!has_passed).then_some(destination);
-        self.tests.insert(job, Test { destination, version: row.version(), silence, is_awaited: true });
+        self.tests
+            .insert(job, Test { destination, version: row.version(), silence, patience, is_awaited: true });
     }
 
-    /// Records as silent the destinations whose tests have had no answer within [`PATIENCE`]. Returns those tests, each with
-    /// the outcome that its claim settles.
+    /// Records as silent the destinations whose tests have had no answer in time. Returns those tests, each with the outcome
+    /// that its claim settles.
     pub(super) fn fail_overdue_tests(&mut self) -> Vec<(JobId, Attempt)> {
         let mut outcomes = Vec::new();
         for (job, test) in &mut self.tests {
-            if !test.is_awaited || clock::since(test.silence.since) < PATIENCE {
+            if !test.is_awaited || clock::since(test.silence.since) < test.patience {
                 continue;
             }
             test.is_awaited = false;
             // An event that tests its destination is not at fault, so it does not back off.
             let is_shared = test.destination.is_some();
-            outcomes.push((*job, Attempt { is_shared, ..Attempt::unknown(&Doubt::Overdue(PATIENCE)) }));
+            outcomes.push((*job, Attempt { is_shared, ..Attempt::unknown(&Doubt::Overdue) }));
             let Some(Destination { group, key }) = test.destination.clone() else { continue };
             let troubles = self.troubled.entry(group).or_default();
             let earlier = troubles.remove(&key).and_then(|trouble| trouble.silence);
             let silence = earlier.or_else(|| Some(test.silence.clone()));
             troubles.insert(key, Trouble { seen: clock::now(), silence });
         }
+        if !outcomes.is_empty() {
+            self.name_paused_groups();
+        }
         outcomes
     }
 
-    /// Ends a test, and returns the version of its event. If the destination `has_answered`, its trouble is over.
-    pub(super) fn end_test(&mut self, job: JobId, has_answered: bool) -> Option<Version> {
+    /// Gives each group that is paused as a whole one address, however many of its routing keys were tested.
+    fn name_paused_groups(&mut self) {
+        let groups: Vec<String> =
+            self.troubled.keys().filter(|it| !self.has_room_for_test(it)).cloned().collect();
+        for group in groups {
+            let troubles = self.troubled.get_mut(&group).into_iter().flat_map(BTreeMap::values_mut);
+            for silence in troubles.flat_map(|trouble| &mut trouble.silence) {
+                silence.address.clone_from(&silence.address_of_group);
+            }
+        }
+    }
+
+    /// Ends a test with its last outcome, and returns the version of its event.
+    pub(super) fn end_test(&mut self, job: JobId, attempt: &Attempt) -> Option<Version> {
         let test = self.tests.remove(&job)?;
+        // An error of the message itself says nothing about its destination.
+        let has_answered = match attempt.reason {
+            None => matches!(attempt.outcome, Outcome::Confirmed(_)),
+            Some(Reason::Nacked) => clock::since(test.silence.since) <= SLOW_NACK,
+            Some(reason) => matches!(reason, Reason::Unroutable | Reason::NoExchange | Reason::Denied),
+        };
         if let Some(destination) = test.destination.filter(|_| has_answered) {
             self.pass(destination);
         }
@@ -425,13 +465,6 @@ impl Destinations {
     pub(super) fn tests_overdue_at(&self) -> Option<Instant> {
         self.tests.values().map(|test| test.silence.since + self.publish_timeout).max()
     }
-}
-
-/// Returns whether an outcome shows that the destination answers. An error of the message itself does not.
-fn is_answer_of_destination(attempt: &Attempt) -> bool {
-    let of_destination = [Reason::Nacked, Reason::Unroutable, Reason::NoExchange, Reason::Denied];
-    matches!(attempt.outcome, Outcome::Confirmed(_))
-        || attempt.reason.is_some_and(|it| of_destination.contains(&it))
 }
 
 #[cfg(test)]

@@ -116,14 +116,15 @@ impl Scenario {
                     let before = self.outcomes.insert(key, outcome);
                     assert!(before.is_none(), "{key:?} has two outcomes, the first {before:?}");
                 }
-                JobResult::TestEnded(key, None) => {
-                    assert!(self.outcomes.contains_key(&key), "{key:?} has no outcome")
-                }
-                JobResult::Late(key, _) | JobResult::TestEnded(key, Some(_)) => {
+                JobResult::Late(key, _)
+                | JobResult::TestEnded(key, Attempt { outcome: Outcome::Confirmed(_), .. }) => {
                     self.late += 1;
                     assert!(taken.contains(id(key).as_str()), "{key:?} is confirmed late and was not taken");
                     let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown(_));
                     assert!(was_unknown, "{key:?} is late and had an outcome");
+                }
+                JobResult::TestEnded(key, _) => {
+                    assert!(self.outcomes.contains_key(&key), "{key:?} has no outcome")
                 }
             }
         }

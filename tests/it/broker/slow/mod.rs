@@ -1,3 +1,4 @@
 //! These tests start a broker of their own.
 
 mod poison;
+mod silent_queue;

@@ -1,0 +1,229 @@
+//! One queue confirms nothing, and the events of the others go on.
+//!
+//! These tests read no clock. A relay that waits for the silent queue resets its connection, so they count connections.
+
+use std::collections::HashSet;
+
+use outboxd::config::Config;
+use outboxd::relay::{Answer, Stage1};
+
+use crate::harness::{ExchangeType, Proxy, rabbit, unique, wait_until};
+use crate::monitoring::{address, get};
+use crate::world::{DEADLINE, World, temp_path};
+
+const TIMEOUT: [&str; 2] = ["--publish-timeout", "2s"];
+
+/// More events than a channel may have unconfirmed, and than RabbitMQ takes for a queue before it blocks the connection.
+const BACKLOG: i64 = 3000;
+
+/// A world with a healthy queue, a silent one, and a proxy that counts the relay's connections.
+struct Scene {
+    world: World,
+    proxy: Proxy,
+    healthy: String,
+    silent: String,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut world = World::with_broker(&rabbit().url());
+        let (healthy, silent, proxy) = (world.queue(), world.queue(), world.proxy_broker());
+        rabbit().suspend_queue(&silent);
+        Self { world, proxy, healthy, silent }
+    }
+
+    /// Binds both queues to a new topic exchange, and returns its name.
+    fn bind(&self, healthy: &str, silent: &str) -> String {
+        let exchange = unique("exchange");
+        self.world.broker.declare_exchange(&exchange, ExchangeType::Topic);
+        self.world.broker.bind(&self.healthy, &exchange, healthy);
+        // A suspended queue takes no binding in some versions of RabbitMQ.
+        rabbit().resume_queue(&self.silent);
+        self.world.broker.bind(&self.silent, &exchange, silent);
+        rabbit().suspend_queue(&self.silent);
+        exchange
+    }
+
+    /// Writes `count` due events whose `column` is the SQL expression `value`, in which `n` is a rising number.
+    fn insert(&mut self, event_type: &str, count: i64, column: &str, value: &str) {
+        self.world.sql(&format!(
+            "insert into event_outbox (event_id, event_type, payload, created_at, {column})
+             select gen_random_uuid(), '{event_type}', n::text, '2020-01-01', {value}
+             from (select (select coalesce(max(id), 0) from event_outbox) + generate_series(1, {count})) as numbers (n)"
+        ));
+    }
+
+    fn count(&mut self, condition: &str) -> i64 {
+        let sql = format!("select count(*) from event_outbox where {condition}");
+        self.world.client.query_one(&sql, &[]).unwrap().get(0)
+    }
+}
+
+impl Drop for Scene {
+    fn drop(&mut self) {
+        rabbit().resume_queue(&self.silent);
+    }
+}
+
+/// Lets `write` add a backlog and then a trickle for the silent queue, each with healthy events behind it. `write` takes the
+/// numbers of silent and healthy events. The log, the page and the metric must name the destination by `labels`.
+fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&mut Scene, i64, i64)) {
+    const ROUNDS: i64 = 20;
+    write(&mut scene, BACKLOG, 10);
+    let shown = ["--interval", "100ms", "--metrics-addr", "127.0.0.1:0"];
+    let mut relay = scene.world.start(&[&TIMEOUT[..], &shown, flags].concat());
+    let address = address(&mut relay);
+    scene.world.wait_for_published_by(&relay, 10);
+    let marked = scene.count("last_error is not null");
+    for round in 1..=ROUNDS {
+        write(&mut scene, 1, 1);
+        scene.world.wait_for_published_by(&relay, 10 + round);
+    }
+    let sample = format!("outboxd_silent_destination{{{labels}}} 1");
+    wait_until(&sample, DEADLINE, || get(address, "/metrics").body.contains(&sample).then_some(()));
+    assert_eq!(get(address, "/").body.matches("confirms nothing").count(), 1);
+    assert_eq!(get(address, "/readyz").status, 200);
+    assert_eq!(scene.proxy.accepted(), 2, "{relay}");
+    assert_eq!(scene.count("fail_count > 0 or available_at > now()"), 0);
+    assert!(scene.count("last_error is not null") < marked + 100, "paused rows are not written");
+
+    rabbit().resume_queue(&scene.silent);
+    scene.world.wait_for_published_by(&relay, BACKLOG + 10 + 2 * ROUNDS);
+    let arrived: HashSet<String> = scene.world.arrivals(&scene.silent).into_iter().collect();
+    assert_eq!(arrived.len() as i64, BACKLOG + ROUNDS);
+    relay.wait_for_line("nothing is wrong with the destinations any more", DEADLINE);
+    assert!(!get(address, "/metrics").body.contains("outboxd_silent_destination{"));
+    assert_eq!(relay.output().1.matches("confirms nothing").count(), 1, "{relay}");
+}
+
+#[test]
+fn a_silent_queue_costs_the_others_one_connection() {
+    let scene = Scene::new();
+    let labels = format!("exchange=\"\",routing_key=\"{}\"", scene.silent);
+    others_go_on(scene, &[], &labels, |scene, silent, healthy| {
+        scene.world.insert_many(&scene.silent, silent);
+        scene.world.insert_many(&scene.healthy, healthy);
+    });
+}
+
+#[test]
+fn a_route_with_a_routing_key_for_each_order_is_one_destination() {
+    let scene = Scene::new();
+    let exchange = scene.bind("paid.#", "shipped.#");
+    let flags = ["--exchange", &exchange, "--routing-key", "{event_type}.{ordering_key}"];
+    let labels = format!("exchange=\"{exchange}\",routing_key=\"shipped.*\"");
+    others_go_on(scene, &flags, &labels, |scene, silent, healthy| {
+        scene.insert("shipped", silent, "ordering_key", "'order-' || n");
+        scene.insert("paid", healthy, "ordering_key", "'order-' || n");
+    });
+}
+
+#[test]
+fn rows_of_one_type_are_told_apart_by_the_beginning_of_their_routing_keys() {
+    let scene = Scene::new();
+    let exchange = scene.bind("eu.#", "us.#");
+    let labels = format!("exchange=\"{exchange}\",routing_key=\"us.*\"");
+    others_go_on(scene, &["--exchange", &exchange], &labels, |scene, silent, healthy| {
+        scene.insert("paid", silent, "routing_key", "'us.' || n");
+        scene.insert("paid", healthy, "routing_key", "'eu.' || n");
+    });
+}
+
+#[test]
+fn tenants_of_one_type_are_told_apart_by_their_routing_keys() {
+    let scene = Scene::new();
+    let exchange = scene.bind("tenant-10", "tenant-1");
+    let labels = format!("exchange=\"{exchange}\",routing_key=\"tenant-1\"");
+    others_go_on(scene, &["--exchange", &exchange], &labels, |scene, silent, healthy| {
+        scene.insert("paid", silent, "routing_key", "'tenant-1'");
+        scene.insert("paid", healthy, "routing_key", "'tenant-10'");
+    });
+}
+
+#[test]
+fn paused_events_keep_their_order_and_expire_in_time() {
+    let mut scene = Scene::new();
+    let (healthy, silent) = (scene.healthy.clone(), scene.silent.clone());
+    scene.insert(&silent, 300, "ordering_key", "'key-' || n % 3");
+    let behind = scene.world.insert_with(&healthy, "{}", "created_at, ordering_key", "'2020-01-01', 'key-0'");
+    // With this interval, only the confirm of a test can start the poll that sends the backlog.
+    assert_eq!(scene.world.outboxd(&["init", "--notify"]).code, Some(0));
+    let mut relay = scene.world.start(&["--publish-timeout", "5s", "--interval", "1h", "--listen"]);
+    relay.wait_for_line("confirms nothing", DEADLINE);
+    let expired = scene.world.insert_with(&silent, "{}", "created_at, expired_at", "'2020-01-01', now()");
+    wait_until("it expires", DEADLINE, || (scene.world.row(expired).status == "EXPIRED").then_some(()));
+    assert_eq!(scene.world.row(behind).status, "WAITING");
+
+    rabbit().resume_queue(&silent);
+    scene.world.wait_for_published_by(&relay, 301);
+    let (mut seen, mut last) = (HashSet::new(), [0; 3]);
+    for message in scene.world.broker.drain_ready(&silent) {
+        let number: usize = message.text().parse().unwrap();
+        if seen.insert(number) {
+            assert!(std::mem::replace(&mut last[number % 3], number) < number, "{number} is late");
+        }
+    }
+    assert_eq!(seen.len(), 300);
+}
+
+#[test]
+fn once_learns_of_a_silent_queue_from_the_run_before() {
+    let mut scene = Scene::new();
+    scene.world.insert_many(&scene.silent, BACKLOG);
+    let file = temp_path();
+    let flags = [&TIMEOUT[..], &["--metrics-file", file.to_str().unwrap()]].concat();
+    for (run, connections) in [(1, 2), (2, 3)] {
+        scene.world.insert_many(&scene.healthy, 10);
+        let output = scene.world.once(&flags, 75);
+        assert_eq!(output.stdout, "claimed 11: published 10, unconfirmed 1\n");
+        assert_eq!((scene.world.published(), scene.proxy.accepted()), (run * 10, connections));
+        assert_eq!(output.stderr.matches("confirms nothing").count(), 1, "{output:?}");
+        assert!(std::fs::read_to_string(&file).unwrap().contains(&scene.silent));
+    }
+    rabbit().resume_queue(&scene.silent);
+    scene.world.once(&TIMEOUT, 0);
+    assert_eq!(scene.world.published(), BACKLOG + 20);
+}
+
+#[test]
+fn once_waits_for_a_slow_confirm_of_its_test_and_then_sends_the_rest() {
+    let mut scene = Scene::new();
+    scene.world.insert_many(&scene.silent, 100);
+    scene.world.sql("update event_outbox set last_error = 'unconfirmed x1: no confirm within 30s, alone'");
+    let (silent, mut client) = (scene.silent.clone(), scene.world.database.connect());
+    let resume = std::thread::spawn(move || {
+        let tested = "select from event_outbox where last_error like 'unconfirmed x2%'";
+        wait_until("the test's claim is settled", DEADLINE, || client.query(tested, &[]).unwrap().pop());
+        rabbit().resume_queue(&silent);
+    });
+    assert_eq!(scene.world.once(&["--publish-timeout", "50s"], 0).stdout, "claimed 100: published 100\n");
+    resume.join().unwrap();
+    assert_eq!(scene.world.arrivals(&scene.silent).len(), 100);
+}
+
+#[test]
+fn stage_1_leaves_the_events_of_a_silent_queue_to_the_relay() {
+    let mut scene = Scene::new();
+    let mut config = Config::new(&scene.world.database.url, &scene.world.amqp_url).unwrap();
+    config.broker.publish_timeout = std::time::Duration::from_secs(2);
+    let stage1 = Stage1::start(config).unwrap();
+    let mut publish = |queue: &str| {
+        let id = scene.world.insert(queue, "{}");
+        stage1.publish_now(&[scene.world.row(id).event_id], DEADLINE).remove(0)
+    };
+    let mut left = 0;
+    for _ in 0..10 {
+        match publish(&scene.silent) {
+            Answer::Left(_) => left += 1,
+            answer => assert!(matches!(answer, Answer::Unknown(_)), "{answer:?}"),
+        }
+        // On a busy machine, the healthy queue's test may be confirmed after its answer.
+        let answer = publish(&scene.healthy);
+        assert!(matches!(answer, Answer::Published | Answer::Unknown(_) | Answer::Left(_)), "{answer:?}");
+    }
+    wait_until("stage 1 publishes", DEADLINE, || {
+        (publish(&scene.healthy) == Answer::Published).then_some(())
+    });
+    assert!(left > 0);
+    assert_eq!(scene.proxy.accepted(), 2);
+}
