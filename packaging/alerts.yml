@@ -65,6 +65,15 @@ groups:
           summary: "The broker blocks publishers"
           description: "Free its memory or disk. See: rabbitmq-diagnostics alarms"
 
+      - alert: OutboxdSilentDestination
+        expr: outboxd_silent_destination == 1
+        for: 5m
+        labels:
+          severity: page
+        annotations:
+          summary: "A queue confirms nothing: exchange '{{ $labels.exchange }}', routing key '{{ $labels.routing_key }}'"
+          description: "Its events wait, and the others are sent. See: rabbitmq-queues quorum_status QUEUE"
+
       - alert: OutboxdDeadEvents
         expr: increase(outboxd_events_dead_total[15m]) > 0
         labels:

@@ -124,6 +124,7 @@ mod slow {
             ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x90", ""),
             ("OutboxdServerDown", "outboxd_up{server=\"broker\"}", "0+0x90", "server: broker"),
             ("OutboxdBrokerBlocked", "outboxd_broker_blocked", "1+0x90", ""),
+            ("OutboxdSilentDestination", "outboxd_silent_destination{routing_key=\"q\"}", "1+0x90", ""),
             ("OutboxdDeadEvents", "outboxd_events_dead_total{reason=\"denied\"}", "0+1x90", "reason: denied"),
             ("OutboxdDeadEventsLeft", "outboxd_events{status=\"dead\"}", "2+0x90", "status: dead"),
             ("OutboxdKeysBlocked", "outboxd_blocked_keys", "1+0x90", ""),
