@@ -254,7 +254,7 @@ impl ChannelWorker {
         ExitCause::Stalled
     }
 
-    /// Returns whether the confirm of the channel's oldest message is overdue. Confirms of later messages do not extend the
+    /// Returns whether the confirm of the channel's oldest message is overdue. Quick confirms of later messages do not extend the
     /// wait, because one queue may confirm nothing while the other queues work.
     fn is_stalled(&mut self) -> bool {
         let Some(sent_at) = self.oldest().and_then(|job| job.sent_at) else { return false };
@@ -262,9 +262,13 @@ impl ChannelWorker {
         if self.shared.blocked.load(Ordering::Relaxed) {
             self.waiting_since = Instant::now();
         }
-        // On a slow link, this message waits behind those that other workers have published before it.
-        if let Some(earlier) = self.shared.last_confirm().filter(|confirm| confirm.sent_at <= sent_at) {
-            self.waiting_since = self.waiting_since.max(earlier.received_at);
+        // On a slow link, this message waits behind those of other workers, which the client may send in any order. So
+        // the confirm of a message that has waited at least half as long shows progress, and a quick one does not.
+        let shows_progress = |other: &LastConfirm| {
+            2 * other.received_at.duration_since(other.sent_at) >= other.received_at.duration_since(sent_at)
+        };
+        if let Some(other) = self.shared.last_confirm().filter(shows_progress) {
+            self.waiting_since = self.waiting_since.max(other.received_at);
         }
         self.waiting_since.elapsed() > self.timeout
     }
