@@ -57,7 +57,7 @@ pub(super) fn look(
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
             let alarms = session.probe();
-            let denials = if alarms.is_ok() { write_denials(&mut session, routes) } else { Vec::new() };
+            let seen = if alarms.is_ok() { with_write_denials(&mut session, seen) } else { seen };
             findings.push(match alarms {
                 Ok(Alarms::None) => Finding::ok("alarms", "none: it takes messages"),
                 Ok(Alarms::NotKnown) => {
@@ -65,8 +65,7 @@ pub(super) fn look(
                 }
                 Err(error) => Finding::of("alarms", &error),
             });
-            findings.extend(seen);
-            findings.extend(denials);
+            findings.extend(seen.into_iter().map(|(_, finding)| finding));
         }
         Err(error) => findings.push(Finding::of("exchange", &error)),
     }
@@ -161,8 +160,11 @@ fn version(broker: &BrokerInfo) -> Finding {
     Finding::ok("broker_version", format!("{product} {version}; {tested}"))
 }
 
+/// A finding about an exchange or a queue, with the exchange's name if it may exist.
+type Target = (Option<String>, Finding);
+
 /// Asks for each exchange once, and for each queue that the default exchange leads to.
-fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -> Result<Vec<Finding>> {
+fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -> Result<Vec<Target>> {
     let exchange_of = |it: &Routed| it.to().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty());
     let mut findings = Vec::new();
     for exchange in routes.iter().filter_map(exchange_of).collect::<BTreeSet<_>>() {
@@ -172,16 +174,18 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         let kind = its_routes.iter().find_map(|route| type_to_declare(routing, route));
         if let Some(kind) = kind.filter(|_| presence.is_missing()) {
             let needs_binding = its_routes.iter().any(|route| !route.accepts_unroutable);
-            findings.push(to_be_declared(session, &exchange, kind, needs_binding)?);
+            findings.push((None, to_be_declared(session, &exchange, kind, needs_binding)?));
             continue;
         }
         for route in &mut its_routes {
             route.there = there(&presence);
         }
         findings.push(match presence {
-            Presence::There => Finding::ok("exchange", format!("{exchange:?} is there")),
-            Presence::Hidden => hidden("exchange", "exchange", &exchange),
-            Presence::Unusable(_, why) | Presence::NotDeclared(why) => missing(&why),
+            Presence::There => {
+                (Some(exchange.clone()), Finding::ok("exchange", format!("{exchange:?} is there")))
+            }
+            Presence::Hidden => (Some(exchange.clone()), hidden("exchange", "exchange", &exchange)),
+            Presence::Unusable(_, why) | Presence::NotDeclared(why) => (None, missing(&why)),
         });
     }
     for queue in routes.iter().filter_map(Routed::queue).map(str::to_owned).collect::<BTreeSet<_>>() {
@@ -190,7 +194,7 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
             route.there = there(&presence);
         }
         if presence == Presence::Hidden {
-            findings.push(hidden("route", "queue", &queue));
+            findings.push((None, hidden("route", "queue", &queue)));
         }
     }
     Ok(findings)
@@ -202,21 +206,19 @@ fn missing(why: &str) -> Finding {
     Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
 }
 
-/// Returns an error for each named exchange that exists, and to which the user may not publish.
-fn write_denials(session: &mut Session, routes: &[Routed]) -> Vec<Finding> {
-    let exchanges = routes.iter().filter_map(Routed::to).map(|(exchange, _)| exchange);
-    let mut findings = Vec::new();
-    for exchange in exchanges.filter(|it| !it.is_empty()).collect::<BTreeSet<_>>() {
-        let denial = match session.find_exchange(exchange) {
-            Ok(Presence::There | Presence::Hidden) => session.write_denial(exchange),
-            other => other.map(|_| None),
-        };
-        match denial {
-            Ok(why) => findings.extend(why.map(|why| denied(&why))),
-            Err(error) => return [findings, vec![Finding::of("exchange", &error)]].concat(),
+/// Replaces the finding of each exchange to which the user may not publish.
+fn with_write_denials(session: &mut Session, mut targets: Vec<Target>) -> Vec<Target> {
+    for (exchange, finding) in &mut targets {
+        match exchange.as_ref().map(|exchange| session.write_denial(exchange)) {
+            Some(Ok(Some(why))) => *finding = denied(&why),
+            Some(Err(error)) => {
+                *finding = Finding::of("exchange", &error);
+                break;
+            }
+            Some(Ok(None)) | None => {}
         }
     }
-    findings
+    targets
 }
 
 fn denied(why: &str) -> Finding {

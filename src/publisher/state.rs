@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::TryRecvError;
 
 use crate::error::{Error, Kind, Result, Server};
-use crate::event::{Attempt, Outcome};
+use crate::event::{Attempt, Outcome, Reason};
 use crate::message::Message;
 
 use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
@@ -116,7 +116,8 @@ impl Session {
             message.headers.insert("CC".into(), "outboxd tests its write permission".into());
         }
         self.answer_to(message)?;
-        Ok(self.exchanges.known.get(exchange).and_then(Presence::refusal).map(Attempt::into_text))
+        let refusal = self.exchanges.known.get(exchange).and_then(Presence::refusal);
+        Ok(refusal.filter(|it| it.reason == Some(Reason::Denied)).map(Attempt::into_text))
     }
 
     /// Publishes a message that belongs to no event, and returns its outcome if that comes within [`PROBE_MAX`].

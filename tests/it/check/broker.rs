@@ -62,6 +62,8 @@ mod slow {
         rabbit.add_user("app", PASSWORD);
         rabbit.set_permissions("/", "app", ["^$", "^orders$", "^$"]);
         let url = rabbit.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
+        told(&world, &url).ends(77).is("exchange", "error", &["amq.topic", "write permission"]);
+        rabbit.set_permissions("/", "app", ["^$", "^amq.topic$", "^$"]);
         // All known events go elsewhere; then there is none, and all that come would go to the default exchange.
         told(&world, &url).ends(0).is(
             "alarms",

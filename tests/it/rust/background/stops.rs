@@ -301,10 +301,8 @@ mod slow {
                 let _connection = listener.accept().unwrap();
                 if dropped {
                     drops(handle);
-                } else if is_database {
-                    assert!(ends(handle, DEADLINE / 2), "no wait for the database delays a stop");
                 } else {
-                    assert!(!ends(handle, Duration::from_millis(300)), "nobody can have heard it");
+                    assert!(ends(handle, DEADLINE / 2), "no wait for a connection delays a stop");
                 }
             }
         }
