@@ -104,13 +104,22 @@ order by id
 limit $rows_max
 for no key update skip locked
 
+-- part: destination_key
+-- The row's routing key if it has one, and otherwise the event's ordering key.
+(coalesce(nullif(left(routing_key, 256), ''), left(ordering_key, 256), '') collate "C")
+
 -- part: destination
 -- The columns that decide where an event goes, as one text. `DestinationText` builds the same text from a fetched row.
 (
     left(coalesce(event_type::text, ''), 256) collate "C"
     || chr(10) || coalesce('=' || left(exchange, 256), '')
-    || chr(10) || coalesce('=' || nullif(left(routing_key, 256), ''), ':' || left(ordering_key, 256), ':')
-    || chr(10)
+    || chr(10) || case when left(routing_key, 256) <> '' then '=' else ':' end
+    -- The pattern is slow, so it is tried only on a key with several words.
+    || case
+        when strpos({destination_key}, '.') = 0 then ''
+        else coalesce(substring({destination_key} from '^[^0-9]*[.](?=[^0-9]*[0-9])'), '')
+    end
+    || chr(10) || {destination_key} || chr(10)
 )
 
 -- part: due_unless_paused
@@ -120,7 +129,7 @@ for no key update skip locked
 -- $not_paused text[]: the whole destinations to take nevertheless
 (
     case {state}
-        when 'due' then not {destination} ^@ any($paused) or {destination} = any($not_paused)
+        when 'due' then not {destination} ^@ any($paused) or {destination} in (select unnest($not_paused))
         else {due}
     end
 )

@@ -18,7 +18,7 @@
 //! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
 //! - Later events with the same ordering key wait for this event.
 //!
-//! After a timeout, the relay tests the event's destination before it sends more there (`relay/destinations.rs`). After
+//! After a timeout, the relay tests the event's destination before it sends more there (`relay/destinations/`). After
 //! three lost connections in a row, the event is a *suspect*: the publisher resends it on a separate channel.
 
 mod rules;

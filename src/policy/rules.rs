@@ -51,7 +51,7 @@ pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool 
 /// may be the one that breaks them. The publisher resends suspects on a separate channel, apart from other events.
 ///
 /// One broker outage often ends two connections in a row, so two are no reason to suspect the message. A timeout is no
-/// reason either, because it points to the destination (`relay/destinations.rs`).
+/// reason either, because it points to the destination (`relay/destinations/`).
 pub(crate) fn is_suspect(event: &Event) -> bool {
     let last_error = event.last_error.as_deref();
     last_error::unconfirmed_in_a_row(last_error) >= 3 && !last_error::timed_out(last_error)

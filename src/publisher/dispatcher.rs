@@ -61,7 +61,7 @@ impl Dispatcher {
     pub(super) fn accept(&mut self, jobs: Vec<Job>) {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
         for job in jobs {
-            if job.is_test {
+            if job.test_wait.is_some() {
                 self.tests.insert(job.id);
                 self.waiting_tests.push_back(job);
             } else if job.is_suspect || job.alone {
@@ -219,7 +219,7 @@ impl Dispatcher {
             if !self.outstanding.contains(&job.id) {
                 // The job was abandoned and has its outcome. With its channel closed, no late confirm can come.
                 self.record_outcome(job.id, job.cancelled());
-            } else if job.is_test {
+            } else if job.test_wait.is_some() {
                 self.waiting_tests.push_back(Job { is_suspect: true, ..job.into_resend() });
             } else if names_a_destination && !is_named(&job) {
                 self.backlog.push_back(job.into_resend());

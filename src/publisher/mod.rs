@@ -48,7 +48,6 @@ pub(crate) use preflight::Presence;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;
-pub(crate) use worker::TEST_TIMEOUTS;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use {self::amiquip::convert::table, ::amiquip::FieldTable};
@@ -93,9 +92,9 @@ pub struct Job {
     /// If true, the message is a suspect: it may be the reason why a channel closed or a connection ended. Suspects are
     /// published on a separate channel, so that they cannot disturb other messages.
     is_suspect: bool,
-    /// If true, the message tests whether its destination confirms. Such a message gets a channel to itself, and the
-    /// connection stays open if no confirm comes.
-    is_test: bool,
+    /// If set, the message tests whether its destination confirms, and waits this long for the confirm. Such a message
+    /// gets a channel to itself, and the connection stays open if no confirm comes.
+    test_wait: Option<Duration>,
     /// If true, the message was published before on this connection, and may already be in a queue.
     in_doubt: bool,
     /// If true, the broker has already nacked the message once on this connection.
@@ -113,7 +112,7 @@ impl Job {
             alone: false,
             risky: false,
             is_suspect: false,
-            is_test: false,
+            test_wait: None,
             in_doubt: false,
             was_nacked: false,
             sent_at: None,
@@ -127,9 +126,9 @@ impl Job {
         Self { is_suspect, risky: is_suspect, ..Self::new(JobId { claim, row: event.id }, message) }
     }
 
-    /// Makes the job a test of whether its destination confirms.
-    pub(crate) fn into_test(self) -> Self {
-        Self { is_test: true, ..self }
+    /// Makes the job a test of whether its destination confirms within `wait`.
+    pub(crate) fn into_test(self, wait: Duration) -> Self {
+        Self { test_wait: Some(wait), ..self }
     }
 
     /// Returns whether this job may be published on a channel whose unconfirmed messages are in `ledger`.

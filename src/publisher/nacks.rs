@@ -140,7 +140,9 @@ impl Session {
             for held in self.nacks.acked(worker, &job) {
                 self.dispatcher.record_outcome(held.id, attempt(&held, Verdict::Nacked));
             }
-        } else if !job.is_test && job.id.claim >= self.shared.abandoned_below.load(Ordering::Relaxed) {
+        } else if job.test_wait.is_none()
+            && job.id.claim >= self.shared.abandoned_below.load(Ordering::Relaxed)
+        {
             return self.nacks.nacked(worker, job, self.last_update);
         }
         Some(job)

@@ -16,7 +16,7 @@
 //!    that were never published are `Unsent`. The reset discards bytes that still wait in the socket, and no confirm
 //!    can arrive afterwards.
 //! 2. **A test of a destination stalls.** After a timeout, the relay tests destinations with single messages, each on a
-//!    channel of its own (`relay/destinations.rs`). Only that channel is closed, and the connection goes on.
+//!    channel of its own (`relay/destinations/`). Only that channel is closed, and the connection goes on.
 //! 3. **The workers hang** inside the client library, where they cannot check their deadlines. If no worker reports
 //!    anything for twice `publish_timeout` plus 5 s, the session resets the connection as in case 1.
 //! 4. **The relay stops waiting** and calls [`Session::forsake`]. Every published job is `Unknown` at once, but the
@@ -100,7 +100,7 @@ impl Session {
         match role {
             WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
             // A test is unsent only if its connection has ended, which gives the test its outcome.
-            WorkerRole::Test => {}
+            WorkerRole::Test(_) => {}
             WorkerRole::IsolatedResend(window) => {
                 let window = match cause {
                     ExitCause::Closed(_) => window.after_close(in_flight.len()),
@@ -113,7 +113,7 @@ impl Session {
         }
         match (cause, role) {
             _ if matches!(self.state, State::Lost(_)) => {}
-            (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Test) => {}
+            (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Test(_)) => {}
             // `nacks.rs` closed this worker's job queue in order to replace its channel.
             (ExitCause::Finished, WorkerRole::Ordinary) => self.add_worker(role, self.job_receiver.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
@@ -138,7 +138,7 @@ impl Session {
                     self.add_worker(role, self.job_receiver.clone());
                 }
             }
-            (ExitCause::Stalled, WorkerRole::Test) => self.report_overdue(&in_flight),
+            (ExitCause::Stalled, WorkerRole::Test(_)) => self.report_overdue(&in_flight),
             (ExitCause::Stalled, _) => {
                 self.report_overdue(&in_flight);
                 self.kill_connection(&Doubt::Timeout(self.config.publish_timeout));
@@ -162,9 +162,10 @@ impl Session {
     /// Starts a worker for each waiting test of a destination.
     pub(super) fn start_tests(&mut self) {
         while let Some(job) = self.dispatcher.next_test() {
+            let role = WorkerRole::Test(job.test_wait.unwrap_or_default());
             let (job_sender, job_receiver) = unbounded();
             let _ = job_sender.send(job); // The send cannot fail, because the receiver is right here.
-            self.add_worker(WorkerRole::Test, job_receiver);
+            self.add_worker(role, job_receiver);
         }
     }
 

@@ -34,6 +34,13 @@ pub enum State {
     Lost(String),
 }
 
+impl State {
+    /// Returns whether the connection has ended because it needed more channels than the broker allows.
+    pub(crate) fn has_met_channel_limit(&self) -> bool {
+        matches!(self, Self::Lost(reason) if convert::names_limit(reason))
+    }
+}
+
 /// The result of [`Session::probe`] when the broker did not report an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alarms {

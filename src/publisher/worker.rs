@@ -26,10 +26,6 @@ use super::{Job, JobId, Session, returns};
 /// How often a waiting worker wakes up to check whether a confirm is overdue.
 const WAKE_UP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A test of a destination waits for its confirm for this many times `publish_timeout`. The wait is long, because the
-/// confirm comes as soon as the destination is back, and each further test leaves a duplicate in its queue.
-pub(crate) const TEST_TIMEOUTS: u32 = 4;
-
 /// The kind of jobs that a worker publishes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WorkerRole {
@@ -40,7 +36,8 @@ pub(super) enum WorkerRole {
     IsolatedResend(SuspectWindow),
     /// The worker publishes one message, which tests whether its destination confirms. No other message may share the
     /// channel, because RabbitMQ handles nothing else on a channel that waits for a quorum queue without a majority.
-    Test,
+    /// The value is how long the worker waits for the confirm.
+    Test(Duration),
 }
 
 /// A report from a worker to its session.
@@ -152,7 +149,7 @@ impl Session {
     ) -> amiquip::Result<()> {
         let timeout = match role {
             WorkerRole::Ordinary | WorkerRole::IsolatedResend(_) => self.config.publish_timeout,
-            WorkerRole::Test => TEST_TIMEOUTS * self.config.publish_timeout,
+            WorkerRole::Test(wait) => wait,
         };
         self.last_worker += 1;
         let asked = Instant::now();
@@ -183,7 +180,7 @@ impl Session {
                 slow_nack_time: Duration::ZERO,
             })
         })?;
-        if role == WorkerRole::Test {
+        if let WorkerRole::Test(_) = role {
             // A test may wait for a minute, so it must not occupy one of the pool's few threads.
             let thread = thread::Builder::new().name("outboxd-test".into());
             thread.spawn(move || worker.run()).map_err(|source| amiquip::Error::ForkFailed { source })?;
@@ -315,7 +312,7 @@ impl ChannelWorker {
     fn can_take_job(&self) -> bool {
         let ordinary = self.shared.window.load(Ordering::Relaxed);
         let window = match self.role {
-            WorkerRole::Ordinary | WorkerRole::Test => ordinary,
+            WorkerRole::Ordinary | WorkerRole::Test(_) => ordinary,
             WorkerRole::IsolatedResend(window) => window.limit(ordinary),
         };
         !self.is_queue_closed && self.next_job.is_none() && self.ledger.len() < window

@@ -315,9 +315,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             return Err(error.clone());
         }
         self.destinations.forget_unused();
-        // Only a polling relay looks for the events of a destination whose pause has ended.
-        let has_resumed = self.destinations.has_resumed && self.mode != DrainMode::OnRequest;
-        let is_over = self.cursor.is_over() && !has_resumed;
+        let is_over = self.cursor.is_over();
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
             // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,
@@ -500,6 +498,9 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let state = self.broker.state();
         self.report.broker_is(state);
         let is_open = *state == State::Open;
+        if state.has_met_channel_limit() {
+            self.destinations.use_few_channels();
+        }
         let error = match state {
             State::Lost(reason) => Some(lost(reason)),
             State::Blocked { since, reason } if clock::since(*since) > self.config.publish_timeout => {

@@ -11,6 +11,7 @@ use crate::clock::Throttle;
 use crate::diagnosis::broker::rejected_destinations;
 use crate::error::Result;
 use crate::event::Tally;
+use crate::publisher;
 
 use super::Stop;
 use super::engine::Engine;
@@ -38,14 +39,22 @@ impl FirstConfirm {
         Self { state: State::Asking, throttle: ASK_THROTTLE }
     }
 
-    /// Asks the broker about the destinations, if that is due. A tick must not claim anything if this fails.
+    /// Asks the broker about the destinations, if that is due. An error is the error of the tick that follows.
     pub(super) fn before_tick(&mut self, engine: &mut Engine, stop: &Stop) -> Result<()> {
         if self.state != State::Asking || !self.throttle.is_due() {
             return Ok(());
         }
         engine.receive_late();
         let session = engine.link.usable(&engine.config, stop)?;
-        let rejected = rejected_destinations(session, &engine.config.routing)?;
+        let mut rejected = rejected_destinations(session, &engine.config.routing);
+        // After a lost connection the tick would reconnect and send without an answer, so the question gets a second try.
+        // If the question itself ends connections, it must not keep the relay from sending for ever.
+        if matches!(session.state(), publisher::State::Lost(_)) {
+            engine.receive_late();
+            rejected =
+                rejected_destinations(engine.link.usable(&engine.config, stop)?, &engine.config.routing);
+        }
+        let rejected = rejected?;
         self.throttle.ran(Duration::ZERO);
         if rejected.is_empty() {
             self.state = State::Usable;

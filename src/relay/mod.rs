@@ -347,8 +347,11 @@ impl Relay {
         let mut tick = self.tick_while(stop, |tick, engine| {
             again(tick, engine) || (tick.trouble.is_none() && engine.wait_for_test(stop))
         });
-        // An event whose test was confirmed late has been counted twice: as unconfirmed, and then as published.
-        let counted_twice = tick.tally.unconfirmed.min(self.engine.destinations.confirmed_late - before);
+        // An event whose test was confirmed late has been counted twice: as unconfirmed, and then as published. But while
+        // events are paused, the tally must show that work is left.
+        let destinations = &self.engine.destinations;
+        let removable = tick.tally.unconfirmed.saturating_sub(destinations.is_any_silent().into());
+        let counted_twice = removable.min(destinations.confirmed_late - before);
         tick.tally.unconfirmed -= counted_twice;
         tick.tally.claimed -= counted_twice;
         tick

@@ -208,8 +208,8 @@ impl<T: Store> OpenClaim<T> {
                 Admission::Test => {
                     let id = JobId { claim: self.number, row: row.id };
                     if let Some((job, row)) = self.job_of(row, config).zip(self.sent.get(&id.row)) {
-                        destinations.begin_test(id, row, &job.message);
-                        jobs.push(job.into_test());
+                        let wait = destinations.begin_test(id, row, &job.message);
+                        jobs.push(job.into_test(wait));
                     }
                 }
                 Admission::Wait => {

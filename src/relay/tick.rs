@@ -57,7 +57,11 @@ impl<T: Store, B: Connector> Engine<T, B> {
             end =
                 self.report.health.outage().map_or(Ok(DrainEnd::Stopped), |outage| Err(outage.error.clone()));
         }
-        let end = self.write_pending_after(end, stop);
+        let mut end = self.write_pending_after(end, stop);
+        // A pause may have ended as late as just now. Only a polling relay looks for that destination's events.
+        if end == Ok(DrainEnd::NothingDue) && self.destinations.has_resumed && mode != DrainMode::OnRequest {
+            end = Ok(DrainEnd::LimitReached);
+        }
         self.report.silent(self.destinations.silent());
         self.report_broker_state();
         if let Some(peers) = self.table.peers() {

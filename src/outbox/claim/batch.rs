@@ -111,10 +111,12 @@ pub(crate) struct PausedDestinations {
 
 /// The columns that decide where an event goes, as one text. The SQL part `destination` builds the same text.
 pub(crate) struct DestinationText<'a> {
-    /// The event's type and the row's exchange, and a mark that says where `key` comes from.
+    /// The event's type and the row's exchange, and a mark that says where the key comes from.
     pub(crate) head: String,
-    /// The row's routing key if it has one, and otherwise the event's ordering key.
-    pub(crate) key: &'a str,
+    /// The row's routing key if it has one, and otherwise the event's ordering key, in two parts. The stem has the words
+    /// before the first word with a digit, and is empty if no word has one.
+    pub(crate) stem: &'a str,
+    pub(crate) rest: &'a str,
     pub(crate) has_own_routing_key: bool,
 }
 
@@ -123,16 +125,25 @@ impl<'a> DestinationText<'a> {
         let routing_key = event.routing_key.as_deref().filter(|key| !key.is_empty());
         let exchange = event.exchange.as_ref().map(|name| format!("={name}")).unwrap_or_default();
         let mark = if routing_key.is_some() { '=' } else { ':' };
+        let key = routing_key.or(event.ordering_key.as_deref()).unwrap_or_default();
+        let before_digit = key.split_once(|c: char| c.is_ascii_digit()).map_or("", |(before, _)| before);
+        let (stem, rest) = key.split_at(before_digit.trim_end_matches(|c| c != '.').len());
         Self {
             head: format!("{}\n{exchange}\n{mark}", event.event_type),
-            key: routing_key.or(event.ordering_key.as_deref()).unwrap_or_default(),
+            stem,
+            rest,
             has_own_routing_key: routing_key.is_some(),
         }
     }
 
+    /// Returns the beginning that all keys with this stem share.
+    pub(crate) fn up_to_stem(&self) -> String {
+        format!("{}{}\n", self.head, self.stem)
+    }
+
     /// Returns the whole text. Its last line is ended too, so that it is not the beginning of a longer key's text.
     pub(crate) fn whole(&self) -> String {
-        format!("{}{}\n", self.head, self.key)
+        format!("{}{}{}\n", self.up_to_stem(), self.stem, self.rest)
     }
 }
 

@@ -28,7 +28,7 @@ const FRAMES_QUEUED_MAX: usize = 1024;
 
 /// The highest channel number to use. Without a low limit the client would hang once its channel numbers overflowed.
 /// The limit leaves room for the tests of silent destinations, whose channels the broker may take a minute to close.
-const CHANNEL_MAX: u16 = 256;
+const CHANNEL_MAX: u16 = 2047;
 
 /// The client library's own connection timeout is set this much later than our deadline. Ours must expire first,
 /// because the library would report a silent broker as a failed login.

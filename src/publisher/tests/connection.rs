@@ -14,7 +14,7 @@ use crate::publisher::amiquip::convert::ChannelError;
 use crate::publisher::dispatcher::Dispatcher;
 use crate::publisher::preflight::{ExchangeCache, Presence};
 use crate::publisher::suspects::SuspectWindow;
-use crate::publisher::worker::{TEST_TIMEOUTS, attempt};
+use crate::publisher::worker::attempt;
 use crate::publisher::{Job, JobResult, State};
 
 /// A modelled worker, together with the broker's end of its channel.
@@ -392,7 +392,8 @@ impl ModelledConnection {
                 .filter(|_| now - worker.waiting_since > timeout)
         };
         for test in &mut self.tests {
-            if let Some(id) = stalled_job(test, u64::from(TEST_TIMEOUTS) * timeout) {
+            let wait = test.ledger.outstanding().find_map(|job| job.test_wait).unwrap_or_default();
+            if let Some(id) = stalled_job(test, u64::try_from(wait.as_micros()).unwrap()) {
                 let closed = std::mem::replace(test, ModelledWorker::new(None, now));
                 broker.duplicates_max += 1;
                 broker.in_transit.extend(closed.wire.into_iter().map(|(_, message)| message));

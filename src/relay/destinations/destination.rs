@@ -3,15 +3,15 @@
 //! AMQP does not say to which queues a message was routed, so the relay goes by what decides the routing: the event's
 //! type, and its row's exchange and routing key, or its ordering key if the route puts that into the routing key.
 //!
-//! If each order has its own routing key, no two events may ever have the same destination. So destinations that differ
-//! only in such an id form a *group*, and a few of them stand for all:
+//! If each order has its own routing key, no two events may ever have the same destination. So destinations whose keys
+//! begin with the same words before an id form a *group*, and a few of them stand for all:
 //!
 //! | routing key | group |
 //! |---|---|
 //! | `order.paid`, made from the type | this destination alone |
 //! | `billing-2`, on the default exchange | this destination alone, because the key names its queue |
-//! | `eu.order.17` | the events of this type and exchange whose key begins with `eu.order.` |
-//! | `tenant-a` | all events of this type and exchange |
+//! | `eu.order.17` | the events of this type and exchange whose key has `eu.order.` before an id |
+//! | `tenant-a` | the events of this type and exchange whose key has no words before an id |
 
 use crate::event::Event;
 use crate::outbox::DestinationText;
@@ -35,22 +35,15 @@ impl Destination {
             return Self { group: text.head.clone(), key: text.head };
         }
         let exchange = route.overrides(event).0.unwrap_or(&route.exchange);
-        let group = if exchange.is_empty() { text.whole() } else { text.head.clone() + stem(text.key) };
+        let group = if exchange.is_empty() { text.whole() } else { text.up_to_stem() };
         Self { group, key: text.whole() }
     }
 
     /// Returns the address of the whole group, in which `*` stands for the part that differs from event to event.
     pub(super) fn address_of_group(&self, event: &Event, (exchange, routing_key): &Address) -> Address {
-        let key = DestinationText::of(event).key;
-        let id = key.strip_prefix(stem(key)).filter(|_| self.group != self.key);
+        let id = Some(DestinationText::of(event).rest).filter(|_| self.group != self.key);
         let pattern =
             id.and_then(|id| routing_key.rsplit_once(id)).map(|(before, after)| format!("{before}*{after}"));
         (exchange.clone(), pattern.unwrap_or_else(|| routing_key.clone()))
     }
-}
-
-/// Returns the words of `key` before the first word with a digit, or nothing if no word has one.
-fn stem(key: &str) -> &str {
-    let before_digit = key.split_once(|c: char| c.is_ascii_digit()).map_or("", |(before, _)| before);
-    before_digit.trim_end_matches(|c| c != '.')
 }

@@ -28,7 +28,7 @@ use crate::event::last_error::{self, Doubt};
 use crate::event::{Attempt, Event, Outcome, Reason, Row, Version};
 use crate::message::Message;
 use crate::outbox::PausedDestinations;
-use crate::publisher::{JobId, TEST_TIMEOUTS};
+use crate::publisher::JobId;
 use crate::route::RouteTable;
 
 use destination::Address;
@@ -46,11 +46,16 @@ const SLOW_NACK: Duration = Duration::from_secs(5);
 /// group that has passed its test allows one more, because such a group has several queues.
 const TESTS_PER_GROUP: usize = 8;
 
-/// At most this many tests run at once, each with a channel and a thread.
+/// A test waits for its confirm for this many times `publish_timeout`. The wait is long, because the confirm comes as soon
+/// as the destination is back, and each further test leaves a duplicate in its queue.
+const TEST_TIMEOUTS: u32 = 4;
+
+/// At most this many tests run at once, each with a channel and a thread. Beyond three quarters of them, only first tests
+/// begin, and those end with [`PATIENCE`]. So an untested destination soon finds room, however many are silent.
 const TESTS_MAX: usize = 64;
 
-/// Groups with a silent destination leave this many tests free, so that other destinations still find room.
-const SPARE_TESTS: usize = 16;
+/// The manual asks for this many channels beyond those of the workers, so a broker with a limit allows these.
+const TESTS_AT_CHANNEL_LIMIT: usize = 2;
 
 /// Groups of which nothing has passed share this many tests beyond their first, so that each of them gets a first.
 const FURTHER_TESTS_MAX: usize = 16;
@@ -81,6 +86,7 @@ pub(super) struct Destinations {
     /// The destinations of each group that have passed a test since the last timeout.
     passed: BTreeMap<String, BTreeSet<String>>,
     tests: BTreeMap<JobId, Test>,
+    tests_max: usize,
     rejected: Vec<RejectedDestination>,
     /// The groups whose events were seen to go to one of the `rejected` destinations.
     rejected_groups: BTreeSet<String>,
@@ -103,6 +109,8 @@ struct Silence {
     since: Instant,
     address: Address,
     address_of_group: Address,
+    /// True if the destination is named by its group's address.
+    is_of_group: bool,
 }
 
 #[derive(Debug)]
@@ -114,6 +122,8 @@ struct Test {
     silence: Silence,
     /// How long the test's claim waits for its outcome.
     patience: Duration,
+    /// True if the test ends as soon as its claim stops waiting.
+    is_short: bool,
     /// True while the test's claim waits for its outcome.
     is_awaited: bool,
 }
@@ -127,6 +137,7 @@ impl Destinations {
             troubled: BTreeMap::new(),
             passed: BTreeMap::new(),
             tests: BTreeMap::new(),
+            tests_max: TESTS_MAX,
             rejected: Vec::new(),
             rejected_groups: BTreeSet::new(),
             has_resumed: false,
@@ -165,7 +176,7 @@ impl Destinations {
             _ if self.rejected_groups.contains(&destination.group) => Admission::Pause,
             // An event may be the only one of its destination that gets no confirm, for example because a header routes
             // it to another queue. It must not stall an ordinary channel again.
-            Admission::Send if was_overdue && self.tests.len() < TESTS_MAX => self.test_or_wait(),
+            Admission::Send if was_overdue && self.has_room_for_long_test() => self.test_or_wait(),
             // A message that may end the connection goes the way of the suspects, where it backs off if it does.
             Admission::Test if crate::policy::is_suspect(row) && !self.has_silent(&destination.group) => {
                 Admission::Send
@@ -206,13 +217,17 @@ impl Destinations {
         let of_group = groups.iter().filter(|tested| **tested == group).count();
         let passed = self.passed.get(group).map_or(0, BTreeSet::len);
         if !self.has_silent(group) {
-            self.tests.len() < TESTS_MAX
-        } else if of_group >= TESTS_PER_GROUP + passed || self.tests.len() >= TESTS_MAX - SPARE_TESTS {
+            self.tests.len() < self.tests_max
+        } else if of_group >= TESTS_PER_GROUP + passed || !self.has_room_for_long_test() {
             false
         } else {
             let further_tests = groups.len() - BTreeSet::from_iter(&groups).len();
             of_group == 0 || passed > 0 || further_tests < FURTHER_TESTS_MAX
         }
+    }
+
+    fn has_room_for_long_test(&self) -> bool {
+        self.tests.len() < self.tests_max * 3 / 4
     }
 
     /// Allows one test at a time, and one more for each that has failed. After an outage of the whole broker, the tests
@@ -226,6 +241,8 @@ impl Destinations {
     pub(super) fn paused(&self) -> PausedDestinations {
         let mut paused = PausedDestinations::default();
         paused.beginnings.extend(self.rejected_groups.iter().cloned());
+        let unanswered = self.tests_of_destinations().filter(|(_, test)| !test.is_awaited);
+        paused.beginnings.extend(unanswered.map(|(tested, _)| tested.key.clone()));
         for (group, troubles) in &self.troubled {
             let is_paused = |key: &&String| {
                 self.admission(&Destination { group: group.clone(), key: (*key).clone() }) == Admission::Pause
@@ -238,6 +255,8 @@ impl Destinations {
                 paused.beginnings.extend(troubles.keys().filter(is_paused).cloned());
             }
         }
+        paused.beginnings.sort_unstable();
+        paused.beginnings.dedup();
         paused
     }
 
@@ -250,7 +269,13 @@ impl Destinations {
     pub(super) fn silent(&self) -> Vec<Address> {
         let silences = self.troubled.values().flat_map(BTreeMap::values).flat_map(|trouble| &trouble.silence);
         let lasting = silences.filter(|silence| clock::since(silence.since) >= self.publish_timeout);
-        BTreeSet::from_iter(lasting.map(|silence| silence.address.clone())).into_iter().collect()
+        let addresses = lasting.map(|it| if it.is_of_group { &it.address_of_group } else { &it.address });
+        BTreeSet::from_iter(addresses).into_iter().cloned().collect()
+    }
+
+    /// Returns whether a test has failed or is still running, so that events may have been left in the table.
+    pub(super) fn is_any_silent(&self) -> bool {
+        self.has_tests() || self.troubled.keys().any(|group| self.has_silent(group))
     }
 
     fn trouble(&self, destination: &Destination) -> Option<&Trouble> {
@@ -317,7 +342,9 @@ impl Destinations {
     fn doubt(&mut self, destination: Destination) {
         self.record_group(&destination.group);
         let Some(troubles) = self.troubled.get_mut(&destination.group) else { return };
-        if troubles.len() < TESTS_PER_GROUP {
+        if troubles.values().filter(|it| clock::since(it.seen) < self.publish_timeout).count()
+            < TESTS_PER_GROUP
+        {
             troubles.entry(destination.key).or_insert(Trouble { seen: clock::now(), silence: None });
         }
     }
@@ -338,22 +365,32 @@ impl Destinations {
         }
     }
 
-    /// Forgets the destinations that have had no event for a test in a long time. Their groups stay in the record, so that
-    /// the next such event is tested.
+    /// Stops calling a destination silent that has had no event for a test in a long time. The destination stays in doubt,
+    /// so that its next event is tested.
     pub(super) fn forget_unused(&mut self) {
         let unused_after = 2 * TEST_TIMEOUTS * self.publish_timeout;
-        let is_tested =
-            |key: &String| self.tests.values().flat_map(|it| &it.destination).any(|it| it.key == *key);
-        self.troubled.retain(|group, troubles| {
-            troubles.retain(|key, trouble| clock::since(trouble.seen) < unused_after || is_tested(key));
-            !troubles.is_empty() || !self.passed.contains_key(group)
-        });
+        let tested: Vec<&String> =
+            self.tests.values().flat_map(|it| &it.destination).map(|it| &it.key).collect();
+        for troubles in self.troubled.values_mut() {
+            let mut kept = 0;
+            troubles.retain(|key, trouble| {
+                if clock::since(trouble.seen) < unused_after || tested.contains(&key) {
+                    return true;
+                }
+                // The routing key of one order never comes again, so only a few such entries are kept.
+                trouble.silence = None;
+                kept += 1;
+                kept <= TESTS_PER_GROUP
+            });
+        }
     }
 }
 
 // These methods follow a test from its beginning to its end.
 impl Destinations {
-    pub(super) fn begin_test(&mut self, job: JobId, row: &Row, message: &Message) {
+    /// Records that an event is sent as a test. Returns how long the test waits for its confirm.
+    pub(super) fn begin_test(&mut self, job: JobId, row: &Row, message: &Message) -> Duration {
+        let is_short = !self.has_room_for_long_test();
         let destination = Destination::of(row, &self.routing);
         let passed = self.passed.get(&destination.group);
         let has_passed = passed.is_some_and(|keys| keys.contains(&destination.key));
@@ -367,10 +404,14 @@ impl Destinations {
             since: clock::now(),
             address_of_group: destination.address_of_group(row, &address),
             address,
+            is_of_group: false,
         };
         let destination = (!has_passed).then_some(destination);
-        self.tests
-            .insert(job, Test { destination, version: row.version(), silence, patience, is_awaited: true });
+        self.tests.insert(
+            job,
+            Test { destination, version: row.version(), silence, patience, is_short, is_awaited: true },
+        );
+        if is_short { PATIENCE } else { TEST_TIMEOUTS * self.publish_timeout }
     }
 
     /// Records as silent the destinations whose tests have had no answer in time. Returns those tests, each with the outcome
@@ -392,20 +433,23 @@ impl Destinations {
             troubles.insert(key, Trouble { seen: clock::now(), silence });
         }
         if !outcomes.is_empty() {
-            self.name_paused_groups();
+            self.tests.retain(|_, test| test.is_awaited || !test.is_short);
+            self.name_silent_groups();
         }
         outcomes
     }
 
-    /// Gives each group that is paused as a whole one address, however many of its routing keys were tested.
-    fn name_paused_groups(&mut self) {
+    /// Gives one address to each group that is paused as a whole, or of which several keys are silent and none has passed.
+    fn name_silent_groups(&mut self) {
+        let is_whole = |(group, troubles): &(&String, &BTreeMap<String, Trouble>)| {
+            let silent = troubles.values().filter(|trouble| trouble.silence.is_some()).count();
+            !self.has_room_for_test(group) || (silent > 1 && !self.passed.contains_key(*group))
+        };
         let groups: Vec<String> =
-            self.troubled.keys().filter(|it| !self.has_room_for_test(it)).cloned().collect();
+            self.troubled.iter().filter(is_whole).map(|(group, _)| group.clone()).collect();
         for group in groups {
             let troubles = self.troubled.get_mut(&group).into_iter().flat_map(BTreeMap::values_mut);
-            for silence in troubles.flat_map(|trouble| &mut trouble.silence) {
-                silence.address.clone_from(&silence.address_of_group);
-            }
+            troubles.flat_map(|trouble| &mut trouble.silence).for_each(|silence| silence.is_of_group = true);
         }
     }
 
@@ -437,6 +481,12 @@ impl Destinations {
                 {
                     other.silence = None;
                 }
+            } else {
+                // A key that was never silent has passed, so the group is not silent as a whole.
+                troubles
+                    .values_mut()
+                    .flat_map(|other| &mut other.silence)
+                    .for_each(|it| it.is_of_group = false);
             }
             if troubles.is_empty() {
                 self.troubled.remove(&group);
@@ -450,6 +500,11 @@ impl Destinations {
             self.passed.pop_first();
         }
         self.passed.entry(group).or_default().insert(key);
+    }
+
+    /// Runs only a few tests at once from now on, because the broker limits the number of channels.
+    pub(super) fn use_few_channels(&mut self) {
+        self.tests_max = TESTS_AT_CHANNEL_LIMIT;
     }
 
     /// Forgets the tests that have ended with their connection.

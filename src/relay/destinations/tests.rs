@@ -152,8 +152,12 @@ fn a_few_routing_keys_stand_for_all_orders_and_are_named_once() {
 fn a_tenant_that_has_passed_is_sent_while_its_group_is_paused() {
     let mut scene = Scene::after_a_timeout_of("tenant-0");
     scene.fail_test("tenant-0");
+    scene.fail_test("tenant-1");
+    pass_time(PUBLISH_TIMEOUT);
+    assert_eq!(scene.silent_keys(), ["*"]);
     scene.pass_test("tenant-100");
-    for tenant in 1..=TESTS_PER_GROUP {
+    assert_eq!(scene.silent_keys(), ["tenant-0", "tenant-1"]);
+    for tenant in 2..=TESTS_PER_GROUP {
         scene.fail_test(&format!("tenant-{tenant}"));
     }
     assert_eq!([scene.offer("tenant-100"), scene.offer("tenant-1000")], [Send, Pause]);
@@ -173,6 +177,40 @@ fn silent_groups_leave_room_for_the_test_of_another() {
     assert_eq!(scene.destinations.tests.len(), 26 + FURTHER_TESTS_MAX);
     pass_time(PUBLISH_TIMEOUT);
     assert_eq!(scene.silent_keys(), Vec::from_iter(('a'..='z').map(|group| format!("{group}.*"))));
+}
+
+#[test]
+fn an_untested_destination_finds_room_beside_any_number_of_silent_ones() {
+    for has_channel_limit in [false, true] {
+        let mut scene = Scene::after_a_timeout_of("a.0");
+        if has_channel_limit {
+            scene.destinations.use_few_channels();
+        }
+        for length in 1..=2 * TESTS_MAX {
+            scene.fail_test(&format!("{}.0", "a".repeat(length)));
+            assert!(scene.destinations.tests.len() < if has_channel_limit { 2 } else { TESTS_MAX });
+        }
+        scene.pass_test("healthy.1");
+    }
+}
+
+#[test]
+fn a_paused_group_does_not_cover_a_group_with_a_longer_beginning() {
+    let mut scene = Scene::after_a_timeout_of("us.0");
+    for order in 0..TESTS_PER_GROUP {
+        scene.fail_test(&format!("us.{order}"));
+    }
+    scene.pass_test("us.vip.1");
+    assert_eq!([scene.offer("us.vip.2"), scene.offer("us.99")], [Send, Pause]);
+}
+
+#[test]
+fn claims_leave_out_a_destination_whose_test_was_abandoned() {
+    let mut scene = Scene::after_a_timeout_of("billing");
+    let row = scene.row("orders");
+    assert_eq!(scene.offer_row(&row), Test);
+    scene.receive(&row, &Attempt::unknown(&Doubt::Abandoned("an alarm".into())));
+    assert_eq!(scene.offer("orders"), Pause);
 }
 
 #[test]
@@ -227,6 +265,7 @@ fn only_a_timeout_or_a_slow_nack_puts_a_destination_in_doubt() {
 fn a_destination_without_events_is_no_longer_named_but_is_still_tested() {
     let mut scene = Scene::after_a_timeout_of("billing");
     let test = scene.fail_test("billing");
+    scene.pass_test("orders");
     pass_time(2 * TEST_TIMEOUTS * PUBLISH_TIMEOUT);
     scene.destinations.forget_unused();
     assert_eq!(scene.silent_keys(), ["billing"]);

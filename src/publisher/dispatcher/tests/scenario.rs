@@ -64,7 +64,7 @@ impl Scenario {
             job.alone = self.chance.one_in(12);
             job.is_suspect = self.chance.one_in(4);
             job.risky = (job.alone || job.is_suspect) && self.chance.one_in(2);
-            job.is_test = self.chance.one_in(12);
+            job.test_wait = self.chance.one_in(12).then_some(std::time::Duration::from_secs(1));
             job
         });
         let jobs = jobs.collect();

@@ -121,11 +121,11 @@ fn a_route_with_a_routing_key_for_each_order_is_one_destination() {
 #[test]
 fn rows_of_one_type_are_told_apart_by_the_beginning_of_their_routing_keys() {
     let scene = Scene::new();
-    let exchange = scene.bind("eu.#", "us.#");
+    let exchange = scene.bind("us.vip.*", "us.*");
     let labels = format!("exchange=\"{exchange}\",routing_key=\"us.*\"");
     others_go_on(scene, &["--exchange", &exchange], &labels, |scene, silent, healthy| {
         scene.insert("paid", silent, "routing_key", "'us.' || n");
-        scene.insert("paid", healthy, "routing_key", "'eu.' || n");
+        scene.insert("paid", healthy, "routing_key", "'us.vip.' || n");
     });
 }
 
