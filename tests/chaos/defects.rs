@@ -41,8 +41,10 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "publisher/mod.rs",
-        "match policy::suspicion(event) {",
-        r#"if crate::defect("resends-alone") && policy::goes_alone(event) { return Self { alone: true, ..job }; }"#,
+        "let is_suspect = policy::is_suspect(event);",
+        r#"if crate::defect("resends-alone") && policy::goes_alone(event) {
+            return Self { alone: true, ..Self::new(JobId { claim, row: event.id }, message) };
+        }"#,
     ),
     (
         "outbox/claim/order.rs",
