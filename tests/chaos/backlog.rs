@@ -8,7 +8,7 @@ use crate::check::backlog::GONE_WITHIN;
 use crate::harness::Direction::{ToClient, ToServer};
 use crate::harness::poll;
 use crate::ledger::{Entry, Fault, Ledger, now};
-use crate::setting::OF_BACKLOG;
+use crate::setting::{KEPT, OF_BACKLOG};
 use crate::world::{DEADLINE, World};
 use crate::writers::write_backlog;
 
@@ -28,7 +28,7 @@ pub fn cut_far_from_the_broker(world: &World, ledger: &Ledger, tx: u64) -> bool 
         proxy.delay(ToClient, ROUND_TRIP / 2);
     }
     let mut client = world.connect().expect("a session");
-    write_backlog(&mut client, ledger, tx, EVENTS).expect("a backlog");
+    write_backlog(&mut client, ledger, tx, (KEPT, OF_BACKLOG), EVENTS).expect("a backlog");
     let mut left_at_most = |most: u64| {
         let sql = "select count(*) from event_outbox where event_type = $1 and status <> 'PUBLISHED'";
         let left: i64 = client.query_one(sql, &[&OF_BACKLOG]).expect("a count").get(0);

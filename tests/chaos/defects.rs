@@ -76,6 +76,11 @@ const PATCHES: &[(&str, &str, &str)] = &[
             self.update(self.confirming(), values![ids = Vec::from_iter(unconfirmed.map(|it| it.0))])?;
         }"#,
     ),
+    (
+        "relay/destinations/mod.rs",
+        "let is_all_well =",
+        r#"if crate::defect("never-pauses") { return Admission::Send; }"#,
+    ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (
         "relay/drain.rs",

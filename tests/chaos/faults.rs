@@ -18,6 +18,7 @@ use crate::ledger::{Entry, Fault, Ledger, now};
 use crate::setting::{
     BRITTLE, ONCE, ONCE_MAX, OPERATOR, RELAYS, TROUBLED, TROUBLED_KEYS, VOLATILE, flags, settings,
 };
+use crate::silence;
 use crate::world::{self, DEADLINE, World, lock};
 
 /// Closes every connection, as an operator does.
@@ -44,6 +45,7 @@ pub enum Kind {
     DatabaseRoad(Trouble),
     ExchangeGone,
     QueueGone,
+    QueueSilent,
     RowsHeld,
     IndexBuilt,
     Migration,
@@ -98,6 +100,7 @@ impl Kind {
             DatabaseCloses,
             ExchangeGone,
             QueueGone,
+            QueueSilent,
             RowsHeld,
             IndexBuilt,
             Migration,
@@ -232,6 +235,10 @@ impl Injector<'_> {
                 let start = now();
                 self.topology(kind, short);
                 (None, start)
+            }
+            Kind::QueueSilent => {
+                let node = relay % world.node_ports.len();
+                (None, silence::strike(world, self.ledger, node, || thread::sleep(long)))
             }
             Kind::RowsHeld | Kind::IndexBuilt => {
                 let start = now();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::fleet::Fleet;
 use crate::harness::{Database, Postgres, PostgresOptions};
 use crate::ledger::{Audit, Millis, Receipt};
-use crate::setting::{KEPT, OPERATOR};
+use crate::setting::{KEPT, OPERATOR, STALLING};
 
 pub struct Inbox {
     pub database: Database,
@@ -30,6 +30,10 @@ impl Inbox {
         // One audit has to find the types by itself.
         if consumer != KEPT {
             words.extend(["--type", &types]);
+        }
+        // The audit cannot infer a binding from routing keys that differ for each order.
+        if consumer == STALLING {
+            words.extend(["--routing-key", "#"]);
         }
         let output = fleet.command(OPERATOR, &words);
         // An audit that failed has counted nothing, and the checker says so.

@@ -25,6 +25,8 @@ pub enum Entry {
     Receipt(Receipt),
     /// Something that was done to the system, noted when it was over.
     Fault(Fault),
+    /// A time in which the stalling queue could confirm nothing. It lies within the fault that caused it.
+    Silence(Silence),
     /// What a relay's process used at a moment.
     Sample(Sample),
     /// A relay's process, noted when it had ended.
@@ -75,6 +77,8 @@ pub struct Attempt {
     pub queue: String,
     pub sha256: String,
     pub at: Millis,
+    /// The event is scheduled for this long after `at`.
+    pub due_in: Millis,
 }
 
 /// What an event is made for.
@@ -142,6 +146,13 @@ pub struct Fault {
     pub start: Millis,
     /// When the system was whole again, as far as this fault is concerned.
     pub healed: Millis,
+}
+
+/// The beginning and the end of a queue's silence.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq)]
+pub struct Silence {
+    pub from: Millis,
+    pub to: Millis,
 }
 
 /// One look at a relay's process and at the proxies before it.

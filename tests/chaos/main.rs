@@ -41,6 +41,7 @@ mod ledger;
 mod mutants;
 mod run;
 mod setting;
+mod silence;
 mod stopwatch;
 mod world;
 mod writers;

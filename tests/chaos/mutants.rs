@@ -38,7 +38,7 @@ struct Mutant {
 }
 
 /// The last one is the relay as it is, under the faults of all the others: it must not be caught.
-const MUTANTS: [Mutant; 13] = [
+const MUTANTS: [Mutant; 14] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -137,6 +137,14 @@ const MUTANTS: [Mutant; 13] = [
         long_percent: 0,
     },
     Mutant {
+        name: "never-pauses",
+        what: "a destination that confirms nothing is neither tested nor paused",
+        breaks: &["I18"],
+        kinds: &[Kind::QueueSilent],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
         name: "none",
         what: "no defect",
         breaks: &[],
@@ -145,6 +153,7 @@ const MUTANTS: [Mutant; 13] = [
             Kind::BrokerCloses,
             Kind::BrokerFreeze,
             Kind::ExchangeGone,
+            Kind::QueueSilent,
             Kind::Migration,
             RelayFreeze,
             DatabaseCloses,

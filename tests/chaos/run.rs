@@ -16,6 +16,7 @@ use crate::faults::{Injector, Kind, clean_up, migrate, restore};
 use crate::fleet::Fleet;
 use crate::ledger::{Entry, Fault, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
+use crate::silence;
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
 
@@ -80,7 +81,7 @@ impl Plan {
     /// A run on a cluster, with one fault at a time.
     pub fn cluster(seed: u64, faults: Duration) -> Plan {
         Plan {
-            kinds: NODE_FAULTS.map(Kind::BrokerNode).to_vec(),
+            kinds: NODE_FAULTS.map(Kind::BrokerNode).into_iter().chain([Kind::QueueSilent]).collect(),
             backlog_cuts: 0,
             nodes: NODES,
             hands: 1,
@@ -166,6 +167,10 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         scope.spawn(|| fleet.watch(&healed, &end_watching));
 
         thread::sleep(CALM);
+        if plan.kinds.contains(&Kind::QueueSilent) {
+            // This fault comes first, because an earlier one would excuse the waits of the healthy events.
+            silence::strike_alone(world, ledger, transactions.fetch_add(1, Ordering::Relaxed));
+        }
         for _ in 0..plan.backlog_cuts {
             if !cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed)) {
                 break;

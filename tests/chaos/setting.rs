@@ -86,6 +86,13 @@ pub const KEPT: &str = "kept";
 pub const BRITTLE: &str = "brittle";
 pub const VOLATILE: &str = "volatile";
 
+/// An exchange and its queue, which at times confirms nothing. The queue is a classic one on a single node, and a quorum
+/// queue with two members in a cluster.
+pub const STALLING: &str = "stalling";
+
+/// This many keys have events for the stalling queue, mixed with events for a healthy one.
+pub const STALLING_KEYS: u64 = 3;
+
 /// Reached by its name, through the default exchange.
 pub const DIRECT: &str = "direct";
 
@@ -96,7 +103,7 @@ pub const FULL: &str = "full";
 pub const MISSING: &str = "missing";
 
 /// The queues that are consumed.
-pub const QUEUES: [&str; 4] = [KEPT, DIRECT, BRITTLE, VOLATILE];
+pub const QUEUES: [&str; 5] = [KEPT, DIRECT, BRITTLE, VOLATILE, STALLING];
 
 /// Few enough that writers meet on them.
 pub const KEYS: u64 = 10;
@@ -189,6 +196,10 @@ exchange = "{BRITTLE}"
 [[route]]
 event_type = "volatile.*"
 exchange = "{VOLATILE}"
+
+[[route]]
+event_type = "stalling.*"
+exchange = "{STALLING}"
 "#
     )
 }

@@ -15,7 +15,7 @@ use postgres::{Client, NoTls};
 use crate::harness::{Database, Nodes, Postgres, PostgresOptions, Proc, Proxy, Rabbit};
 use crate::inbox::Inbox;
 use crate::setting::{self, BRITTLE, BROKER_PASSWORD, BROKER_USER, DATABASE_PASSWORD, DIRECT, FULL, KEPT};
-use crate::setting::{RELAYS, Table, VOLATILE};
+use crate::setting::{RELAYS, STALLING, Table, VOLATILE};
 
 /// The binary under test.
 pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
@@ -69,6 +69,7 @@ impl World {
         prepare(&database, table);
         topology(&rabbit.url())
             .unwrap_or_else(|error| panic!("cannot declare exchanges and queues: {error}"));
+        declare_stalling(&rabbit.url(), nodes.all.len()).expect("the stalling queue");
         let to = |port| (0..RELAYS).map(|_| Road { proxy: Proxy::to(port), taken: Mutex::new(()) }).collect();
         fs::write(folder.join("outboxd.toml"), setting::config(table)).expect("a configuration file");
         World {
@@ -184,6 +185,7 @@ fn prepare(database: &Database, table: Table) {
         ("key-", setting::KEYS),
         ("troubled-", setting::TROUBLED_KEYS),
         ("brittle-", setting::KEYS),
+        ("stalling-", setting::STALLING_KEYS),
         ("source-", setting::SOURCE_KEYS),
     ] {
         client.execute(keys, &[&prefix, &(count as i64)]).expect("keys");
@@ -211,6 +213,23 @@ pub fn topology(url: &str) -> amiquip::Result<()> {
             channel.basic_publish("", Publish::with_properties(b"full", FULL, properties))?;
         }
         Ok(())
+    })
+}
+
+/// Declares the stalling queue and its exchange. They are no part of `topology`, because other faults call that, and a
+/// silent queue answers no declaration.
+fn declare_stalling(url: &str, nodes: usize) -> amiquip::Result<()> {
+    let mut arguments = FieldTable::new();
+    arguments.insert("x-single-active-consumer".into(), AmqpValue::Boolean(true));
+    if nodes > 1 {
+        arguments.insert("x-queue-type".into(), text("quorum"));
+        arguments.insert("x-quorum-initial-group-size".into(), AmqpValue::LongInt(2));
+    }
+    let options = QueueDeclareOptions { durable: true, arguments, ..QueueDeclareOptions::default() };
+    with_channel(url, |channel| {
+        declare(channel, STALLING, ExchangeType::Topic)?;
+        channel.queue_declare(STALLING, options)?;
+        channel.queue_bind(STALLING, STALLING, "#", FieldTable::new())
     })
 }
 

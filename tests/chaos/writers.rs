@@ -12,10 +12,10 @@ use sha2::{Digest, Sha256};
 
 use crate::dice::Dice;
 use crate::harness::{Direction, Proxy};
-use crate::ledger::{Attempt, Entry, Fate, Ledger, Outcome, now};
+use crate::ledger::{Attempt, Entry, Fate, Ledger, Millis, Outcome, now};
 use crate::setting::{
-    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, OF_BACKLOG, PAYLOAD_MAX,
-    SOURCE_KEYS, TROUBLED, TROUBLED_KEYS, UNLOCKED_KEYS, VOLATILE,
+    BRITTLE, BY_RUST, BY_SOURCE, BY_SQL, DIRECT, FULL, KEPT, KEYS, MARK, MISSING, PAYLOAD_MAX, SOURCE_KEYS,
+    STALLING, STALLING_KEYS, TROUBLED, TROUBLED_KEYS, UNLOCKED_KEYS, VOLATILE,
 };
 use crate::world::{World, connect};
 
@@ -232,7 +232,8 @@ impl Writer<'_> {
         // What holds its key back for a while, or is over before its turn comes.
         let some_of_key = |draft: Draft| if number == 0 { draft.of_key(format!("key-{key}")) } else { draft };
         match chance {
-            0..40 => Draft::to(KEPT, Fate::Kept, number, size).of_key(format!("key-{key}")),
+            0..32 => Draft::to(KEPT, Fate::Kept, number, size).of_key(format!("key-{key}")),
+            32..40 => self.stalling(size),
             40..55 => Draft::to(KEPT, Fate::Kept, number, size),
             55..70 => Draft {
                 event_type: DIRECT.into(),
@@ -268,6 +269,25 @@ impl Writer<'_> {
         }
     }
 
+    /// Returns an event for the stalling queue, or one for a healthy queue that shares its key with such events.
+    fn stalling(&mut self, size: u64) -> Draft {
+        let key = format!("{STALLING}-{}", self.dice.below(STALLING_KEYS));
+        match self.dice.below(4) {
+            0 => Draft::to(KEPT, Fate::Kept, 0, size).of_key(key),
+            1 => Draft::to(STALLING, Fate::Kept, 0, size).of_key(key),
+            2 => Draft::to(STALLING, Fate::Kept, 1, size),
+            // With a routing key for each order, the relay cannot learn the destinations one by one.
+            _ => {
+                let routing_key = format!("order.{}", self.dice.below(1_000_000));
+                Draft {
+                    routing_key: Some(routing_key.clone()),
+                    address: (STALLING, routing_key, STALLING),
+                    ..Draft::to(STALLING, Fate::Kept, 2, size)
+                }
+            }
+        }
+    }
+
     fn may_hold_back(&mut self) -> bool {
         let may = self.heads < HEADS + self.began.elapsed().as_secs() / HEAD_SECONDS;
         self.heads += u64::from(may);
@@ -293,10 +313,17 @@ impl Writer<'_> {
     }
 }
 
-/// Commits so many small events without a key, in transaction number `tx`.
-pub fn write_backlog(client: &mut Client, ledger: &Ledger, tx: u64, count: u64) -> Fallible<()> {
-    let address = (KEPT, OF_BACKLOG.into(), KEPT);
-    let draft = Draft { address, ..Draft::to(KEPT, Fate::Kept, 0, 0) }.of_type(OF_BACKLOG);
+/// Commits so many small events of one type without a key, in transaction number `tx`. The queue has the name of its
+/// exchange.
+pub fn write_backlog(
+    client: &mut Client,
+    ledger: &Ledger,
+    tx: u64,
+    (queue, event_type): (&'static str, &str),
+    count: u64,
+) -> Fallible<()> {
+    let address = (queue, event_type.into(), queue);
+    let draft = Draft { address, ..Draft::to(queue, Fate::Kept, 0, 0) }.of_type(event_type);
     let mut transaction = client.transaction()?;
     let attempts = (0..count).map(|n| draft.insert(&mut transaction, n, tx).map(Entry::Attempt));
     ledger.append(&attempts.collect::<Fallible<Vec<_>>>()?);
@@ -344,6 +371,7 @@ impl Draft {
             queue: (*queue).into(),
             sha256: hex(&Sha256::digest(payload.as_bytes())),
             at: now(),
+            due_in: self.available_s.map_or(0, |seconds| (seconds * 1000.0) as Millis),
         };
         Written { attempt, payload, headers }
     }

@@ -30,7 +30,7 @@ pub fn lasted(facts: &Facts, fault: &Fault) -> Millis {
 }
 
 /// Whether the event needs nothing but the relays: no operator, and no exchange that comes and goes.
-fn is_free(event: &Event) -> bool {
+pub fn is_free(event: &Event) -> bool {
     event.attempt.fate == Fate::Kept
         && !event.attempt.key.as_ref().is_some_and(|key| key.starts_with(TROUBLED))
 }

@@ -102,6 +102,8 @@ pub fn cost(fault: &Fault) -> u64 {
         "ExchangeGone" => 2 * all(window),
         // What was in flight to it may never be confirmed, and ends the connection after `publish_timeout`.
         "QueueGone" => all(window),
+        // Each relay resets its connection once. After that only its tests of the queue are sent again.
+        "QueueSilent" => all(window) + retries,
         // A claim gives way to it without the confirms of a slow broker.
         "Migration" => all(window),
         _ => 0,

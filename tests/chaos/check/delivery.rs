@@ -1,9 +1,9 @@
 //! I1, I2, I4 and I5: what arrived, what did not, and what the table says of it.
 
-use crate::ledger::{Fate, Outcome, Receipt};
+use crate::ledger::{Fate, Outcome, Receipt, Silence};
 use crate::setting::TROUBLED;
 
-use super::{Event, Facts, Violations};
+use super::{Change, Event, Facts, Violations};
 
 pub fn judge(facts: &Facts, violations: &mut Violations) {
     for receipt in &facts.strangers {
@@ -18,6 +18,9 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
             arrived(event, violations);
             ended(event, violations);
             told_truly(event, violations);
+            for silence in &facts.silences {
+                unpublished_during(silence, event, violations);
+            }
         }
     }
 }
@@ -99,6 +102,16 @@ pub fn told_truly(event: &Event, violations: &mut Violations) {
     }
 }
 
+/// I5: an event that is written for a silent queue has no confirm until the silence ends. This also shows that the fault
+/// did silence the queue.
+fn unpublished_during(silence: &Silence, event: &Event, violations: &mut Violations) {
+    let is_early =
+        |change: &Change| change.new_status.as_deref() == Some("PUBLISHED") && change.at < silence.to;
+    if event.is_written_into(silence) && event.changes.iter().any(is_early) {
+        violations.add("I5", format!("PUBLISHED while its queue was silent: {}", told(event)));
+    }
+}
+
 /// An event's story, for who has to find out what went wrong.
 pub fn told(event: &Event) -> String {
     let attempt = &event.attempt;
@@ -139,7 +152,7 @@ pub fn told(event: &Event) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{broken, event};
+    use super::super::samples::{broken, event, verdict};
     use super::*;
 
     #[test]
@@ -201,5 +214,19 @@ mod tests {
         let mut violations = Violations::default();
         judge(&facts, &mut violations);
         assert_eq!(violations.0.keys().copied().collect::<Vec<_>>(), ["I2"]);
+    }
+
+    #[test]
+    fn an_event_that_is_published_while_its_queue_is_silent_is_found() {
+        for (from, to, expected) in [(900, 1200, "I5"), (900, 1050, ""), (1050, 1200, "")] {
+            let mut stalled = event("a", Fate::Kept).published();
+            stalled.attempt.queue = crate::setting::STALLING.into();
+            let facts = Facts {
+                events: [("a".into(), stalled.arrived(3))].into(),
+                silences: vec![Silence { from, to }],
+                ..Facts::default()
+            };
+            assert_eq!(verdict(judge, &facts), expected, "{from} to {to}");
+        }
     }
 }

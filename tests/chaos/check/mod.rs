@@ -20,6 +20,7 @@
 //! | I15 | beside a migration no writer waits for long | `waits` |
 //! | I16 | each row of the source becomes exactly one event | `moves` |
 //! | I17 | soon after a fault its backlog is gone | `backlog` |
+//! | I18 | beside a queue that confirms nothing, the events of other queues arrive promptly | `healthy` |
 
 pub mod audit;
 pub mod backlog;
@@ -27,6 +28,7 @@ pub mod changes;
 pub mod copies;
 pub mod delivery;
 pub mod failover;
+pub mod healthy;
 pub mod moves;
 pub mod order;
 pub mod processes;
@@ -38,8 +40,10 @@ pub mod waits;
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::ledger::{Attempt, Audit, Entry, Failover, Fault, Life, Millis, Outcome, Receipt, Sample};
-use crate::setting::Table;
+use crate::ledger::{
+    Attempt, Audit, Entry, Failover, Fault, Life, Millis, Outcome, Receipt, Sample, Silence,
+};
+use crate::setting::{STALLING, Table};
 
 /// A change of a row, as the table's history tells of it.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -66,6 +70,7 @@ pub struct Facts {
     /// What came that nobody had attempted.
     pub strangers: Vec<Receipt>,
     pub faults: Vec<Fault>,
+    pub silences: Vec<Silence>,
     /// When each writer's transaction began, and when it was ready to commit.
     pub waits: Vec<(Millis, Millis)>,
     pub samples: Vec<Sample>,
@@ -122,6 +127,7 @@ impl Facts {
                 Entry::Waited { from, to } => facts.waits.push((from, to)),
                 Entry::Receipt(receipt) => receipts.push(receipt),
                 Entry::Fault(fault) => facts.faults.push(fault),
+                Entry::Silence(silence) => facts.silences.push(silence),
                 Entry::Sample(sample) => facts.samples.push(sample),
                 Entry::Life(life) => facts.lives.push(life),
                 Entry::Audit(audit) => facts.audits.push(audit),
@@ -163,6 +169,7 @@ impl Facts {
         moves::judge(self, &mut violations);
         waits::judge(self, &mut violations);
         backlog::judge(self, &mut violations);
+        healthy::judge(self, &mut violations);
         violations
     }
 
@@ -192,6 +199,11 @@ impl Event {
     pub fn status(&self) -> &str {
         let last = self.changes.iter().rev().find_map(|change| change.new_status.as_deref());
         last.unwrap_or("not there")
+    }
+
+    /// Whether it was written for the stalling queue after this silence had begun.
+    pub fn is_written_into(&self, silence: &Silence) -> bool {
+        self.attempt.queue == STALLING && self.attempt.at > silence.from
     }
 
     /// Whether it ever had this status.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::ledger::Silence;
+
 use super::delivery::told;
 use super::{Event, Facts, Violations};
 
@@ -10,11 +12,14 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     for events in by_key(facts).values() {
         written_in_order(events, violations);
         held_back(events, violations);
+        for silence in &facts.silences {
+            held_back_by_silence(events, silence, violations);
+        }
     }
 }
 
 /// The committed events of each key, in the order in which they have to arrive.
-fn by_key(facts: &Facts) -> BTreeMap<&str, Vec<&Event>> {
+pub fn by_key(facts: &Facts) -> BTreeMap<&str, Vec<&Event>> {
     let mut keys: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
     for event in facts.events.values().filter(|event| event.committed()) {
         if let Some(key) = &event.attempt.key {
@@ -26,19 +31,20 @@ fn by_key(facts: &Facts) -> BTreeMap<&str, Vec<&Event>> {
     keys
 }
 
-/// Compares each event's first arrival with the last one among the events before it.
+/// Compares each event's first arrival with the last one among the events before it in its queue. Each queue has its
+/// own consumer, so arrivals from two queues have no order.
 pub fn arrivals(facts: &Facts, violations: &mut Violations) {
     for events in by_key(facts).values() {
-        let mut last: Option<(usize, &Event)> = None;
+        let mut last: BTreeMap<&str, (usize, &Event)> = BTreeMap::new();
         for event in events {
             let Some(&(place, _)) = event.receipts.first() else { continue };
-            match last {
-                Some((before, other)) if before > place => {
+            match last.get(event.attempt.queue.as_str()) {
+                Some(&(before, other)) if before > place => {
                     let story =
                         format!("{} came at {place}, before {} at {before}", told(event), told(other));
                     violations.add("I6", story);
                 }
-                _ => last = Some((place, event)),
+                _ => drop(last.insert(&event.attempt.queue, (place, event))),
             }
         }
     }
@@ -74,6 +80,16 @@ fn held_back(events: &[&Event], violations: &mut Violations) {
     }
 }
 
+/// An event that is written for a silent queue gets no confirm until the silence ends, so no later event of its key may
+/// arrive before that, in any queue.
+fn held_back_by_silence(events: &[&Event], silence: &Silence, violations: &mut Violations) {
+    let mut rest = events.iter().skip_while(|event| !event.is_written_into(silence));
+    let Some(first) = rest.next() else { return };
+    for event in rest.filter(|event| event.receipts.iter().any(|(_, receipt)| receipt.at < silence.to)) {
+        violations.add("I6", format!("{} came past {}, whose queue was silent", told(event), told(first)));
+    }
+}
+
 /// How many pairs of neighbours were compared.
 pub fn compared(facts: &Facts) -> usize {
     let mut arrived: BTreeMap<&str, usize> = BTreeMap::new();
@@ -87,7 +103,7 @@ pub fn compared(facts: &Facts) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::super::samples::{broken, event};
+    use super::super::samples::{broken, event, verdict};
     use super::*;
     use crate::ledger::Fate;
 
@@ -146,5 +162,20 @@ mod tests {
         let mut twice = kept("b", 2).arrived(2);
         twice.attempt.n = 0;
         assert_eq!(broken(judge, vec![kept("a", 1).arrived(1), twice]), "I6");
+    }
+
+    #[test]
+    fn an_event_of_another_queue_may_arrive_first_but_not_during_a_silence() {
+        for (silence, expected) in [((900, 1200), "I6"), ((900, 1050), ""), ((1050, 1200), "")] {
+            let mut first = event("a", Fate::Kept).row(1, "k").published();
+            first.attempt.queue = crate::setting::STALLING.into();
+            let second = event("b", Fate::Kept).row(2, "k").published().arrived(1);
+            let facts = Facts {
+                events: [("a".into(), first.arrived(5)), ("b".into(), second)].into(),
+                silences: vec![Silence { from: silence.0, to: silence.1 }],
+                ..Facts::default()
+            };
+            assert_eq!(verdict(judge, &facts), expected, "{silence:?}");
+        }
     }
 }

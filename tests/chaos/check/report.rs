@@ -10,7 +10,7 @@ use super::copies::{bound, copies};
 use super::delivery::is_kept;
 use super::order::compared;
 use super::processes::memory;
-use super::{Change, Facts, Violations, backlog, recovery, waits};
+use super::{Change, Facts, Violations, backlog, healthy, recovery, waits};
 
 /// How many kinds of faults a run has to meet, of so many that could be drawn; one that met fewer proves too little.
 pub fn kinds_least(kinds: usize) -> usize {
@@ -53,6 +53,8 @@ pub struct Report {
     pub longest_wait_ms: u64,
     /// The longest time from the end of a fault until its backlog was gone or another fault struck, in milliseconds.
     pub longest_backlog_ms: u64,
+    /// The waits of healthy events during each silence of a queue.
+    pub silences: Vec<healthy::Waits>,
     /// Of each relay: its memory before the first fault, and at rest after the last one, in KiB.
     pub memory: Vec<(u64, u64)>,
     pub failovers: Vec<Failover>,
@@ -75,6 +77,7 @@ impl Report {
             compared: compared(facts),
             longest_wait_ms: waits::beside_migrations(facts).map(|(from, to)| to - from).max().unwrap_or(0),
             longest_backlog_ms: facts.faults.iter().map(|it| backlog::lasted(facts, it)).max().unwrap_or(0),
+            silences: facts.silences.iter().map(|it| healthy::waits(facts, it)).collect(),
             unhandled: facts.audits.iter().map(|audit| audit.missing.len()).sum(),
             failovers: facts.failovers.clone(),
             memory: (0..RELAYS).filter_map(|relay| memory(relay, facts)).collect(),
@@ -136,6 +139,11 @@ impl Report {
         if self.unhandled == 0 && self.deleted.is_none() {
             return Some("no audit named an event".into());
         }
+        if !self.silences.is_empty() && self.silences.iter().all(|it| it.median_afterwards().is_none()) {
+            return Some(
+                "too few healthy events were written beside a silent queue and no other fault".into(),
+            );
+        }
         (self.received == 0 || self.compared == 0)
             .then(|| "nothing was received, or nothing of it had an order to compare".into())
     }
@@ -179,6 +187,9 @@ impl fmt::Display for Report {
         writeln!(f, "stuck        {:>7}", self.stuck)?;
         writeln!(f, "writers      waited at most {} ms beside a migration", self.longest_wait_ms)?;
         writeln!(f, "backlogs     outlasted their fault by at most {} ms", self.longest_backlog_ms)?;
+        for waits in self.silences.iter().filter(|it| it.median_afterwards().is_some()) {
+            writeln!(f, "silent queue {waits}")?;
+        }
         let ends: Vec<String> = self.ends.iter().map(|(end, count)| format!("{count} {end}")).collect();
         writeln!(
             f,
@@ -249,6 +260,10 @@ mod tests {
         assert!(report.too_little(8).is_some_and(|text| text.contains("audit")));
         let report = Report { unhandled: 1, ..report };
         assert_eq!(report.too_little(8), None);
+        let unjudged =
+            Report { silences: vec![healthy::Waits::default()], ..Report::of(&facts, &violations) };
+        let unjudged = Report { unlocked: [1, 1], moved: 1, unhandled: 1, ..unjudged };
+        assert!(unjudged.too_little(8).is_some_and(|text| text.contains("silent queue")));
         assert!(report.too_little(40).is_some_and(|text| text.contains("only 3 kinds")));
         let shown = report.to_string();
         assert!(shown.contains("lost               1") && shown.contains("BrokerKill"), "{shown}");

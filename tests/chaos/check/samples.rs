@@ -32,6 +32,7 @@ pub fn event(event_id: &str, fate: Fate) -> Event {
         queue: "q".into(),
         sha256: "s".into(),
         at: 1000,
+        due_in: 0,
     };
     let event = Event { attempt, outcome: Outcome::Committed, changes: vec![], receipts: vec![] };
     event.change("writer", "WAITING", 0)
