@@ -31,6 +31,7 @@ mod order;
 mod recovery;
 mod scheduled;
 mod settings;
+mod silent;
 mod size;
 mod sources;
 mod versus;
@@ -47,7 +48,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 13] = [
+const GROUPS: [(&str, &str, Measure); 14] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
@@ -59,6 +60,7 @@ const GROUPS: [(&str, &str, Measure); 13] = [
     ("order", "Ordering keys", order::measure),
     ("backlog", "New events beside a backlog", backlog::measure),
     ("recovery", "After a lost connection", recovery::measure),
+    ("silent", "Beside a silent queue", silent::measure),
     ("settings", "Settings", settings::measure),
     ("sources", "Sources", sources::measure),
 ];

@@ -36,17 +36,22 @@ pub const SOON: Duration = Duration::from_secs(30);
 pub struct Events {
     pub count: usize,
     pub bytes: usize,
+    event_type: &'static str,
     columns: Vec<(&'static str, &'static str)>,
 }
 
 impl Events {
     pub fn new(count: usize) -> Self {
         let columns = vec![("created_at", "clock_timestamp() - interval '1 hour'")];
-        Self { count: scaled(count), bytes: PAYLOAD_BYTES, columns }
+        Self { count: scaled(count), bytes: PAYLOAD_BYTES, event_type: QUEUE, columns }
     }
 
     pub fn bytes(self, bytes: usize) -> Self {
         Self { bytes, ..self }
+    }
+
+    pub fn of_type(self, event_type: &'static str) -> Self {
+        Self { event_type, ..self }
     }
 
     /// Sets a column to an SQL expression, in which `n` counts the events from 0.
@@ -121,7 +126,7 @@ impl<'a> World<'a> {
              select lpad((n + 1 + (select coalesce(max(id), 0) from {table}))::text, 26, '0'), $1, $2, {values}
              from generate_series(0, {last}) as n"
         );
-        self.database.connect().execute(&sql, &[&QUEUE, &payload(events.bytes)]).unwrap();
+        self.database.connect().execute(&sql, &[&events.event_type, &payload(events.bytes)]).unwrap();
         self.execute(&format!("vacuum analyze {table}"));
     }
 
