@@ -35,6 +35,12 @@ pub(crate) fn escaped<E: Display>(text: &str, is_special: fn(char) -> bool, esca
     all
 }
 
+/// Whether a character controls the terminal, ends a line or changes the direction of writing. All are below U+10000.
+pub(crate) fn is_hidden(c: char) -> bool {
+    let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
+}
+
 /// The text up to its first unescaped end, and the rest from that end on. A backslash escapes the next character.
 pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {
     let (mut value, mut chars) = (String::new(), text.char_indices());

@@ -1,7 +1,6 @@
 //! `outboxd adopt`: a configuration on standard output, and what to know about it on standard error.
 
 use super::exit::Exit;
-use super::logging::is_hidden;
 use super::print::{self, error as note, one_line};
 use crate::config::{Database, TableName};
 use crate::source::adopt::{Line, Proposal, propose};
@@ -68,11 +67,11 @@ fn remarks(line: &Line) -> impl Iterator<Item = String> {
 
 /// One line of TOML, whatever the text holds. A literal string spares SQL's double quotes their backslashes.
 fn entry(key: &str, text: &str) -> String {
-    if text.contains('"') && !text.contains(|c| c == '\'' || is_hidden(c)) {
+    if text.contains('"') && !text.contains(|c| c == '\'' || text::is_hidden(c)) {
         return format!("{key} = '{text}'");
     }
-    let escape = |c| if is_hidden(c) { format!("\\u{:04x}", u32::from(c)) } else { format!("\\{c}") };
-    format!("{key} = \"{}\"", text::escaped(text, |c| is_hidden(c) || matches!(c, '"' | '\\'), escape))
+    let escape = |c| if text::is_hidden(c) { format!("\\u{:04x}", u32::from(c)) } else { format!("\\{c}") };
+    format!("{key} = \"{}\"", text::escaped(text, |c| text::is_hidden(c) || matches!(c, '"' | '\\'), escape))
 }
 
 fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Proposal) {

@@ -5,7 +5,6 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
-use super::logging::is_hidden;
 use super::print;
 use crate::config::Settings;
 use crate::error::Result;
@@ -200,5 +199,5 @@ impl EventsJson {
 
 /// Returns the value as JSON, with an escape for each character that a terminal would obey.
 fn for_terminals(value: &Value) -> String {
-    text::escaped(&value.to_string(), is_hidden, |c| format!("\\u{:04x}", u32::from(c)))
+    text::escaped(&value.to_string(), text::is_hidden, |c| format!("\\u{:04x}", u32::from(c)))
 }

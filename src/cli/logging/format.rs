@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
 
-use crate::text::{cut, escaped};
+use crate::text::{cut, escaped, is_hidden};
 
 /// Most characters of one value; the rest is cut.
 const TEXT_MAX: usize = 2000;
@@ -109,12 +109,6 @@ fn is_plain(c: char) -> bool {
 /// Escapes hidden characters, so that a row's text cannot fake a line or move the cursor.
 pub(crate) fn one_line(text: &str) -> String {
     escaped(text, is_hidden, char::escape_default)
-}
-
-/// Whether a character controls the terminal, ends a line or changes the direction of writing. All are below U+10000.
-pub(crate) fn is_hidden(c: char) -> bool {
-    let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
 }
 
 /// In quotes, with JSON's escapes: what a row holds must not look like another line, or move the cursor.

@@ -19,7 +19,7 @@ use log::{Level, LevelFilter, Record};
 use crate::config::LogFormat;
 use format::{Style, dropped};
 
-pub(crate) use format::{is_hidden, one_line};
+pub(crate) use format::one_line;
 use queue::Queue;
 pub(crate) use queue::write_until_taken;
 

@@ -9,7 +9,6 @@ use super::filter;
 use super::report::{self, fields};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
-use crate::cli::logging::is_hidden;
 use crate::cli::print;
 use crate::error::Error;
 use crate::event::Headers;
@@ -188,5 +187,5 @@ fn for_output(text: &str, escape: fn(char) -> String) -> String {
     if !stdout().is_terminal() {
         return text.into();
     }
-    text::escaped(text, |c| is_hidden(c) && !matches!(c, '\n' | '\t'), escape)
+    text::escaped(text, |c| text::is_hidden(c) && !matches!(c, '\n' | '\t'), escape)
 }
