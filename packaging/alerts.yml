@@ -116,7 +116,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "{{ $value }} ordering keys are held back by their first event"
+          summary: "At least {{ $value }} ordering keys are held back by their first event"
           description: "See: outboxd status, which names each key's first event"
 
       - alert: OutboxdPossibleDuplicates

@@ -96,7 +96,7 @@ candidates as (
 -- part: held
 -- All such keys.
 -- Index: that of `candidates`, and the one on key and id. Locks: none.
--- Only a hint: `order::unfinished` finds what it misses. It reads one page when nothing is held.
+-- The list is only a hint, so its user must still check each key that it lacks. It reads one page when nothing is held.
 with recursive {candidates}
 select candidates.key::text
 from candidates

@@ -24,56 +24,158 @@ cross join (
     where status = 'DEAD'
 ) as dead
 
--- name: backlog_begin
--- Makes the backlog be counted by hashing, whatever the statistics say. A sort would go to disk, and a nested loop would
--- compare every event with every blocked key.
+-- name: no_workers
+-- Keeps a count on one core, because the pause between two reads for the metrics is a multiple of their duration.
 -- For the transaction, as a pooler drops settings of the session.
-set local enable_sort = off;
-set local enable_nestloop = off;
-set local enable_mergejoin = off;
-set local jit = off
+set local max_parallel_workers_per_gather = 0
+
+-- part: due_since
+-- When an event became due, if no earlier event of its key held it back.
+-- $min_age float8
+nullif(
+    greatest(
+        available_at,
+        case
+            when status = 'FAILED' then last_retried_at
+            when created_at <= statement_timestamp() then created_at + make_interval(secs => $min_age)
+        end
+    ),
+    '-infinity'
+)
+
+-- part: backlog_columns
+-- The values of an unfinished event that `backlog` needs.
+-- $by_key bool: whether to look at keys
+id,
+case when $by_key then ordering_key::text end collate "C" as key,
+status = 'WAITING' as is_waiting,
+{state} as state,
+{due_since} as due_at,
+case
+    when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) and isfinite(created_at) then created_at
+end as refused_at
 
 -- name: backlog
--- The unfinished events, counted by their state and by whether an earlier event of their key holds them back.
--- Index: the one of unfinished rows, and the one of keys. Locks: none, so what a relay is sending counts as due.
--- $min_age float8
--- $by_key bool: whether to look at keys
-with blockers as materialized (
-    select (ordering_key collate "C") as key, min(id) as blocker
+-- The oldest and the newest unfinished events, counted by their state and by whether an earlier event of their key holds
+-- them back. Reading both ends keeps a large blocked backlog from hiding new events that nobody sends.
+-- Index: the one of unfinished rows; that of `candidates`, once for each key. Locks: none, so what a relay is sending
+-- counts as due. The statement has no join, whose method would depend on statistics.
+-- $rows_max int8: how many events to read at each end, or null for all
+--
+-- `due_for` is of the events without a key, and of the FAILED events that are the first of their key. A first event that is
+-- WAITING may have waited for one that is finished by now. `head` is the oldest of these, for `heads_due_for` to check.
+with oldest as materialized (
+    select {backlog_columns}
     from {table}
-    where $by_key and ordering_key is not null and status in ({holding}) and (status = 'DEAD' or not {due})
-    group by 1
+    where status in ('WAITING', 'FAILED')
+    order by id
+    limit $rows_max
+),
+newest as materialized (
+    select {backlog_columns}
+    from {table}
+    where status in ('WAITING', 'FAILED') and id > (select max(id) from oldest)
+    order by id desc
+    limit $rows_max
+),
+placed as (
+    select
+        *,
+        state in ('backing_off', 'scheduled', 'young', 'tried') as blocks,
+        key is not null and row_number() over (partition by key order by id) = 1 as is_first
+    from (select * from oldest union all select * from newest) as both_ends
+),
+judged as (
+    select
+        *,
+        key is not null and coalesce(
+            id > min(
+                case
+                    when blocks then id
+                    -- The event that blocks the key may be DEAD, or lie between the two ends.
+                    when is_first then (
+                        select id
+                        from {table}
+                        where {of_key placed.key}
+                            and status in ({holding})
+                            and (status = 'DEAD' or available_at is not null)
+                            and (status = 'DEAD' or not {due})
+                        {key_order}
+                        limit 1
+                    )
+                end
+            ) over (partition by key order by id),
+            false
+        ) as held
+    from placed
 ),
 counted as (
     select
-        {state} as state,
-        coalesce(id > blockers.blocker, false) as held,
+        state,
+        held,
         count(*) as events,
-        min(nullif(
-            greatest(
-                available_at,
-                case
-                    when status = 'FAILED' then last_retried_at
-                    when created_at <= statement_timestamp() then created_at + make_interval(secs => $min_age)
-                end
-            ),
-            '-infinity'
-        )) as due_at,
-        min(created_at) filter (
-            where status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) and isfinite(created_at)
-        ) as refused_at
-    from {table}
-    left join blockers on $by_key and blockers.key = (ordering_key collate "C")
-    where status in ('WAITING', 'FAILED')
-    group by 1, 2
+        min(due_at) filter (where key is null or is_first and not is_waiting) as due_at,
+        -- Arrays are compared by their first elements, so this finds the earliest time together with its row.
+        min(array[date_part('epoch', due_at)::bigint, id::bigint])
+            filter (where is_first and is_waiting and isfinite(due_at)) as head,
+        min(due_at) filter (where is_first and is_waiting) as head_due_at,
+        min(refused_at) as refused_at
+    from judged
+    group by state, held
 )
 select
     state,
     held,
     events,
     greatest({age due_at}, 0) as due_for,
-    case when refused_at is not null then greatest({age refused_at}, 0) end as refused_age
+    head[2] as head,
+    greatest({age head_due_at}, 0) as head_due_for,
+    case when refused_at is not null then greatest({age refused_at}, 0) end as refused_age,
+    coalesce((select count(*) from newest) >= $rows_max, false) as more
 from counted
+
+-- name: heads_due_for
+-- How long the longest due of the keys' first events has been due, among the rows from $head on. Such an event is not due
+-- before its key was last blocked. A finished event keeps that time in available_at: the end of its back-off or schedule,
+-- or the time of a `retry` or `skip`. So a key that was never blocked, and is only sent too slowly, still shows its lag.
+-- Index: primary key, because no index finds the finished events of a key; the one of keys. Locks: none.
+-- $head int8: a row id
+-- $before_max int8: how many rows to read before it
+-- $after_max int8: how many rows to read from it on
+with nearby as (
+    (
+        select id, ordering_key, status, available_at, null::timestamptz as due_at
+        from {table}
+        where id < $head
+        order by id desc
+        limit $before_max
+    )
+    union all (
+        select id, ordering_key, status, available_at, case when status in ('WAITING', 'FAILED') and {due} then {due_since} end
+        from {table}
+        where id >= $head
+        order by id
+        limit $after_max
+    )
+),
+released as (
+    select
+        id,
+        (ordering_key collate "C") as key,
+        due_at is not null as is_due,
+        greatest(
+            due_at,
+            max(available_at) filter (where due_at is null) over (partition by (ordering_key collate "C") order by id)
+        ) as due_at
+    from nearby
+    where ordering_key is not null
+        and (due_at is not null or status not in ({holding}) and available_at <= statement_timestamp())
+)
+select greatest({age due_at}, 0) as due_for
+from (select * from released where is_due order by due_at, id offset 0) as candidate
+where id = (select id {head_of candidate.key})
+order by due_at, id
+limit 1
 
 -- name: backoff_end
 -- When the first of the running back-offs ends, and whether `retry` can end one: it leaves WAITING events as they are.
@@ -82,7 +184,7 @@ select {time first.until} as due_at, -{age first.until} as due_in, first.has_fai
 from (
     select min(available_at) as until, bool_or(status = 'FAILED') as has_failed
     from {table}
-    where status in ('WAITING', 'FAILED') and {state} = 'backing_off'
+    where status in ('WAITING', 'FAILED') and available_at is not null and {state} = 'backing_off'
 ) as first
 
 -- name: has_due
@@ -153,7 +255,8 @@ select
     ) as depth
 from (
     select
-        (select count(*) >= $keys_max from refused) or (select count(*) >= $keys_max from candidates) as more,
+        -- Every blocked key is a candidate, so the count is exact if all candidates were read.
+        (select count(*) >= $keys_max from candidates) as more,
         (select count(*) from blocked) as blocked
 ) as totals
 left join (select * from blocked order by status = 'WAITING', since, id limit $heads_max) as head on true

@@ -10,7 +10,7 @@ use crate::diagnosis::{self, events};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
 use crate::outbox::{
-    self, Backlog, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, ServerInfo, SnapshotHolder,
+    self, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, ServerInfo, SnapshotHolder,
     StatusCount,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
@@ -39,7 +39,7 @@ struct DatabaseView {
     server: ServerInfo,
     /// An error when the table is too large to be counted in time.
     counts: Result<Vec<StatusCount>>,
-    backlog: Backlog,
+    sample: BacklogSample,
     /// Says until when the backlog's events back off. It is empty if none does.
     backoff_note: String,
     blocked: Result<BlockedKeys>,
@@ -86,15 +86,17 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
     let (server, mut findings) = (outbox.server()?, outbox.findings());
     // Counts of a table that row security hides would be false.
     findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
-    let (counts, backlog, blocked) = (outbox.counts(), outbox.backlog()?, outbox.blocked_keys());
+    let (counts, sample) = (outbox.counts(), outbox::sample_backlog(&mut outbox)?);
+    let blocked = outbox.blocked_keys();
     if let Ok(findings) = &mut findings {
-        findings
-            .extend(events::unattended(&backlog, config).filter(|_| is_broker_usable && !server.read_only));
+        findings.extend(
+            events::unattended(&sample.backlog, config).filter(|_| is_broker_usable && !server.read_only),
+        );
     }
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
     let sources = diagnosis::sources::survey(&mut outbox);
-    let backoff_note = events::backoff_note(&mut outbox, &backlog);
-    Ok(DatabaseView { server, counts, backlog, backoff_note, blocked, snapshots, findings, sources })
+    let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
+    Ok(DatabaseView { server, counts, sample, backoff_note, blocked, snapshots, findings, sources })
 }
 
 /// Prints a part, or why it could not be read.
@@ -130,7 +132,7 @@ impl Overview {
             Err(error) => print::line(format_args!("not counted: {error}")),
         }
         print::line("");
-        print_backlog(&seen.backlog, min_age, &seen.backoff_note);
+        print_backlog(&seen.sample, min_age, &seen.backoff_note);
         print_part("sources", &seen.sources, |all| all.iter().for_each(print_source));
         print_part("blocked keys", &seen.blocked, print_blocked_keys);
         print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
@@ -193,7 +195,7 @@ impl Overview {
         let counts = seen.and_then(|it| it.counts.as_ref().ok()).map(|counts| {
             ordered(counts).into_iter().map(|(status, count)| (status, json!(count))).collect::<Map<_, _>>()
         });
-        let backlog = seen.map(|it| &it.backlog);
+        let backlog = seen.map(|it| &it.sample.backlog);
         json!({
             "table": self.table.to_string(),
             "database": database,
@@ -205,6 +207,7 @@ impl Overview {
             "scheduled": backlog.map(|it| it.scheduled),
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
+            "backlog_more": seen.map(|it| it.sample.more),
             "sources": seen.and_then(|it| list(&it.sources, source_json)),
             "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(blocked_keys_json),
             "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
@@ -218,14 +221,20 @@ fn list<T>(part: &Result<Vec<T>>, each: fn(&T) -> Value) -> Option<Value> {
     Some(part.as_ref().ok()?.iter().map(each).collect())
 }
 
-fn print_backlog(backlog: &Backlog, min_age: &str, backoff_note: &str) {
-    let oldest =
-        backlog.oldest_due.map_or(String::new(), |age| format!(", the oldest for {}", text::age(age)));
-    print::line(format_args!("due now   {:>10}{oldest}", backlog.due));
-    print::line(format_args!("too young {:>10} (min_age {min_age})", backlog.young));
-    print::line(format_args!("back-off  {:>10}", backlog.backing_off));
-    print::line(format_args!("scheduled {:>10}", backlog.scheduled));
-    print::line(format_args!("held back {:>10}", backlog.held_back));
+/// Returns a count, followed by `+` if it is a lower bound.
+fn bounded(count: u64, more: bool) -> String {
+    format!("{count}{}", if more { "+" } else { "" })
+}
+
+fn print_backlog(BacklogSample { backlog, more }: &BacklogSample, min_age: &str, backoff_note: &str) {
+    let oldest = |age| format!(", the oldest for {}{}", events::at_least(*more), text::age(age));
+    let oldest = backlog.oldest_due.map(oldest).unwrap_or_default();
+    let count = |count| bounded(count, *more);
+    print::line(format_args!("due now   {:>10}{oldest}", count(backlog.due)));
+    print::line(format_args!("too young {:>10} (min_age {min_age})", count(backlog.young)));
+    print::line(format_args!("back-off  {:>10}", count(backlog.backing_off)));
+    print::line(format_args!("scheduled {:>10}", count(backlog.scheduled)));
+    print::line(format_args!("held back {:>10}", count(backlog.held_back)));
     if !backoff_note.is_empty() {
         print::line(format_args!("\nevents back off{backoff_note}"));
     }

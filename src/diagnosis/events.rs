@@ -6,7 +6,7 @@ use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
-use crate::outbox::{Backlog, Outbox, backoff_end};
+use crate::outbox::{Backlog, BacklogSample, BlockedKeys, Outbox, backoff_end, sample_backlog};
 use crate::{shell, text};
 
 const ITEM: &str = "events";
@@ -21,19 +21,22 @@ pub(crate) const AGE_MAX: Duration = Duration::from_secs(300);
 pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
     let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
     let warning = |finding| Finding { state: State::Warning, ..finding };
-    let counted = outbox.backlog().and_then(|backlog| {
+    let counted = sample_backlog(&mut outbox).and_then(|sample| {
+        let backlog = &sample.backlog;
         let mut findings = Vec::from_iter(dead(outbox.unfinished()?.dead, table));
-        if let Some(mut finding) = refused(&backlog, table) {
-            if let Ok(Some(end)) = backoff_end(&mut outbox, &backlog) {
+        if let Some(mut finding) = refused(&sample, table) {
+            if let Ok(Some(end)) = backoff_end(&mut outbox, backlog) {
                 finding.text += &format!("; the next is due {}", end.first);
             }
             findings.push(warning(finding));
         }
-        findings.extend(blocked(outbox.blocked_keys()?.count, table));
+        let keys = outbox.blocked_keys()?;
+        findings.extend(blocked(&keys, table));
         if findings.is_empty() {
-            findings.push(Finding::ok(ITEM, "none is dead, backs off or is blocked"));
+            let scope = if sample.more || keys.more { ", among those that were read" } else { "" };
+            findings.push(Finding::ok(ITEM, format!("none is dead, backs off or is blocked{scope}")));
         }
-        findings.extend(unattended(&backlog, settings).filter(|_| could_send));
+        findings.extend(unattended(backlog, settings).filter(|_| could_send));
         Ok(findings)
     });
     let failed = |error| vec![warning(Finding::of(ITEM, &error))];
@@ -49,15 +52,20 @@ fn counted(count: u64, one: &str, many: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {}", if count == 1 { one } else { many }))
 }
 
+/// Returns the words that precede a figure, if it is a lower bound.
+pub(crate) fn at_least(is_lower_bound: bool) -> &'static str {
+    if is_lower_bound { "at least " } else { "" }
+}
+
 pub(crate) fn dead(count: u64, table: &TableName) -> Option<Finding> {
     let text = counted(count, "dead event waits", "dead events wait")? + " for a person";
     let [list, retry] = ["list --status dead", "retry --status dead"].map(|it| shell::outboxd(it, table));
     Some(Finding::warning(ITEM, text, format!("see: {list}; fix the cause, then run: {retry}")))
 }
 
-pub(crate) fn blocked(keys: u64, table: &TableName) -> Option<Finding> {
-    let text = counted(keys, "key is blocked by its", "keys are blocked by their")? + " first event";
-    Some(see(text, "status", table))
+pub(crate) fn blocked(keys: &BlockedKeys, table: &TableName) -> Option<Finding> {
+    let blocked = counted(keys.count, "key is blocked by its", "keys are blocked by their")?;
+    Some(see(format!("{}{blocked} first event", at_least(keys.more)), "status", table))
 }
 
 pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
@@ -66,10 +74,11 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
 }
 
 /// A full queue shows only here: nothing stays due.
-pub(crate) fn refused(backlog: &Backlog, table: &TableName) -> Option<Finding> {
+pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
+    let (backlog, at_least) = (&sample.backlog, at_least(sample.more));
     let text = match backlog.oldest_refused.map(text::age) {
-        Some(age) => format!("events were refused and are tried again, the oldest is {age} old"),
-        None => counted(backlog.backing_off, "event backs off", "events back off")?,
+        Some(age) => format!("events were refused and are tried again, the oldest is {at_least}{age} old"),
+        None => format!("{at_least}{}", counted(backlog.backing_off, "event backs off", "events back off")?),
     };
     let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
     let remedy = match backlog.oldest_refused {
@@ -91,9 +100,10 @@ pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
 }
 
 /// For a relay that runs.
-pub(crate) fn overdue(backlog: &Backlog, table: &TableName) -> Option<Finding> {
-    let age = text::age(backlog.oldest_due.filter(|age| *age > AGE_MAX)?);
-    Some(see(format!("the oldest due event has been due for {age}"), "status", table).fatal_if(true))
+pub(crate) fn overdue(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
+    let age = text::age(sample.backlog.oldest_due.filter(|age| *age > AGE_MAX)?);
+    let text = format!("the oldest due event has been due for {}{age}", at_least(sample.more));
+    Some(see(text, "status", table).fatal_if(true))
 }
 
 /// For a command that has found both servers usable, and does not know whether a relay runs.

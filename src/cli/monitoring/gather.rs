@@ -12,15 +12,25 @@ use crate::clock::Throttle;
 use crate::config::Settings;
 use crate::diagnosis::sources;
 use crate::error::Result;
-use crate::outbox::{Backlog, BlockedKeys, Filter, List, Outbox, Status, Unfinished, backoff_end, statuses};
+use crate::outbox::{
+    Backlog, BacklogSample, BlockedKeys, Filter, List, Outbox, Status, Unfinished, backoff_end,
+    sample_backlog, statuses,
+};
 use crate::source::Survey;
 
-/// The table is read every 30 s. A slow read is followed by a pause of twenty times its duration.
-const THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(30));
+/// The table is read this often, as far as the pauses allow.
+const READ_EVERY: Duration = Duration::from_secs(30);
 
-/// After events have failed or recovered, the table is read sooner. Otherwise the page would show its old counts beside
-/// the relay's new ones.
-const THROTTLE_AFTER_CHANGE: Throttle = Throttle::new(20, Duration::from_secs(2));
+/// The pause after each read keeps the reads below 1.5 % of a core of the database. When it has ended, a change makes
+/// the thread read at once. Otherwise the page would show its old counts beside the relay's new ones.
+const THROTTLE: Throttle = Throttle::new(70, Duration::from_secs(2));
+
+/// With few events a read mostly waits for the network, so a shorter pause costs the database no more.
+const THROTTLE_WITH_FEW_EVENTS: Throttle = Throttle::new(20, Duration::from_secs(2));
+const FEW_EVENTS: u64 = 100;
+
+/// The longest pause ends before the figures are [`STALE`], so that one slow read does not make the gauges vanish.
+const PAUSE_MAX: Duration = Duration::from_secs(8 * 60);
 
 /// Figures that are older than this are not shown.
 const STALE: Duration = Duration::from_secs(10 * 60);
@@ -34,7 +44,7 @@ pub(crate) struct Figures {
     pub(super) at: SystemTime,
     pub(super) looked: Instant,
     pub(super) unfinished: Unfinished,
-    pub(super) backlog: Option<Backlog>,
+    pub(super) sample: Option<BacklogSample>,
     pub(super) blocked: Option<BlockedKeys>,
     pub(super) sources: Vec<Survey>,
 }
@@ -42,6 +52,10 @@ pub(crate) struct Figures {
 impl Figures {
     pub(super) fn is_stale(&self) -> bool {
         self.looked.elapsed() > STALE
+    }
+
+    pub(super) fn backlog(&self) -> Option<&Backlog> {
+        self.sample.as_ref().map(|sample| &sample.backlog)
     }
 
     /// Reads the figures from the table. If the caller passes a `backlog`, the backlog is not read again. If a part
@@ -55,13 +69,16 @@ impl Figures {
     ) -> Result<(Self, Option<String>)> {
         let mut problem = None;
         let unfinished = outbox.unfinished()?;
-        let backlog = backlog.unwrap_or_else(|| outbox.backlog());
-        let backlog = backlog.map_err(|error| problem = Some(error.to_string())).ok();
+        let sample = match backlog {
+            Some(whole) => whole.map(|backlog| BacklogSample { backlog, more: false }),
+            None => sample_backlog(outbox),
+        };
+        let sample = sample.map_err(|error| problem = Some(error.to_string())).ok();
         let blocked = outbox.blocked_keys().map_err(|error| problem = Some(error.to_string())).ok();
         let sources =
             sources::survey(outbox).map_err(|error| problem = Some(error.to_string())).unwrap_or_default();
         let (at, looked) = (SystemTime::now(), Instant::now());
-        Ok((Self { at, looked, unfinished, backlog, blocked, sources }, problem))
+        Ok((Self { at, looked, unfinished, sample, blocked, sources }, problem))
     }
 }
 
@@ -80,8 +97,8 @@ pub(super) fn start(shared: &SharedNumbers, config: &Settings, changes: Receiver
         for sample in 0.. {
             if sample >= next_read && Instant::now() >= reader.pause_ends {
                 // If the database does not answer, `next_read` stays unchanged, so the next sample tries again.
-                if let Some(took) = reader.read() {
-                    next_read = sample + samples_between(took);
+                if reader.read() {
+                    next_read = sample + READ_EVERY.as_millis().div_ceil(SAMPLE_EVERY.as_millis());
                 }
             }
             shared.lock().sample();
@@ -115,24 +132,26 @@ impl TableReader {
         let sleep_until = |moment: Instant| thread::sleep(moment.saturating_duration_since(Instant::now()));
         while self.pause_ends < until {
             sleep_until(self.pause_ends);
-            if self.changes.recv_deadline(until).is_err() || self.read().is_none() {
+            if self.changes.recv_deadline(until).is_err() || !self.read() {
                 break;
             }
         }
         sleep_until(until);
     }
 
-    /// Reads the table, and returns how long that took. Returns `None` if the database does not answer.
-    fn read(&mut self) -> Option<Duration> {
+    /// Reads the table, and starts the pause. Returns whether the database answered.
+    fn read(&mut self) -> bool {
         if let Err(error) = self.outbox.server() {
             self.shared.lock().not_gathered = Some(error.to_string());
-            return None;
+            return false;
         }
-        let began = Instant::now();
+        let (began, mut events) = (Instant::now(), 0);
         match Figures::gather(&mut self.outbox, None) {
             Ok((figures, why)) => {
-                let cause = dead_cause(&mut self.outbox, figures.unfinished.dead);
-                let backoff_end = figures.backlog.as_ref().and_then(|it| self.backoff_end(it));
+                let Unfinished { waiting, failed, dead } = figures.unfinished;
+                events = waiting + failed + dead;
+                let cause = dead_cause(&mut self.outbox, dead);
+                let backoff_end = figures.backlog().and_then(|it| self.backoff_end(it));
                 self.update_failures();
                 let mut numbers = self.shared.lock();
                 (numbers.dead_cause, numbers.backoff_end) = (cause, backoff_end);
@@ -140,9 +159,8 @@ impl TableReader {
             }
             Err(error) => self.shared.lock().not_gathered = Some(error.to_string()),
         }
-        let took = began.elapsed();
-        self.pause_ends = Instant::now() + THROTTLE_AFTER_CHANGE.pause_after(took);
-        Some(took)
+        self.pause_ends = Instant::now() + pause_after(began.elapsed(), events);
+        true
     }
 
     fn backoff_end(&mut self, backlog: &Backlog) -> Option<SystemTime> {
@@ -173,9 +191,10 @@ fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
     Some(format!("Cause{}: {cause}", if is_of_all { "" } else { " of the newest" }))
 }
 
-/// Returns how many samples to take before the table is read again, given that the last read took `took`.
-fn samples_between(took: Duration) -> u128 {
-    THROTTLE.pause_after(took).as_millis().div_ceil(SAMPLE_EVERY.as_millis())
+/// Returns the pause after a read that took `took`, and found this many unfinished and dead events.
+fn pause_after(took: Duration, events: u64) -> Duration {
+    let throttle = if events > FEW_EVENTS { THROTTLE } else { THROTTLE_WITH_FEW_EVENTS };
+    throttle.pause_after(took).min(PAUSE_MAX)
 }
 
 #[cfg(test)]
@@ -183,7 +202,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_looked_at_every_half_a_minute_and_less_often_where_that_is_expensive() {
-        assert_eq!([2, 1600, 3000].map(|ms| samples_between(Duration::from_millis(ms))), [2, 3, 4]);
+    fn a_slow_read_gets_a_long_pause_that_ends_before_the_gauges_vanish() {
+        for (took_ms, events, seconds) in [(2, 5000, 2), (200, 3, 4), (2000, 5000, 140), (20_000, 5000, 480)]
+        {
+            let pause = pause_after(Duration::from_millis(took_ms), events);
+            assert_eq!(pause, Duration::from_secs(seconds));
+            assert!(pause < STALE);
+        }
     }
 }

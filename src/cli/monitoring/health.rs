@@ -71,12 +71,12 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     }
     all.extend(because(events::unmarked(numbers.unmarked, table), numbers.not_marked.as_ref()));
     if let Some(figures) = numbers.figures.as_ref().filter(|it| !it.is_stale()) {
-        let backlog = figures.backlog.clone().unwrap_or_default();
+        let sample = figures.sample.clone().unwrap_or_default();
         let refusal = numbers.failures.groups().find(|it| it.became == Became::Failed).map(|it| &it.reason);
-        all.extend(events::overdue(&backlog, table));
-        all.extend(because(events::refused(&backlog, table), refusal));
+        all.extend(events::overdue(&sample, table));
+        all.extend(because(events::refused(&sample, table), refusal));
         all.extend(because(events::dead(figures.unfinished.dead, table), numbers.dead_cause.as_ref()));
-        all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it.count, table)));
+        all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it, table)));
     }
     if let Some(why) = numbers.not_gathered.as_ref().filter(|_| !numbers.database.is_down()) {
         all.push(events::see(format!("a part of the backlog is not known: {why}"), "status", table));

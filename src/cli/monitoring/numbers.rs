@@ -179,7 +179,7 @@ impl Numbers {
     /// Adds a sample of the current figures to the history that the plots show.
     pub(super) fn sample(&mut self) {
         let figures = self.figures.as_ref().filter(|it| !it.is_stale());
-        let backlog = figures.and_then(|it| it.backlog.as_ref());
+        let backlog = figures.and_then(|it| it.backlog());
         let sample = Sample {
             at: Instant::now(),
             published: self.settled.published,

@@ -16,6 +16,7 @@ use crate::cli::print;
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::ServerState;
+use crate::diagnosis::events::at_least;
 use crate::error::finding::{Finding, State};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
 use crate::publisher;
@@ -169,29 +170,34 @@ impl Page<'_> {
         };
         let age = figures.looked.elapsed();
         let known = |it: Option<u64>| it.map_or("not known".into(), count);
-        let (states, counts) = (figures.backlog.as_ref(), figures.unfinished);
+        let (states, counts) = (figures.backlog(), figures.unfinished);
+        let more = figures.sample.as_ref().is_some_and(|it| it.more);
+        let events = |of: fn(&Backlog) -> u64| states.map_or("not known".into(), |it| bounded(of(it), more));
+        let keys = figures.blocked.as_ref().map_or("not known".into(), |it| bounded(it.count, it.more));
+        let has_blocked_keys = figures.blocked.as_ref().is_some_and(|it| it.count > 0);
         let oldest = |age: fn(&Backlog) -> Option<Duration>| match states.map(age) {
             None => "not known".into(),
+            Some(None) if more => "none found".into(),
             Some(None) => "none".into(),
-            Some(Some(age)) => text::age(age),
+            Some(Some(age)) => format!("{}{}", at_least(more), text::age(age)),
         };
         let first = definitions(&[
             ("WAITING", count(counts.waiting), ""),
             ("FAILED", count(counts.failed), ""),
             ("DEAD", count(counts.dead), "alarm"),
-            ("blocked keys", known(figures.blocked.as_ref().map(|it| it.count)), "alarm"),
+            ("blocked keys", keys, if has_blocked_keys { "alarm" } else { "" }),
         ]);
         let second = definitions(&[
-            ("due now", known(states.map(|it| it.due)), ""),
+            ("due now", events(|it| it.due), ""),
             ("the oldest due for", oldest(|it| it.oldest_due), ""),
-            ("held back by their key", known(states.map(|it| it.held_back)), ""),
+            ("held back by their key", events(|it| it.held_back), ""),
         ]);
         let third = definitions(&[
-            ("younger than min_age", known(states.map(|it| it.young)), ""),
-            ("backing off", known(states.map(|it| it.backing_off)), ""),
+            ("younger than min_age", events(|it| it.young), ""),
+            ("backing off", events(|it| it.backing_off), ""),
             ("the next is due at", self.numbers.backoff_end.map_or("-".into(), |at| clock(at, self.now)), ""),
             ("age of the oldest refused", oldest(|it| it.oldest_refused), ""),
-            ("scheduled", known(states.map(|it| it.scheduled)), ""),
+            ("scheduled", events(|it| it.scheduled), ""),
         ]);
         html! {
             h2 { "Backlog " span { (text::age(age)) " ago " @if age > OLD { span.pill.warn { "old" } } } }
@@ -286,6 +292,11 @@ impl Page<'_> {
             }
         }
     }
+}
+
+/// Returns a count, which says so if it is a lower bound.
+fn bounded(number: u64, is_lower_bound: bool) -> String {
+    format!("{}{}", at_least(is_lower_bound), count(number))
 }
 
 /// What became of how many events.

@@ -190,7 +190,7 @@ impl Text {
         let counts = figures.map(|it| it.unfinished);
         let counts = counts.map(|it| [("waiting", it.waiting), ("failed", it.failed), ("dead", it.dead)]);
         self.labelled("outboxd_events", "status", counts.into_iter().flatten());
-        let backlog = figures.and_then(|it| it.backlog.as_ref());
+        let backlog = figures.and_then(Figures::backlog);
         let states = backlog.map(|it| {
             [
                 ("due", it.due),
@@ -206,6 +206,11 @@ impl Text {
         self.optional("outboxd_oldest_refused_age_seconds", backlog.map(|it| seconds(it.oldest_refused)));
         let blocked = figures.and_then(|it| it.blocked.as_ref());
         self.optional("outboxd_blocked_keys", blocked.map(|it| it.count as f64));
+        let bounds = [
+            figures.and_then(|it| it.sample.as_ref()).map(|it| ("backlog", it.more.into())),
+            blocked.map(|it| ("blocked_keys", it.more.into())),
+        ];
+        self.labelled("outboxd_lower_bound", "of", bounds.into_iter().flatten());
         self.optional("outboxd_backlog_timestamp_seconds", figures.map(|it| unix(it.at)));
     }
 }

@@ -42,7 +42,8 @@ pub struct Backlog {
     pub scheduled: u64,
     /// Due, but behind an event of their key that is dead or not due.
     pub held_back: u64,
-    /// How long the oldest due event has been due; none when nothing is.
+    /// How long the oldest due event has been due; none when nothing is. The time for which its key was blocked does not
+    /// count.
     pub oldest_due: Option<Duration>,
     /// The age of the oldest refused event that will be tried again.
     pub oldest_refused: Option<Duration>,
@@ -58,6 +59,23 @@ impl Backlog {
         self.oldest_due.is_some_and(|oldest| oldest > interval.saturating_mul(POLLS).max(DUE_MIN))
     }
 }
+
+/// A [`Backlog`] for which a bounded number of events may have been read.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(crate) struct BacklogSample {
+    pub(crate) backlog: Backlog,
+    /// Whether events were left unread, which makes each count and each age a lower bound.
+    pub(crate) more: bool,
+}
+
+/// A sample reads at most this many of the oldest unfinished events, and as many of the newest.
+const SAMPLE_END_ROWS: i64 = 100_000;
+
+/// This many rows before a key's first event are searched for the finished event that held it back.
+const HEAD_BEFORE_ROWS: i64 = 250_000;
+
+/// This many rows after that event are searched for the first event of another key that has been due for longer.
+const HEAD_AFTER_ROWS: i64 = 10_000;
 
 /// What the server says of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -88,18 +106,29 @@ pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
 
 pub(super) fn unfinished(outbox: &mut Outbox) -> Result<Unfinished> {
     let what = "counting unfinished events";
-    let row = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]).row(outbox)?;
+    let query = Query::new(what, sql::status::UNFINISHED_COUNTS, values![]);
+    let row = query.after(sql::status::NO_WORKERS).row(outbox)?;
     Ok(Unfinished { waiting: row.count("waiting")?, failed: row.count("failed")?, dead: row.count("dead")? })
 }
 
 pub(super) fn backlog(outbox: &mut Outbox) -> Result<Backlog> {
+    Ok(read_backlog(outbox, None)?.backlog)
+}
+
+/// Reads the backlog, or only its two ends if it is large.
+pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<BacklogSample> {
+    read_backlog(outbox, Some(SAMPLE_END_ROWS))
+}
+
+fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSample> {
     let query = |by_key: bool| {
-        Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key])
-            .after(sql::status::BACKLOG_BEGIN)
+        Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max])
+            .by_index()
+            .after(sql::status::NO_WORKERS)
     };
     // A damaged key cannot be compared with others. Then events that are held back count as due.
     let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
-    let mut backlog = Backlog::default();
+    let (mut backlog, mut more, mut oldest_head) = (Backlog::default(), false, None);
     for group in groups {
         let events = group.count("events")?;
         match group.get("state")? {
@@ -110,11 +139,32 @@ pub(super) fn backlog(outbox: &mut Outbox) -> Result<Backlog> {
             _ => {
                 backlog.due += events;
                 backlog.oldest_due = backlog.oldest_due.max(group.duration("due_for")?);
+                let head = group.duration("head_due_for")?.zip(group.get::<Option<i64>>("head")?);
+                oldest_head = oldest_head.max(head);
             }
         }
         backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
+        more = group.get("more")?;
     }
-    Ok(backlog)
+    if let Some((age, head)) = oldest_head.filter(|(age, _)| Some(*age) > backlog.oldest_due) {
+        // A short age raises no warning, so correcting it is not worth a read of finished rows.
+        let age = if age > DUE_MIN { heads_due_for(outbox, head)?.unwrap_or(age) } else { age };
+        backlog.oldest_due = backlog.oldest_due.max(Some(age));
+    }
+    Ok(BacklogSample { backlog, more })
+}
+
+/// Returns how long the first events of keys have been due, from the row `head` on, without the time for which their
+/// keys were blocked. Returns `None` if a damaged key keeps the rows from being read.
+fn heads_due_for(outbox: &mut Outbox, head: i64) -> Result<Option<Duration>> {
+    let parameters = values![head, before_max = HEAD_BEFORE_ROWS, after_max = HEAD_AFTER_ROWS];
+    let query = Query::new("looking at the backlog", sql::status::HEADS_DUE_FOR, parameters);
+    match query.by_index().after(sql::status::NO_WORKERS).attempt(outbox)?.as_deref() {
+        Ok([row, ..]) => row.duration("due_for"),
+        // A relay has sent these events meanwhile.
+        Ok([]) => Ok(Some(Duration::ZERO)),
+        Err(_) => Ok(None),
+    }
 }
 
 /// The end of the back-off that ends first.
@@ -130,7 +180,8 @@ pub(crate) fn backoff_end(outbox: &mut Outbox, backlog: &Backlog) -> Result<Opti
     if backlog.backing_off == 0 {
         return Ok(None);
     }
-    let row = Query::new("looking at back-offs", sql::status::BACKOFF_END, values![]).row(outbox)?;
+    let query = Query::new("looking at back-offs", sql::status::BACKOFF_END, values![]);
+    let row = query.after(sql::status::NO_WORKERS).row(outbox)?;
     let Some(at) = row.get("due_at")? else { return Ok(None) };
     let first = Moment { at, left: row.duration("due_in")? };
     Ok(Some(BackoffEnd { first, has_failed: row.get("has_failed")? }))

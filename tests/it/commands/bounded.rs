@@ -75,7 +75,7 @@ fn the_backlog_is_read_once_for_the_summary_and_the_file() {
     world.sql(&sql);
     let reads = || {
         let log = fs::read_to_string(postgres.log_path()).unwrap();
-        log.matches("with blockers as materialized").count()
+        log.matches("with oldest as materialized").count()
     };
     // Nothing due, and a bound that was met: both look at what is left.
     for (events, arguments, expected) in [(0, &[][..], 1), (3, &["--max-events", "2"], 2)] {

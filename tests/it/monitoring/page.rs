@@ -59,6 +59,26 @@ fn people_see_what_is_wrong_and_what_to_do() {
     assert!(!page.contains("<script") && !page.contains("<b>'"), "{page}");
 }
 
+#[test]
+fn too_many_blocked_keys_are_a_lower_bound_on_the_page_in_the_metrics_and_in_check() {
+    let mut world = World::new();
+    world.insert_many("x", 5_100);
+    world.sql("update event_outbox set ordering_key = 'k' || lpad(id::text, 4, '0'), status = 'DEAD'");
+    let check = world.outboxd(&["check"]).stdout;
+    assert!(check.contains("at least 5000 keys are blocked"), "{check}");
+    let (_relay, addr) = shown(&world, &[]);
+    let expected = [
+        ("outboxd_blocked_keys", 5000.0),
+        ("outboxd_lower_bound{of=\"blocked_keys\"}", 1.0),
+        ("outboxd_lower_bound{of=\"backlog\"}", 0.0),
+    ];
+    wait_for_samples(addr, &expected);
+    let page = get(addr, "/").body;
+    for text in ["At least 5000 keys are blocked", ">at least 5,000<"] {
+        assert!(page.contains(text), "{text:?} is not in {page}");
+    }
+}
+
 /// What it says to type does what it says.
 #[test]
 fn the_commands_on_the_page_work() {

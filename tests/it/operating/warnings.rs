@@ -94,6 +94,16 @@ fn what_is_counted_has_bounds() {
 }
 
 #[test]
+fn many_dead_events_without_a_key_leave_the_count_of_blocked_keys_exact() {
+    let mut world = World::new();
+    world.insert_many("x", 5_100);
+    world.sql("update event_outbox set status = 'DEAD'");
+    write_keyed(&mut world, "k", DEAD);
+    let blocked = outbox(&world.database.url).blocked_keys().unwrap();
+    assert_eq!((blocked.count, blocked.more), (1, false));
+}
+
+#[test]
 fn many_scheduled_events_hide_no_dead_one() {
     let mut world = World::new();
     world.insert_many("x", 5_500);

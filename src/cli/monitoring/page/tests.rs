@@ -5,7 +5,7 @@ use super::*;
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::event::Event;
-use crate::outbox::{Backlog, BlockedKeys, Unfinished};
+use crate::outbox::{Backlog, BacklogSample, BlockedKeys, Unfinished};
 use crate::policy::Settlement;
 use crate::relay::Happening;
 
@@ -24,14 +24,17 @@ fn figures() -> Figures {
         looked: Instant::now(),
         sources: vec![crate::source::Survey { name: EVIL.into(), ..Default::default() }],
         unfinished: Unfinished { waiting: 12_345, failed: 2, dead: 1 },
-        backlog: Some(Backlog {
-            due: 3,
-            young: 1,
-            backing_off: 2,
-            scheduled: 1,
-            held_back: 4,
-            oldest_due: Some(Duration::from_secs(400)),
-            oldest_refused: Some(Duration::from_secs(1500)),
+        sample: Some(BacklogSample {
+            backlog: Backlog {
+                due: 3,
+                young: 1,
+                backing_off: 2,
+                scheduled: 1,
+                held_back: 4,
+                oldest_due: Some(Duration::from_secs(400)),
+                oldest_refused: Some(Duration::from_secs(1500)),
+            },
+            more: false,
         }),
         blocked: Some(BlockedKeys {
             count: 3,
@@ -166,10 +169,10 @@ fn a_queue_that_is_full_is_not_called_well() {
     numbers.record(Happening::Decided { event: &Event::new(1, "01", "t"), settlement: &settlement });
     for (age, title) in [(20, "warning"), (400, "error")] {
         let oldest_refused = Some(Duration::from_secs(age));
-        let backlog = Some(Backlog { backing_off: 20, oldest_refused, ..Backlog::default() });
+        let backlog = Backlog { backing_off: 20, oldest_refused, ..Backlog::default() };
         numbers.figures = Some(Figures {
             unfinished: Unfinished { waiting: 0, failed: 20, dead: 0 },
-            backlog,
+            sample: Some(BacklogSample { backlog, more: false }),
             blocked: None,
             ..figures()
         });
