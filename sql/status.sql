@@ -262,6 +262,32 @@ from (
 left join (select * from blocked order by status = 'WAITING', since, id limit $heads_max) as head on true
 order by head.status = 'WAITING', head.since, head.id
 
+-- name: refusals
+-- The oldest of the dead and refused events, counted by status, type and last error. Like `retry`, the statement leaves
+-- out the events that an operator has made due.
+-- Index: the one of refused events. Locks: none.
+-- $rows_max int8
+select
+    status = 'DEAD' as is_dead,
+    convert_to(event_type, {wire}) as event_type,
+    convert_to(last_error, {wire}) as last_error,
+    count(*) as events,
+    count(*) filter (where is_past_deadline) as past_deadline
+from (
+    select
+        case when status = 'DEAD' then 'DEAD' else 'FAILED' end as status,
+        left(event_type::text, 256) collate "C" as event_type,
+        left(last_error::text, 1000) collate "C" as last_error,
+        expired_at <= statement_timestamp() as is_past_deadline,
+        id
+    from {table}
+    where status in ('FAILED', 'DEAD') and {retryable}
+    order by id
+    limit $rows_max
+) as refused
+group by refused.status, refused.event_type, refused.last_error
+order by min(id)
+
 -- name: old_snapshots
 -- What keeps vacuum from removing the dead rows of this database: sessions, prepared transactions and replication
 -- slots with an old snapshot or transaction id. No query texts, they may hold data.

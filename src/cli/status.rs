@@ -10,8 +10,8 @@ use crate::diagnosis::{self, events};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
 use crate::outbox::{
-    self, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, ServerInfo, SnapshotHolder,
-    StatusCount,
+    self, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup, Refusals,
+    ServerInfo, SnapshotHolder, StatusCount, with_new_causes,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::shell;
@@ -42,6 +42,7 @@ struct DatabaseView {
     sample: BacklogSample,
     /// Says until when the backlog's events back off. It is empty if none does.
     backoff_note: String,
+    refusals: Result<Refusals>,
     blocked: Result<BlockedKeys>,
     snapshots: Result<Vec<SnapshotHolder>>,
     findings: Result<Vec<Finding>>,
@@ -87,7 +88,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
     // Counts of a table that row security hides would be false.
     findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
     let (counts, sample) = (outbox.counts(), outbox::sample_backlog(&mut outbox)?);
-    let blocked = outbox.blocked_keys();
+    let (refusals, blocked) = (outbox::refusals(&mut outbox), outbox.blocked_keys());
     if let Ok(findings) = &mut findings {
         findings.extend(
             events::unattended(&sample.backlog, config).filter(|_| is_broker_usable && !server.read_only),
@@ -96,7 +97,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
     let sources = diagnosis::sources::survey(&mut outbox);
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
-    Ok(DatabaseView { server, counts, sample, backoff_note, blocked, snapshots, findings, sources })
+    Ok(DatabaseView { server, counts, sample, backoff_note, refusals, blocked, snapshots, findings, sources })
 }
 
 /// Prints a part, or why it could not be read.
@@ -134,6 +135,7 @@ impl Overview {
         print::line("");
         print_backlog(&seen.sample, min_age, &seen.backoff_note);
         print_part("sources", &seen.sources, |all| all.iter().for_each(print_source));
+        print_part("dead and refused events", &seen.refusals, |it| print_refusals(it, &self.table));
         print_part("blocked keys", &seen.blocked, print_blocked_keys);
         print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
         print_part("table", &seen.findings, |all| all.iter().for_each(warn));
@@ -208,6 +210,7 @@ impl Overview {
             "held_back": backlog.map(|it| it.held_back),
             "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
             "backlog_more": seen.map(|it| it.sample.more),
+            "refusals": seen.and_then(|it| it.refusals.as_ref().ok()).map(|it| refusals_json(it, &self.table)),
             "sources": seen.and_then(|it| list(&it.sources, source_json)),
             "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(blocked_keys_json),
             "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
@@ -287,11 +290,45 @@ fn source_json(Survey { name, pending, oldest, findings }: &Survey) -> Value {
     })
 }
 
+fn print_refusals(Refusals { groups, others, more }: &Refusals, table: &TableName) {
+    if !groups.is_empty() {
+        print::line("\ndead and refused events, by type and cause");
+    }
+    for group in groups {
+        let (count, status, event_type) = (bounded(group.count, *more), group.status(), group.event_type());
+        print::line(print::one_line(&format!("  {count} {status} {event_type}: {}", group.reason())));
+        print::line(print::one_line(&format!("    {}", shell::outboxd(&group.retry_arguments(), table))));
+        if let Some(note) = group.deadline_note() {
+            print::line(format_args!("    {note}"));
+        }
+    }
+    if *others > 0 {
+        let list = shell::outboxd("list --status failed,dead", table);
+        print::line(format_args!("  {} in smaller groups, see: {list}", bounded(*others, *more)));
+    }
+}
+
+fn refusals_json(Refusals { groups, others, more }: &Refusals, table: &TableName) -> Value {
+    let group_json = |group: &RefusalGroup| {
+        json!({
+            "status": group.status().name(),
+            "event_type": group.event_type(),
+            "last_error": group.last_error,
+            "count": group.count,
+            "past_deadline": group.past_deadline,
+            "retry": shell::outboxd(&group.retry_arguments(), table),
+        })
+    };
+    json!({ "groups": Vec::from_iter(groups.iter().map(group_json)), "others": others, "more": more })
+}
+
 fn print_blocked_keys(BlockedKeys { count, more, heads }: &BlockedKeys) {
     if *count > 0 {
-        let more = if *more { "+" } else { "" };
-        print::line(format_args!("\nblocked keys {count}{more}, each with the event that holds it back"));
-        heads.iter().for_each(|head| print::line(blocked_key_line(head)));
+        let count = bounded(*count, *more);
+        print::line(format_args!("\nblocked keys {count}, each with the event that holds it back"));
+        for (head, is_new_cause) in with_new_causes(heads) {
+            print::line(blocked_key_line(head, is_new_cause));
+        }
     } else if *more {
         print::line(format_args!(
             "\nblocked keys none among the first {KEYS_MAX} that were looked at; there may be more"
@@ -304,13 +341,14 @@ fn blocked_keys_json(keys: &BlockedKeys) -> Value {
 }
 
 /// Returns a line such as `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 wait: NO_ROUTE (312): ...`
-fn blocked_key_line(head: &BlockedKey) -> String {
+fn blocked_key_line(head: &BlockedKey, with_reason: bool) -> String {
     let age = head.age.map(|age| format!(" for {}", text::age(age))).unwrap_or_default();
     let due = head.due_at.as_ref().map(|at| format!(", due at {at}")).unwrap_or_default();
     let BlockedKey { key, id, event_id, event_type, status, .. } = head;
     let depth = if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() };
     let event = format!("event {id} ({event_id}, {event_type})");
-    print::one_line(&format!("  {key}: {event} {status}{age}{due}, {depth} wait: {}", blocking_reason(head)))
+    let reason = if with_reason { format!(": {}", blocking_reason(head)) } else { String::new() };
+    print::one_line(&format!("  {key}: {event} {status}{age}{due}, {depth} wait{reason}"))
 }
 
 fn blocking_reason(head: &BlockedKey) -> &str {

@@ -115,6 +115,12 @@ const MARKS: [(&str, Reason); 17] = [
     ("bytes long", Reason::Invalid),
 ];
 
+/// The words that precede a routing key in a stored text.
+const BEFORE_ROUTING_KEY: [&str; 3] = ["there is no queue", "for routing key", "access to topic"];
+
+/// The words that follow the size of a message in a stored text.
+const AFTER_SIZE: [&str; 3] = ["payload_max is ", "is larger than ", "frame_max is "];
+
 /// The text after `in_a_row` attempts without a confirm.
 pub(crate) fn unconfirmed(in_a_row: u32, why: &str) -> String {
     format!("{UNCONFIRMED}{in_a_row}: {why}; it may have been delivered and is sent again")
@@ -194,6 +200,21 @@ pub(crate) fn reason(text: &str) -> Reason {
     MARKS.iter().find(|(mark, _)| text.contains(mark)).map_or(Reason::Other, |(_, reason)| *reason)
 }
 
+/// Returns the part of a stored text that events with the same cause share. It leaves out our marks, the advice after a
+/// semicolon, and the values that differ from event to event: a routing key, a size, a number of attempts.
+pub(crate) fn cause(text: &str) -> &str {
+    let mut cause = text.trim_start_matches(IN_DOUBT);
+    if unconfirmed_in_a_row(Some(cause)) > 0 {
+        cause = cause.split_once(": ").map_or(cause, |(_, why)| why);
+    }
+    if let Some(start) = AFTER_SIZE.iter().find_map(|words| cause.find(words)) {
+        cause = cause.get(start..).unwrap_or(cause);
+    }
+    let key_starts = BEFORE_ROUTING_KEY.iter().filter_map(|words| Some(cause.find(words)? + words.len()));
+    let end = key_starts.chain(cause.find("; ")).min();
+    end.and_then(|end| cause.get(..end)).unwrap_or(cause).trim()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -204,6 +225,21 @@ mod tests {
             [("a\0b", 2, "ab"), ("aé", 2, "a"), ("aé", 3, "aé"), ("é", 0, ""), ("a", usize::MAX, "a")];
         for (text, max, expected) in cases {
             assert_eq!(fitted(text, max), expected);
+        }
+    }
+
+    #[test]
+    fn a_cause_has_nothing_that_differs_from_event_to_event() {
+        let unbound = "NO_ROUTE (312): no queue is bound to exchange \"shop\" for routing key";
+        for (text, expected) in [
+            (format!("{unbound} \"order.7\"; bind one"), unbound),
+            (in_doubt("NO_ROUTE (312): there is no queue \"a; b\""), "NO_ROUTE (312): there is no queue"),
+            ("payload has 12 bytes, payload_max is 10".into(), "payload_max is 10"),
+            (unconfirmed(3, "connection lost: reset"), "connection lost: reset"),
+            (nacked(), "nacked by the broker: a queue is full or not available"),
+            ("set by hand".into(), "set by hand"),
+        ] {
+            assert_eq!(cause(&text), expected);
         }
     }
 

@@ -68,7 +68,10 @@ pub(crate) use claim::batch::{
 pub(crate) use claim::lease::Lease;
 pub(crate) use claim::steps::BLOCKED_KEYS_MAX;
 pub(crate) use operate::backlog::{BacklogSample, are_many_scheduled, backoff_end, sample_backlog};
-pub(crate) use operate::{SnapshotHolder, checkpoint, list::statuses, listed, published, purge};
+pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
+pub(crate) use operate::{
+    SnapshotHolder, checkpoint, list::statuses, listed, published, purge, with_new_causes,
+};
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};
 

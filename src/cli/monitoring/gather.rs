@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::diagnosis::sources;
 use crate::error::Result;
 use crate::outbox::{
-    Backlog, BacklogSample, BlockedKeys, Filter, List, Outbox, Status, Unfinished, backoff_end,
+    Backlog, BacklogSample, BlockedKeys, Filter, List, Outbox, Status, Unfinished, backoff_end, refusals,
     sample_backlog, statuses,
 };
 use crate::source::Survey;
@@ -151,10 +151,13 @@ impl TableReader {
                 let Unfinished { waiting, failed, dead } = figures.unfinished;
                 events = waiting + failed + dead;
                 let cause = dead_cause(&mut self.outbox, dead);
+                // The groups only explain the counts, so the page does without them if they cannot be read.
+                let groups = if failed + dead > 0 { refusals(&mut self.outbox).ok() } else { None };
                 let backoff_end = figures.backlog().and_then(|it| self.backoff_end(it));
                 self.update_failures();
                 let mut numbers = self.shared.lock();
                 (numbers.dead_cause, numbers.backoff_end) = (cause, backoff_end);
+                numbers.refusals = groups.unwrap_or_default();
                 (numbers.figures, numbers.not_gathered) = (Some(figures), why);
             }
             Err(error) => self.shared.lock().not_gathered = Some(error.to_string()),

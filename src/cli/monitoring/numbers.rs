@@ -14,6 +14,7 @@ use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
+use crate::outbox::Refusals;
 use crate::policy::Settlement;
 use crate::relay::{Contact, Happening, Reason};
 
@@ -79,6 +80,8 @@ pub(super) struct Numbers {
     pub(super) figures: Option<Figures>,
     /// A sentence that says why the table's newest DEAD events died.
     pub(super) dead_cause: Option<String>,
+    /// The dead and refused events at the last read of the table.
+    pub(super) refusals: Refusals,
     /// When the first of the running back-offs ends, as of the last read of the table.
     pub(super) backoff_end: Option<SystemTime>,
     /// The error of the last read of the table, if all or part of that read failed.
@@ -121,6 +124,7 @@ impl Numbers {
             recounts_left: 0,
             figures: None,
             dead_cause: None,
+            refusals: Refusals::default(),
             backoff_end: None,
             not_gathered: None,
             history: History::default(),

@@ -18,7 +18,7 @@ use crate::config::TableName;
 use crate::diagnosis::ServerState;
 use crate::diagnosis::events::at_least;
 use crate::error::finding::{Finding, State};
-use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX};
+use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
 use crate::publisher;
 use crate::shell;
 use crate::text;
@@ -115,7 +115,7 @@ impl Page<'_> {
                 section.card { h3 { "Relay" } (self.relay()) }
                 section.card { h3 { "Not published" } (self.outcomes()) }
             }
-            (self.backlog()) (self.plots()) (self.blocked_keys()) (self.failures())
+            (self.backlog()) (self.plots()) (self.refusals()) (self.blocked_keys()) (self.failures())
             footer { p {
                 "More detail: " code { (shell::outboxd("status", table)) }
                 ". One event, and why it is not sent: " code { (shell::outboxd("show row:ID", table)) }
@@ -233,19 +233,39 @@ impl Page<'_> {
         html! { h2 { "Over time" } div.plots { @for plot in plots { (plot.html()) } } }
     }
 
+    fn refusals(&self) -> Markup {
+        let Refusals { groups, others, more } = &self.numbers.refusals;
+        html! { @if !groups.is_empty() {
+            h2 { "Dead and refused events" }
+            ul.rows { @for group in groups { li {
+                div.row {
+                    span.pill.(if group.filter.is_dead { "bad" } else { "warn" }) { (group.status()) }
+                    span { (bounded(group.count, *more)) }
+                    code { (group.event_type()) }
+                }
+                p.faint { (group.reason()) }
+                div.commands {
+                    (self.deployment.command(&group.retry_arguments()))
+                    @if let Some(note) = group.deadline_note() { span.faint { (note) } }
+                }
+            } } }
+            @if *others > 0 { p.more { "And " (bounded(*others, *more)) " in smaller groups." } }
+        } }
+    }
+
     fn blocked_keys(&self) -> Markup {
         let blocked = self.numbers.figures.as_ref().and_then(|it| it.blocked.as_ref());
         let Some(blocked) = blocked.filter(|it| !it.heads.is_empty()) else { return html! {} };
         let left = blocked.count.saturating_sub(u64::try_from(blocked.heads.len()).unwrap_or(u64::MAX));
         html! {
             h2 { "Blocked keys" }
-            ul.rows { @for head in &blocked.heads { (self.blocked_key(head)) } }
+            ul.rows { @for (head, is_new) in with_new_causes(&blocked.heads) { (self.blocked_key(head, is_new)) } }
             @if blocked.more { p.more { "There are more than were looked at." } }
             @else if left > 0 { p.more { "And " (count(left)) " more." } }
         }
     }
 
-    fn blocked_key(&self, head: &BlockedKey) -> Markup {
+    fn blocked_key(&self, head: &BlockedKey, with_reason: bool) -> Markup {
         let class = if head.status == "DEAD" { "bad" } else { "warn" };
         // By id: on a stale page, `--key --head` would mean the next event.
         let action = |verb: &str, effect: &str| {
@@ -261,7 +281,7 @@ impl Page<'_> {
             p.faint {
                 "event " (head.id) " (" code { (head.event_type) } ")"
                 @if let Some(at) = &head.due_at { "; due at " (at) }
-                ": " (head.last_error.as_deref().unwrap_or("scheduled"))
+                @if with_reason { ": " (head.last_error.as_deref().unwrap_or("scheduled")) }
             }
             @if head.status != "WAITING" { (action("retry", "tries it again")) }
             (action("skip", "gives it up: the event is never sent"))

@@ -1,10 +1,12 @@
 //! Ordering keys that their first event blocks. Reads only.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use super::list::listed;
 use super::query::Query;
 use crate::error::Result;
+use crate::event::last_error;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, bigint, integer, values};
 
@@ -76,6 +78,14 @@ pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
         });
     }
     Ok(keys)
+}
+
+/// Pairs each key with whether its cause is new in the list, so that a reason is shown only once.
+pub(crate) fn with_new_causes(heads: &[BlockedKey]) -> impl Iterator<Item = (&BlockedKey, bool)> {
+    let mut seen = HashSet::new();
+    heads.iter().map(move |head| {
+        (head, head.last_error.as_deref().is_none_or(|text| seen.insert(last_error::cause(text))))
+    })
 }
 
 pub(super) fn age(seconds: Option<f64>) -> Option<Duration> {

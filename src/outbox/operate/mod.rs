@@ -15,11 +15,13 @@ pub(crate) mod list;
 pub(crate) mod named;
 pub(crate) mod published;
 pub(crate) mod query;
+pub(super) mod refusals;
 mod show;
 mod snapshots;
 mod standing;
 mod walk;
 
+pub(crate) use blocked::with_new_causes;
 pub use blocked::{BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX};
 pub use change::{Changes, Deadline, PURGEABLE, Purge, RETRYABLE, Retry, SKIPPABLE, Skip};
 pub use filter::{Filter, Reference, Status, When};

@@ -44,6 +44,7 @@ fn people_see_what_is_wrong_and_what_to_do() {
         "1 key is blocked by its first event",
         "it's &lt;b&gt;",
         "1 wait",
+        r"outboxd retry --status dead --type '&lt;script&gt;alert('\''x'\'')&lt;/script&gt;' --error '&lt;script",
         &format!("outboxd retry --id row:{head}"),
         &format!("outboxd skip --id row:{head}"),
         &format!("event {lost}"),
@@ -74,7 +75,7 @@ fn too_many_blocked_keys_are_a_lower_bound_on_the_page_in_the_metrics_and_in_che
     ];
     wait_for_samples(addr, &expected);
     let page = get(addr, "/").body;
-    for text in ["At least 5000 keys are blocked", ">at least 5,000<"] {
+    for text in ["At least 5000 keys are blocked", ">at least 5,000<", ">DEAD</span><span>5,100<"] {
         assert!(page.contains(text), "{text:?} is not in {page}");
     }
 }

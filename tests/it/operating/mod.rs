@@ -3,6 +3,7 @@
 mod advice;
 mod anywhere;
 mod filters;
+mod groups;
 mod lag;
 mod names;
 pub mod odd;

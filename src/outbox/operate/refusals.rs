@@ -1,0 +1,191 @@
+//! Groups the dead and refused events by status, type and cause. Reads only.
+//!
+//! A group consists of the events that its filter matches, so `retry` with that filter takes exactly the group. `--type`
+//! is a pattern and `--error` a part of the text, so one filter may match all events of another. Those form one group.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::filter::Status;
+use super::query::{Fields, Query};
+use crate::error::Result;
+use crate::event::last_error::{self, RESENT, RETRIED};
+use crate::outbox::Outbox;
+use crate::outbox::sql::{self, bigint, values};
+use crate::route::Pattern;
+use crate::text::{self, shell_word};
+
+/// At most this many events are read, the oldest first.
+const EVENTS_MAX: u64 = 50_000;
+
+/// At most this many groups are described.
+const GROUPS_MAX: usize = 10;
+
+/// The statement cuts a type to this many characters, or bytes in a SQL_ASCII database.
+const TYPE_MAX: usize = 256;
+
+/// The dead and refused events.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Refusals {
+    /// The largest groups, in descending size.
+    pub(crate) groups: Vec<RefusalGroup>,
+    /// How many events are in none of these groups.
+    pub(crate) others: u64,
+    /// Whether events were left unread, which makes each count a lower bound.
+    pub(crate) more: bool,
+}
+
+/// The events that one `retry` command takes.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct RefusalGroup {
+    pub(crate) filter: GroupFilter,
+    pub(crate) count: u64,
+    /// How many of the events `retry` leaves, unless it is given a new deadline.
+    pub(crate) past_deadline: u64,
+    /// The last error of the group's oldest event.
+    pub(crate) last_error: Option<String>,
+    /// Whether other events of the group have another last error.
+    pub(crate) errors_differ: bool,
+}
+
+/// The conditions that select a group. They hold only characters that can be printed and pasted.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupFilter {
+    pub(crate) is_dead: bool,
+    /// A pattern of types. It is empty for any type.
+    pub(crate) event_type: String,
+    /// A part of the last error. It is empty for any error.
+    pub(crate) cause: String,
+}
+
+/// The events that agree in status, type and last error.
+struct Counted {
+    is_dead: bool,
+    event_type: Option<String>,
+    last_error: Option<String>,
+    events: u64,
+    past_deadline: u64,
+}
+
+pub(crate) fn refusals(outbox: &mut Outbox) -> Result<Refusals> {
+    let parameters =
+        values![rows_max = bigint(EVENTS_MAX), also_due = true, retried = RETRIED, resent = RESENT];
+    let query = Query::new("grouping dead and refused events", sql::status::REFUSALS, parameters);
+    let rows = query.by_index().after(sql::status::NO_WORKERS).rows(outbox)?;
+    Ok(grouped(&rows.iter().map(Counted::read).collect::<Result<Vec<_>>>()?))
+}
+
+fn grouped(rows: &[Counted]) -> Refusals {
+    let mut sizes = BTreeMap::<GroupFilter, u64>::new();
+    for row in rows {
+        *sizes.entry(GroupFilter::of(row)).or_default() += row.events;
+    }
+    let mut filters = Vec::from_iter(sizes);
+    filters.sort_by_key(|(_, size)| Reverse(*size));
+    filters.truncate(GROUPS_MAX);
+
+    let mut candidates =
+        Vec::from_iter(filters.into_iter().map(|(filter, _)| RefusalGroup::of(filter, rows)));
+    candidates.sort_by_key(|group| Reverse(group.count));
+    let (mut groups, mut ungrouped) = (Vec::new(), Vec::from_iter(rows));
+    for group in candidates {
+        let before = ungrouped.len();
+        ungrouped.retain(|row| !group.filter.matches(row));
+        if ungrouped.len() < before {
+            groups.push(group);
+        }
+    }
+    let read: u64 = rows.iter().map(|row| row.events).sum();
+    Refusals { groups, others: ungrouped.iter().map(|row| row.events).sum(), more: read >= EVENTS_MAX }
+}
+
+impl Counted {
+    fn read(row: &Fields) -> Result<Self> {
+        let text = |name| -> Result<_> {
+            Ok(row.get::<Option<&[u8]>>(name)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+        };
+        Ok(Self {
+            is_dead: row.get("is_dead")?,
+            event_type: text("event_type")?,
+            last_error: text("last_error")?,
+            events: row.count("events")?,
+            past_deadline: row.count("past_deadline")?,
+        })
+    }
+}
+
+impl RefusalGroup {
+    fn of(filter: GroupFilter, rows: &[Counted]) -> Self {
+        let members = Vec::from_iter(rows.iter().filter(|row| filter.matches(row)));
+        let last_error = members.first().and_then(|row| row.last_error.clone());
+        Self {
+            filter,
+            count: members.iter().map(|row| row.events).sum(),
+            past_deadline: members.iter().map(|row| row.past_deadline).sum(),
+            errors_differ: members.iter().any(|row| row.last_error != last_error),
+            last_error,
+        }
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        if self.filter.is_dead { Status::Dead } else { Status::Failed }
+    }
+
+    /// Returns the type, in which `*` stands for anything.
+    pub(crate) fn event_type(&self) -> &str {
+        if self.filter.event_type.is_empty() { "*" } else { &self.filter.event_type }
+    }
+
+    /// Returns the reason in words for an operator.
+    pub(crate) fn reason(&self) -> String {
+        let example = self.last_error.as_deref().unwrap_or("no reason given");
+        if self.errors_differ { format!("for example {example}") } else { example.into() }
+    }
+
+    /// Returns a note on the events that `retry` would leave, if there are any.
+    pub(crate) fn deadline_note(&self) -> Option<String> {
+        let count = self.past_deadline;
+        (count > 0).then(|| format!("{count} past the deadline: add --expires-in TIME or --no-deadline"))
+    }
+
+    /// Returns the arguments of the command that retries the group, quoted for a shell.
+    pub(crate) fn retry_arguments(&self) -> String {
+        let mut arguments = format!("retry --status {}", self.status().name().to_lowercase());
+        for (flag, value) in [("--type", &self.filter.event_type), ("--error", &self.filter.cause)] {
+            // After a space, a value that begins with a hyphen would be read as a flag.
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            if !value.is_empty() {
+                arguments += &format!(" {flag}{separator}{}", shell_word(value));
+            }
+        }
+        arguments
+    }
+}
+
+impl GroupFilter {
+    fn of(row: &Counted) -> Self {
+        let stored_type = row.event_type.as_deref().unwrap_or_default();
+        let mut event_type = text::escaped(stored_type, is_unprintable, |_| '*');
+        if stored_type.len() >= TYPE_MAX {
+            event_type.push('*');
+        }
+        let pieces = last_error::cause(row.last_error.as_deref().unwrap_or_default()).split(is_unprintable);
+        let cause = pieces.max_by_key(|piece| piece.len()).unwrap_or_default().into();
+        Self { is_dead: row.is_dead, event_type, cause }
+    }
+
+    /// Decides as `sql::operate::PAGE` does.
+    fn matches(&self, row: &Counted) -> bool {
+        let has_type = || match Pattern::parse(&self.event_type) {
+            Ok(pattern) => row.event_type.as_deref().is_some_and(|stored| pattern.matches(stored)),
+            Err(_) => true,
+        };
+        let has_cause = || row.last_error.as_deref().unwrap_or_default().contains(&self.cause);
+        self.is_dead == row.is_dead && has_type() && has_cause()
+    }
+}
+
+/// Whether a character is printed as an escape, or stands for bytes that are not UTF-8.
+fn is_unprintable(c: char) -> bool {
+    text::is_hidden(c) || c == char::REPLACEMENT_CHARACTER
+}

@@ -1,0 +1,120 @@
+//! The groups of dead and refused events in `status`, and the commands that retry them.
+
+use serde_json::json;
+
+use super::{DEAD, json, says, write};
+use crate::harness::Proc;
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
+
+/// Writes events that have failed, each under a key of its own, and returns their ids.
+fn refused(world: &mut World, status: &str, event_type: &str, errors: &[Option<&str>]) -> Vec<i64> {
+    let sql = "insert into event_outbox
+            (event_id, event_type, payload, ordering_key, status, fail_count, last_error, available_at)
+        select left(gen_random_uuid()::text, 26), $1, '{}', gen_random_uuid(), $2, 1, error, now() + interval '1 hour'
+        from unnest($3::text[]) as error
+        returning id";
+    let rows = world.client.query(sql, &[&event_type, &status, &errors]).unwrap();
+    rows.iter().map(|row| row.get(0)).collect()
+}
+
+/// Pastes each `retry` command of a group into a shell. Returns the events that each retried, and checks the printed count.
+fn retried_by_printed_commands(world: &mut World) -> Vec<Vec<i64>> {
+    let text = says(world, &["status"]);
+    let lines = Vec::from_iter(text.lines());
+    world.sql("create table before as select id, status, last_error from event_outbox");
+    let mut groups = Vec::new();
+    for pair in lines.windows(2) {
+        let Some(arguments) = pair[1].strip_prefix("    outboxd retry ") else { continue };
+        let script = format!("{OUTBOXD} retry {arguments}");
+        let output = Proc::run("sh", &["-c", &script], &database_env(&world.database.url), DEADLINE);
+        assert_eq!(output.code, Some(0), "{script}: {output:?}");
+        // Each command meets the table as `status` saw it.
+        let undo =
+            "update event_outbox set status = before.status, last_error = before.last_error, fail_count = 1
+            from before where before.id = event_outbox.id and fail_count = 0 returning before.id";
+        let mut ids: Vec<i64> = world.client.query(undo, &[]).unwrap().iter().map(|row| row.get(0)).collect();
+        assert!(pair[0].starts_with(&format!("  {} ", ids.len())), "{script}: {text}");
+        ids.sort_unstable();
+        groups.push(ids);
+    }
+    groups.sort_unstable();
+    groups
+}
+
+#[test]
+fn events_are_grouped_by_status_type_and_cause_whatever_their_routing_key() {
+    let mut world = World::new();
+    let unbound = |exchange: &str, id: u32| {
+        format!(
+            "NO_ROUTE (312): no queue is bound to exchange \"{exchange}\" for routing key \"o.{id}\"; bind one"
+        )
+    };
+    let shop = [1, 2, 3].map(|id| unbound("shop", id));
+    let shop = shop.each_ref().map(|text| Some(text.as_str()));
+    let expected = [
+        refused(&mut world, "DEAD", "order.paid", &shop),
+        refused(&mut world, "FAILED", "order.paid", &shop[..2]),
+        refused(&mut world, "DEAD", "order.paid.late", &shop[..1]),
+        refused(&mut world, "DEAD", "order.paid", &[Some(&unbound("bank", 1))]),
+    ];
+    let text = says(&world, &["status"]);
+    assert!(text.contains("\n  3 DEAD order.paid: for example NO_ROUTE (312): no queue"), "{text}");
+    let (_, keys) = text.split_once("\nblocked keys 7,").unwrap();
+    assert_eq!(keys.matches("NO_ROUTE").count(), 2, "{text}");
+    assert_eq!(retried_by_printed_commands(&mut world), expected);
+}
+
+#[test]
+fn the_printed_commands_take_exactly_their_events_whatever_the_texts_hold() {
+    let mut world = World::new();
+    let long_type = "long".repeat(100);
+    let mut dead =
+        |event_type: &str, errors: &[Option<&str>]| refused(&mut world, "DEAD", event_type, errors);
+    let expected = [
+        dead("it's $(exit 1) `x`", &[Some("\"it's\" $HOME \\ %_")]),
+        dead("--all", &[Some("--dry-run")]),
+        dead("two\nlines\u{202e}", &[Some("red\u{1b}[31m\nand more")]),
+        dead("a_%", &[Some("why")]),
+        dead("abc", &[Some("why")]),
+        dead(&long_type, &[Some("why")]),
+        dead("", &[Some("event_type is empty")]),
+        // No filter can tell the events of these groups apart.
+        [dead("star*", &[Some("why")]), dead("starry", &[Some("why"), Some("why")])].concat(),
+    ];
+    assert_eq!(retried_by_printed_commands(&mut world), expected);
+}
+
+#[test]
+fn a_reason_that_is_part_of_another_or_missing_shares_its_group() {
+    let mut world = World::new();
+    let expected = [
+        refused(&mut world, "DEAD", "a", &[Some("full"), Some("not full"), Some("not full")]),
+        refused(&mut world, "DEAD", "b", &[None, Some("full")]),
+    ];
+    assert_eq!(retried_by_printed_commands(&mut world), expected);
+}
+
+#[test]
+fn json_counts_events_past_their_deadline_and_no_retried_ones() {
+    let mut world = World::new();
+    let [retried, late, _] = [DEAD; 3].map(|kind| write(&mut world, kind));
+    says(&world, &["retry", &retried.to_string()]);
+    world.sql(&format!("update event_outbox set expired_at = now() where id = {late}"));
+    let group = json!({
+        "status": "DEAD",
+        "event_type": "some.type",
+        "last_error": "312 NO_ROUTE",
+        "count": 2,
+        "past_deadline": 1,
+        "retry": "outboxd retry --status dead --type some.type --error '312 NO_ROUTE'",
+    });
+    assert_eq!(
+        json(&world, &["status"])["refusals"],
+        json!({ "groups": [group], "others": 0, "more": false })
+    );
+
+    for number in 0..12 {
+        refused(&mut world, "DEAD", &format!("type {number}"), &[Some("why")]);
+    }
+    assert_eq!(json(&world, &["status"])["refusals"]["others"], 3);
+}
