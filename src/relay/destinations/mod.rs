@@ -474,15 +474,17 @@ impl Destinations {
             self.has_resumed |= trouble.as_ref().is_none_or(|it| it.silence.is_some());
             // The group's other silent destinations may be the same queue. Those that no test is watching are only in
             // doubt again, so that they do not keep the whole group from being sent.
-            if trouble.is_some_and(|it| it.silence.is_some()) {
+            let silence = trouble.and_then(|it| it.silence);
+            if silence.is_some() {
                 let tested: Vec<_> = self.tests.values().flat_map(|it| &it.destination).collect();
                 for (_, other) in
                     troubles.iter_mut().filter(|(key, _)| tested.iter().all(|it| it.key != **key))
                 {
                     other.silence = None;
                 }
-            } else {
-                // A key that was never silent has passed, so the group is not silent as a whole.
+            }
+            // If the key was at most slow, the group is not silent as a whole.
+            if silence.is_none_or(|it| clock::since(it.since) < self.publish_timeout) {
                 troubles
                     .values_mut()
                     .flat_map(|other| &mut other.silence)

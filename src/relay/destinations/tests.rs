@@ -273,3 +273,13 @@ fn a_destination_without_events_is_no_longer_named_but_is_still_tested() {
     scene.destinations.forget_unused();
     assert_eq!((scene.silent_keys().len(), scene.offer("billing")), (0, Test));
 }
+
+#[test]
+fn a_key_that_was_merely_slow_does_not_make_a_silent_one_stand_for_their_group() {
+    let mut scene = Scene::after_a_timeout_of("tenant-1");
+    scene.fail_test("tenant-1");
+    let slow = scene.fail_test("tenant-2");
+    scene.destinations.end_test(slow, &confirmed());
+    pass_time(PUBLISH_TIMEOUT);
+    assert_eq!(scene.silent_keys(), ["tenant-1"]);
+}

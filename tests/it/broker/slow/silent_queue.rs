@@ -80,7 +80,9 @@ fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&
         scene.world.wait_for_published_by(&relay, 10 + round);
     }
     let sample = format!("outboxd_silent_destination{{{labels}}} 1");
-    wait_until(&sample, DEADLINE, || get(address, "/metrics").body.contains(&sample).then_some(()));
+    wait_until(&format!("{sample}\n{relay}"), DEADLINE, || {
+        get(address, "/metrics").body.contains(&sample).then_some(())
+    });
     assert_eq!(get(address, "/").body.matches("confirms nothing").count(), 1);
     assert_eq!(get(address, "/readyz").status, 200);
     assert_eq!(scene.proxy.accepted(), 2, "{relay}");
