@@ -23,6 +23,8 @@ set local enable_hashjoin = off;
 set local enable_mergejoin = off;
 set local enable_seqscan = off;
 set local jit = off;
+-- A prepared statement would otherwise be planned again for the values of each claim.
+set local plan_cache_mode = force_generic_plan;
 -- Takes the table lock that the settle will need. Otherwise CREATE INDEX could get its lock in between: the settle would wait
 -- for it, and an ALTER TABLE in the same migration would deadlock. Unlike LOCK TABLE this works with privileges on
 -- columns, and unlike an UPDATE it fires no trigger.
@@ -49,60 +51,109 @@ select exists (
     end
 )
 
--- name: walk
--- Locks the next due rows in id order, and returns their sizes and keys. No other relay can take the rows until the
--- claim's transaction ends.
+-- name: search
+-- Reads a bounded span of rows, and runs the statement `claimed`, which locks among them. Only these are `wanted`: due rows
+-- without a key, and the due rows of each key whose first unfinished event is in the span and is due. So nothing is locked
+-- behind an event that is DEAD or not due. Every result row also describes the span; without an event there is one row for that.
+-- Index: that of the span, and the partial index on key and id, once for each key. Locks: as in `lock_wanted`.
+-- $confirmed int8[]: rows that are confirmed but not marked yet. They do not block their key
+--
+-- The plan is the same whatever the statistics say (see `begin`).
+with span as materialized (
+    select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
+    from (
+{span}
+    ) as rows
+    offset 0
+), wanted as (
+    select id from span where key is null and is_due
+    union all
+    select unnest(ids)
+    from (
+        select key, min(id) as first, array_agg(id) filter (where is_due) as ids
+        from span
+        where key is not null
+        group by key
+        having min(id) = min(id) filter (where is_due)
+    ) as keys
+    where first = (
+        select id
+        from {table} as head
+        where {of_key keys.key} and status in ({holding}) and id not in (select unnest($confirmed))
+        {key_order}
+        limit 1
+    )
+)
+select claimed.*, summary.*
+from (
+    select
+        count(*) as span_rows,
+        max(id)::bigint as last_id,
+        min(id) filter (where state in ('young', 'tried'))::bigint as first_early
+    from span
+) as summary
+left join (
+{claimed}
+) as claimed on true
+
+-- name: span_by_id
+-- The span of the next unfinished rows in id order. `among` narrows it to the rows that `scheduled::due_ids` has found.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
+-- $first_id int8
+-- $span int4
+select id, ordering_key collate "C" as key, {state} as state, {is_paused} as is_paused
+from {table}
+where status in ('WAITING', 'FAILED') and id >= $first_id and {among} and {not_skipped}
+order by id
+limit $span
+
+-- part: among_due
+-- True if a row is one of the given due rows.
+-- $due_ids int8[]
+id = any($due_ids)
+
+-- name: span_by_due_time
+-- The span of the rows whose due time has come lately: ended back-offs, schedules, and events that an operator has retried.
+-- Index: the one by due time. Locks: none.
+-- $within float8: in seconds
+-- $span int4
+select id, ordering_key collate "C" as key, {state} as state, {is_paused} as is_paused
+{by_due_time}
+    and {tried} in (0, 1)
+    and available_at > statement_timestamp() - make_interval(secs => $within)
+    and available_at <= statement_timestamp()
+    and {not_skipped}
+order by {tried}, available_at
+limit $span
+
+-- part: not_skipped
+-- True unless the relay has the row in an open claim, or has not yet written its last outcome. The server hashes a subquery,
+-- but would compare each row with the whole array.
+-- $skipped int8[]
+id not in (select unnest($skipped))
+
+-- name: lock_wanted
+-- Locks the due rows that are `found` or `in_range`, in id order. No other relay can take them until the claim's transaction
+-- ends. `search` has found its rows due already, but another relay may have changed one since the statement began.
 -- Index: the partial index on the ids of unfinished rows. Locks: the rows, against other relays' claims and against
 -- changes. Rows that are already locked are skipped.
 -- $rows_max int4
--- $first_id int8
--- $among int8[]: if not null, only these rows are considered. See `scheduled::due_ids`
--- $blocked_keys text[]: keys to leave out
--- $skipped int8[]: the excluded rows, whose last outcome is not in the table yet
---
--- Plan: an index scan that stops at $rows_max rows, whatever the statistics say (see `begin`). Measured on PostgreSQL 15,
--- two cores, for 500 rows:
---   10,000 waiting                                        16 pages and the 500 locks    0.6 ms
---   2 million waiting and 5 million published             17 pages and the locks        0.6 ms, never analysed or analysed
---   the same, 200,000 of them just published, behind a
---   snapshot from before                                  5,600 pages and the locks     27 to 33 ms
---   the same after the snapshot's end and a vacuum        17 pages and the locks        0.6 ms
---   behind 100,000 events of two keys in $blocked_keys    2,900 pages and the locks     27 to 29 ms
-select
-    outbox.id::bigint,
-    {size} as bytes,
-    ordering_key::text as key
-from {table} as outbox
-where status in ('WAITING', 'FAILED')
-    and outbox.id >= $first_id
-    and ($among is null or outbox.id = any($among))
-    and outbox.id <> all ($skipped)
-    and (ordering_key is null or (ordering_key collate "C") <> all ($blocked_keys))
-    and {due}
-order by outbox.id
-limit $rows_max
-for no key update skip locked
-
--- name: backlog
--- Locks rows as `walk` does, but returns the columns that `lock_and_fetch` needs. That combination costs more to plan,
--- so the first claim of a walk, which often finds nothing, uses `walk` instead.
--- Index and locks: as in `walk`.
--- $rows_max int4
--- $first_id int8
--- $among int8[]
--- $blocked_keys text[]
--- $skipped int8[]
 select {stored}, last_error, {size} as bytes
 from {table}
-where status in ('WAITING', 'FAILED')
-    and id >= $first_id
-    and ($among is null or id = any($among))
-    and id <> all ($skipped)
-    and (ordering_key is null or (ordering_key collate "C") <> all ($blocked_keys))
-    and {due}
+where {is_wanted} and status in ('WAITING', 'FAILED') and {due}
 order by id
 limit $rows_max
 for no key update skip locked
+
+-- part: in_range
+-- Stands in for `search` amid a backlog of which every event could be sent so far.
+-- $first_id int8
+-- $last_id int8
+(id between $first_id and $last_id and {not_skipped})
+
+-- part: found
+-- True if `search` wants the row.
+id = any(array(select id from wanted))
 
 -- part: destination_key
 -- The row's routing key if it has one, and otherwise the event's ordering key.
@@ -122,17 +173,16 @@ for no key update skip locked
     || chr(10) || {destination_key} || chr(10)
 )
 
+-- part: paused
+-- True if the relay has paused the event's destination.
+-- $paused text[]: the beginnings of the destinations to leave out
+-- $not_paused text[]: the whole destinations to take nevertheless
+({destination} ^@ any($paused) and {destination} not in (select unnest($not_paused)))
+
 -- part: due_unless_paused
 -- Stands in for the part `due` while the relay has paused a destination. An event that is to be ended unsent is claimed all
 -- the same, so that it expires in time and frees its key.
--- $paused text[]: the beginnings of the destinations to leave out
--- $not_paused text[]: the whole destinations to take nevertheless
-(
-    case {state}
-        when 'due' then not {destination} ^@ any($paused) or {destination} in (select unnest($not_paused))
-        else {due}
-    end
-)
+(case {state} when 'due' then not {paused} else {due} end)
 
 -- part: stored
 -- The table's columns that the part `fetched` reads, except last_error.
@@ -175,13 +225,14 @@ end::float8 as last_backoff,
 
 -- name: lock_and_fetch
 -- Locks and fetches rows in one statement, which saves the round trip and the index scan of `fetch`. The inner
--- statement may be any locking statement except `walk`. A row that exceeds its share of batch_bytes is returned without
+-- statement may be any locking statement. A row that exceeds its share of batch_bytes is returned without
 -- payload and headers, which bounds the size of the result. Also sets the settle's statement timeout, as `fetch` does.
 -- Index and locks: as in the inner statement.
+-- $share int8: in bytes
 select {fetched}, bytes, ordering_key::text as key
 from (
 {lock}
-) as outbox, lateral (select bytes <= {share} as fits) as share
+) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 
 -- name: fetch
@@ -201,10 +252,8 @@ where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
 -- The work is bounded: the statement skips at most 200,000 rows that are not due, and considers at most 5,000 that are
 -- due.
 -- Index: the partial index on the ids of unfinished rows, backwards, and the partial index on key and id. Locks: as in
--- `walk`.
+-- `lock_wanted`.
 -- $rows_max int4
--- $blocked_keys text[]: as in `walk`
--- $skipped int8[]: as in `walk`
 select {stored}, last_error, {size} as bytes
 from {table} as outbox
 where status in ('WAITING', 'FAILED')
@@ -223,13 +272,9 @@ where status in ('WAITING', 'FAILED')
             limit 5000
         ) as considered
     )
-    and outbox.id <> all ($skipped)
+    and {not_skipped}
     and {due}
-    and (
-        ordering_key is null
-        or (ordering_key collate "C") <> all ($blocked_keys)
-        and outbox.id = (select id {head_of outbox.ordering_key})
-    )
+    and (ordering_key is null or outbox.id = (select id {head_of outbox.ordering_key}))
 order by outbox.id desc
 limit $rows_max
 for no key update skip locked
@@ -237,10 +282,9 @@ for no key update skip locked
 -- name: keys
 -- Locks the next due rows of the given keys. The relay uses this after it has published a key's earlier events, because
 -- the key's next events may be far from the position that the walk has reached.
--- Index: the partial index on key and id. Locks: as in `walk`.
+-- Index: the partial index on key and id. Locks: as in `lock_wanted`.
 -- $keys text[]
 -- $rows_max int4: for each key
--- $skipped int8[]: as in `walk`
 select outbox.*
 from unnest($keys) as wanted (key)
 cross join lateral (
@@ -249,7 +293,7 @@ cross join lateral (
     where {of_key wanted.key}
         and status in ('WAITING', 'FAILED')
         and (id is not null or not {loose_ids})
-        and id <> all ($skipped)
+        and {not_skipped}
         and {due}
     {key_order}
     limit $rows_max
@@ -260,7 +304,7 @@ cross join lateral (
 -- Locks the due rows that have the given event ids. Stage 1 uses this to publish the events that the application has
 -- just committed.
 -- Index: the unique index on event_id. The ids are cast to varchar, which uses that index whether the column is text,
--- varchar or char(n); comparing with text would scan a whole table with char(n). Locks: as in `walk`.
+-- varchar or char(n); comparing with text would scan a whole table with char(n). Locks: as in `lock_wanted`.
 -- $event_ids text[]
 select {stored}, last_error, {size} as bytes
 from {table}
@@ -313,7 +357,7 @@ having count(*) > 1
 
 -- name: lock_ids
 -- Locks rows with the inner statement, but returns only their ids. The planner drops the unused columns of a subquery,
--- so an unreadable size or key cannot fail this statement.
+-- so an unreadable size cannot fail this statement.
 -- Index and locks: as in the inner statement.
 select id::bigint from (
 {lock}

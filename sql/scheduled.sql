@@ -24,9 +24,9 @@ select coalesce(
 ) as are_many
 
 -- name: due_ids
--- Where a walk has to look: `ids` are all due rows, without those of keys that are held back. If there are too many, it is
--- null, and the walk reads the table from `first_id` on.
--- Index: the two of 0016, and the one on key and id. Locks: none.
+-- Where a claim has to look: `ids` are all due rows. If there are too many, it is null, and the claim reads the table from
+-- `first_id` on.
+-- Index: the two of 0016. Locks: none.
 -- $first_id int8
 -- $ids_max int8
 -- $max_age float8
@@ -34,19 +34,19 @@ with due as materialized (
     -- Without a due time. These come in id order, so the first one is known however many there are.
     select untimed.*, false as is_timed
     from (values (0), (1)) as kinds (outboxd_tried), lateral (
-        select id, ordering_key
+        select id
         {by_due_time} and {tried} = outboxd_tried and available_at is null and id >= $first_id and {due}
         order by available_at, id
         limit $ids_max
     ) as untimed
     union all (
-        select id, ordering_key, true
+        select id, true
         {by_due_time} and {tried} in (0, 1) and available_at <= statement_timestamp() and id >= $first_id and {due}
         order by {tried}, available_at
         limit $ids_max
     )
     union all (
-        select id, ordering_key, true
+        select id, true
         from {table}
         where status in ('WAITING', 'FAILED')
             and available_at > statement_timestamp()
@@ -76,16 +76,13 @@ sample as (
 )
 select
     case when reads_all then $first_id else coalesce(first_due, $first_id) end as first_id,
-    case when is_complete and not reads_all then array(
-        -- Once for each key, however many events wait behind its first.
-        select unnest(ids)
-        from (select ordering_key collate "C" as key, array_agg(id::bigint) as ids from due group by 1 offset 0) as keyed
-        where key is null or not {is_held keyed.key}
-    ) end as ids
+    case when is_complete and not is_dense and not reads_all then array(select id::bigint from due) end as ids
 from (
     select
         min(id)::bigint as first_due,
         count(*) < $ids_max as is_complete,
+        -- Many neighbouring rows are read faster in one scan than by a lookup for each.
+        count(*) >= 500 and max(id)::numeric - min(id) < 2 * count(*) as is_dense,
         count(*) filter (where is_timed) >= $ids_max
             or exists (select from sample where state in ('due', 'at_limit', 'over_max_age')) as reads_all
     from due

@@ -140,7 +140,7 @@ release savepoint part
 -- name: sample
 -- Locks a few unfinished rows for `probe`, from both ends of the backlog and from the claim. The claim's rows are
 -- chosen at random, so that the same few rejected rows cannot fail every probe and keep the other events waiting.
--- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::walk`, until the rollback.
+-- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::lock_wanted`, until the rollback.
 -- $ids int8[]: the rows of the claim
 with oldest as (
     select id from {table} where status in ('WAITING', 'FAILED') order by id limit 8 for no key update skip locked
@@ -157,7 +157,7 @@ where id is not null
 -- Locks a claim's rows again, after the table rejected one of them and the claim was rolled back. Leaves out rows that
 -- were claimed, attempted, retried or replaced in the meantime. `outboxd retry` sets last_retried_at to null, which is
 -- how a retried row is recognised.
--- Index: primary key. Locks: as in `claim::walk`.
+-- Index: primary key. Locks: as in `claim::lock_wanted`.
 -- $ids int8[]
 -- $identities int8[]
 -- $age float8: how long ago they were claimed, in seconds

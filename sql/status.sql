@@ -364,7 +364,8 @@ select
 
 -- name: peers
 -- Shows other relays what this one knows about itself, and compares that with what they show.
--- Returns a row for each other session: who it is, and for each fact whether it is the same.
+-- Returns a row for each other session: who it is, and for each fact whether it is the same. Each row, and one without
+-- another session, also says whether this session reaches the server without a pooler.
 -- $table text: its quoted name
 -- $facts text[]
 -- $application_name text: what the session was opened with, or null to only look
@@ -389,7 +390,7 @@ with facts as (
         and database = (select oid from pg_database where datname = current_database())
     group by pid
 )
-select concat('session ', pid, ' of ' || usename, ' from ' || host(client_addr)) as who, same
+select concat('session ', pid, ' of ' || usename, ' from ' || host(client_addr)) as who, same, shown.count > 0 as is_direct
 from shown left join others on true left join pg_stat_activity using (pid)
 order by pid
 limit 1000

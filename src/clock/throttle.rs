@@ -27,11 +27,6 @@ impl Throttle {
         self.next_run = Some(super::after(self.pause_after(took)));
     }
 
-    /// Keeps the task from running for at least `pause` from now on. A longer pause stays as it is.
-    pub(crate) fn pause_at_least(&mut self, pause: Duration) {
-        self.next_run = self.next_run.max(Some(super::after(pause)));
-    }
-
     /// Returns whether the task may run now.
     pub(crate) fn is_due(&self) -> bool {
         self.next_run.is_none_or(|at| super::now() >= at)
@@ -57,18 +52,5 @@ mod tests {
             set_clock(Some(start + pause));
             assert!(throttle.is_due());
         }
-    }
-
-    #[test]
-    fn a_pause_can_be_lengthened_but_not_shortened() {
-        let (start, mut throttle) = (Instant::now(), Throttle::new(10, Duration::ZERO));
-        set_clock(Some(start));
-        for seconds in [1, 3, 2] {
-            throttle.pause_at_least(seconds * SECOND);
-        }
-        set_clock(Some(start + 2 * SECOND));
-        assert!(!throttle.is_due());
-        set_clock(Some(start + 3 * SECOND));
-        assert!(throttle.is_due());
     }
 }

@@ -11,7 +11,8 @@ use crate::event::last_error;
 use crate::event::{Event, Outcome, Payload};
 use crate::event::{Row, Version};
 use crate::outbox::{
-    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Late, LateConfirm, Left, Outbox, Settled, Store,
+    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Late, LateConfirm, Left, Outbox, SPAN_MAX, Settled,
+    Store,
 };
 use crate::policy::{self, Settlement};
 
@@ -22,7 +23,7 @@ pub enum Scope {
     Walk {
         /// After this row. `i64::MIN` means from the first row on.
         after: i64,
-        /// Whether this is a walk's first claim, which also looks for keys that are held back.
+        /// Whether this is a walk's first claim.
         fresh: bool,
         /// Keys to leave out.
         barred: Vec<String>,
@@ -38,7 +39,7 @@ pub enum Scope {
 pub struct Look<C = Claim> {
     /// What it took, if anything.
     pub claimed: Option<Claimed<C>>,
-    /// Keys whose first event is locked elsewhere, not due, or DEAD.
+    /// Keys that the claim has met, and whose first event is locked elsewhere, not due, or DEAD.
     pub barred: Vec<String>,
     /// Keys or event ids of the scope for which the bounds left no room.
     pub unasked: Vec<String>,
@@ -112,13 +113,23 @@ impl Outbox {
     #[doc(hidden)]
     pub fn claim(&mut self, scope: &Scope, drain_age: Duration) -> Result<Look> {
         let began = Instant::now().checked_sub(drain_age).unwrap_or_else(Instant::now);
+        let (rows, mut barred) = (SPAN_MAX.max(self.config.batch_rows), Vec::new());
         let scope = match scope.clone() {
-            Scope::Walk { after, fresh, barred } => ClaimScope::Walk { after, fresh, blocked_keys: barred },
+            Scope::Walk { after, fresh, barred: keys } => {
+                barred = keys;
+                ClaimScope::Span { after, rows, is_first: fresh }
+            }
             Scope::Keys(keys) => ClaimScope::Keys(keys),
             Scope::Events(event_ids) => ClaimScope::Events(event_ids),
         };
-        let (claim, batch) = self.claim_batch(ClaimRequest::new(scope, self.config.batch_rows, began))?;
-        let Batch { events, chains, withheld, blocked_keys, overflow, left, more_after, .. } = batch;
+        let (mut claim, batch) = self.claim_batch(ClaimRequest::new(scope, self.config.batch_rows, began))?;
+        let Batch { mut events, mut chains, withheld, blocked_keys, overflow, left, more_after, .. } = batch;
+        let left_out: Vec<i64> =
+            chains.iter().filter(|it| barred.contains(&it.key)).flat_map(|it| it.ids.clone()).collect();
+        chains.retain(|chain| !barred.contains(&chain.key));
+        events.retain(|row| !left_out.contains(&row.id));
+        claim.take_if(|_| events.is_empty()).map_or(Ok(()), Claim::give_back)?;
+        let withheld = withheld.into_iter().chain(left_out).min();
         let events = events.into_iter().map(|row| (row.event, row.payload)).collect();
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
         Ok(Look { claimed, barred: blocked_keys, unasked: overflow, left, more_after })

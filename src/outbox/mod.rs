@@ -63,10 +63,9 @@ pub use {
 };
 
 pub(crate) use claim::batch::{
-    Batch, ClaimRequest, ClaimScope, DestinationText, ExcludedRows, PausedDestinations, WriteProbe,
+    Batch, ClaimRequest, ClaimScope, DestinationText, ExcludedRows, PausedDestinations, SPAN_MAX, WriteProbe,
 };
 pub(crate) use claim::lease::Lease;
-pub(crate) use claim::steps::BLOCKED_KEYS_MAX;
 pub(crate) use operate::backlog::{BacklogSample, are_many_scheduled, backoff_end, sample_backlog};
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{

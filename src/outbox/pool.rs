@@ -12,7 +12,6 @@ use crate::config::Database;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 
-use super::claim::queries::Hints;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
@@ -68,10 +67,10 @@ pub(crate) struct PooledSession {
     pub(super) peers: Option<Vec<Peer>>,
     /// Set while this session opens a transaction in advance for the next claim (see `claim/ahead.rs`). The claim takes
     /// the transaction over by receiving from this channel.
-    pub(super) ahead: Option<Receiver<Hints>>,
+    pub(super) ahead: Option<Receiver<bool>>,
     /// Set if the current claim has taken over a transaction that was opened in advance, and so need not send BEGIN.
-    /// The value has the facts about the table that were read together with that BEGIN.
-    pub(super) begun: Option<Hints>,
+    /// The value says whether many events are scheduled.
+    pub(super) begun: Option<bool>,
     _member: Weak<()>,
 }
 

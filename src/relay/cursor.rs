@@ -1,6 +1,7 @@
-//! A cursor chooses the part of the table in which a drain claims next. The relay's cursor goes along the table in id
-//! order (`walk.rs`). The cursor of `Stage1` picks the events that the application has asked for (`host/requests.rs`).
+//! A cursor chooses the part of the table in which a drain claims next. The relay's cursor searches the table for due
+//! events (`walk.rs`). The cursor of `Stage1` picks the events that the application has asked for (`host/requests.rs`).
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use crate::event::{Event, Tally};
@@ -13,18 +14,12 @@ pub(super) trait Cursor {
     /// Prepares the cursor for a new drain.
     fn begin(&mut self);
 
-    /// Makes the next drain look at the whole table, because earlier drains have left out events that may be sent now.
+    /// Makes the next drain look at the whole table, because earlier drains have left events that may be sent now.
     fn rewind(&mut self) {}
 
     /// Returns the scope for a claim of up to `rows_max` events, or `None` if there is nowhere to look now. `busy_keys`
-    /// are the ordering keys of the open claims.
-    fn next(
-        &mut self,
-        interval: Duration,
-        rows_max: usize,
-        has_open_claims: bool,
-        busy_keys: Vec<String>,
-    ) -> Option<ClaimScope>;
+    /// lists the ordering keys of the open claims.
+    fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope>;
 
     /// Informs the cursor of the rows that a claim in `scope` found, and of how long its query took.
     fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration);

@@ -67,6 +67,7 @@ pub(super) fn drain<T: Store, B: Connector>(
 ) -> Result<DrainEnd> {
     // Connect to the broker before claiming anything, so that a broker outage uses up none of an event's attempts.
     let mut drain = Drain::begin(engine, cursor, mode, stop)?;
+    drain.cursor.begin();
     while drain.supervise(stop).is_continue() {
         drain.begin_claim();
         drain.publish();
@@ -139,7 +140,6 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if std::mem::take(&mut destinations.has_resumed) {
             cursor.rewind();
         }
-        cursor.begin();
         Ok(Self {
             config,
             table,
@@ -191,13 +191,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
         self.next_claim_at = self.wake_up_deadline();
         let Some(rows_max) = self.rows_for_next_claim() else { return };
-        // The new claim must skip the ordering keys of all open claims, even of those that are committing. A commit may
-        // still fail, and a later event of the key must not overtake an earlier one.
-        let busy_keys = self.claims.iter().flat_map(|claim| claim.key_queues.keys()).collect();
-        let has_open_claims = !self.claims.is_empty();
-        let Some(scope) = self.cursor.next(self.config.interval, rows_max, has_open_claims, busy_keys) else {
-            return;
-        };
+        let busy_keys = || self.claims.iter().flat_map(|claim| claim.key_queues.keys()).collect();
+        let Some(scope) = self.cursor.next(rows_max, &busy_keys) else { return };
         if let Err(error) = self.pending.check_limits() {
             return self.claim_failed(scope, error);
         }
@@ -205,7 +200,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         request.write_probe = self.pending.write_probe();
         request.excluded = self.pending.excluded();
         // Skip the rows of this relay's open claims explicitly. One of them may have lost its locks unnoticed, and the
-        // new claim would then send the same events again.
+        // new claim would then send the same events again. Until their commit, those rows also hold their keys back.
         request.excluded.rows.extend(self.claims.iter().flat_map(|claim| claim.rows.within(&scope)));
         // A caller who names an event is told that its destination is paused, so such a claim has to take the event.
         if self.mode != DrainMode::OnRequest {
@@ -311,11 +306,15 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
 
     fn end(&mut self, stop: &Stop) -> Result<DrainEnd> {
         debug_assert!(self.claims.is_empty(), "a drain ends after all of its claims");
+        let is_over = self.cursor.is_over();
+        if !self.phase.is_running() {
+            // The claims may have left events unsent, behind the place that the cursor has reached.
+            self.cursor.rewind();
+        }
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
         self.destinations.forget_unused();
-        let is_over = self.cursor.is_over();
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
             // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,
@@ -340,11 +339,9 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         self.cursor.claimed(&claim.scope, &batch, clock::since(claim.requested_at));
         self.destinations.claimed(&batch.events);
         self.report.claimed(batch.events.len(), claim.requested_at);
-        let Some(transaction) = transaction else {
-            self.next_claim_at = self.wake_up_deadline();
-            return;
-        };
-        self.next_claim_at = clock::now();
+        let is_exhausted = transaction.is_none() && batch.more_after.is_none();
+        self.next_claim_at = if is_exhausted { self.wake_up_deadline() } else { clock::now() };
+        let Some(transaction) = transaction else { return };
         *self.last_claim_number = claim.number;
         self.limits.claimed(rows.versions.len());
         let is_small = batch.events.len() <= FIRST_ROWS;

@@ -17,8 +17,8 @@ pub(super) struct KeyQueues {
     keys: Vec<KeyQueue>,
     /// Maps the id of each row that has an ordering key to that key's index in `keys`.
     places: HashMap<i64, usize>,
-    /// True if the claim has locked rows that it may not send, because an earlier event of their key is unfinished.
-    withheld: bool,
+    /// The keys of which the claim has locked rows that it may not send, because another claim has their first event.
+    withheld: Vec<String>,
     /// True once all waiting events have been dropped. The drain asks for that in every round while a claim is old.
     is_released: bool,
 }
@@ -40,18 +40,17 @@ pub(super) enum KeyState {
     Blocked,
 }
 
-/// The ordering keys of a committed claim, each with its state. The cursor uses them to decide which keys to claim next
-/// and which to skip.
+/// The ordering keys of a committed claim, each with its state. The cursor uses them to decide which keys to claim next.
 pub(super) struct KeysLeft {
     pub(super) keys: Vec<(String, KeyState)>,
-    /// True if the claim had locked rows that it could not send, because an earlier event of their key was unfinished.
-    /// The commit has unlocked those rows, so the cursor should look at them again.
-    pub(super) withheld: bool,
+    /// The keys of which the claim had locked rows that it could not send. Other claims have skipped those rows meanwhile,
+    /// so the cursor should look at these keys again.
+    pub(super) withheld: Vec<String>,
 }
 
 impl KeyQueues {
     /// Returns the events that may be sent at once, and the queues of the events that must wait for them.
-    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: bool) -> (EventQueue, Self) {
+    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: Vec<String>) -> (EventQueue, Self) {
         let (mut keys, mut places) = (Vec::new(), HashMap::new());
         for Chain { key, ids, more } in chains {
             places.extend(ids.into_iter().map(|id| (id, keys.len())));
@@ -128,7 +127,7 @@ mod tests {
     fn key_queues() -> KeyQueues {
         let events = (1..=4).map(|id| crate::event::Event::new(id, "01", "t").into()).collect();
         let chain = Chain { key: "k".into(), ids: vec![1, 2, 3], more: false };
-        let (ready, key_queues) = KeyQueues::split(events, vec![chain], false);
+        let (ready, key_queues) = KeyQueues::split(events, vec![chain], Vec::new());
         assert_eq!(ready.iter().map(|event| event.id).collect::<Vec<_>>(), [4, 1]);
         key_queues
     }

@@ -214,6 +214,7 @@ impl Relay {
         let mut next_poll = Instant::now();
         self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
+        self.walk.is_thorough = false;
         while !stop.requested() {
             let mut tick = match self.first_confirm.before_tick(&mut self.engine, stop) {
                 Ok(()) => self.sources.tick(&mut self.engine, &mut self.walk, stop),
@@ -224,7 +225,9 @@ impl Relay {
             on_tick(&tick);
             self.inspect(&tick, stop);
             let next = self.next_tick(&tick, &mut next_poll);
-            self.idle(&tick, next, stop);
+            let put_off = self.walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
+            let is_woken = self.idle(&tick, put_off.unwrap_or(next), stop);
+            self.walk.is_between_polls = put_off.is_some() && !is_woken && Instant::now() < next;
         }
         total
     }
@@ -247,7 +250,8 @@ impl Relay {
     /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
     fn next_tick(&self, tick: &Tick, next_poll: &mut Instant) -> Instant {
         let (now, interval) = (Instant::now(), self.engine.config.interval);
-        while *next_poll <= now {
+        // A tick between polls does not stand in for a poll that has become due meanwhile.
+        while *next_poll <= now && !self.walk.is_between_polls {
             *next_poll += interval;
         }
         match self.engine.report.health.retry_after(interval) {
@@ -258,7 +262,8 @@ impl Relay {
     }
 
     /// Purges old events if there is time for that. Then waits until `next`, or until a nudge asks for an earlier poll.
-    fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) {
+    /// Returns whether a nudge has ended the wait.
+    fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) -> bool {
         if tick.stopped || tick.trouble.is_some() {
             // Ignore nudges (requests to poll now) for a short time, to spare the failing server. Later nudges do start a
             // tick, because a new commit may mean that the outage is over.
@@ -268,9 +273,11 @@ impl Relay {
             let alive = || self.engine.report.emit(Happening::Alive);
             self.retention.purge(&mut self.engine.table, retention, stop, next, alive);
         }
-        if self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until)) {
+        let is_woken = self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until));
+        if is_woken {
             self.engine.report.emit(Happening::Woken);
         }
+        is_woken
     }
 
     /// Calls `wait` in short steps until the given moment, and returns true as soon as `wait` does. A lost connection
@@ -360,6 +367,7 @@ impl Relay {
     /// Runs ticks until `again` returns false. Returns the last tick, with its tally replaced by the sum over all ticks.
     fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
         self.engine.pending.confirms.begin_run();
+        (self.walk.is_thorough, self.walk.is_between_polls) = (true, false);
         let mut total = Tally::default();
         loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);

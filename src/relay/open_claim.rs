@@ -124,8 +124,7 @@ impl<T: Store> OpenClaim<T> {
         self.rows = rows;
         self.sent.reserve(batch.events.len());
         self.settlements.reserve(batch.events.len());
-        (self.ready, self.key_queues) =
-            KeyQueues::split(batch.events, batch.chains, batch.withheld.is_some());
+        (self.ready, self.key_queues) = KeyQueues::split(batch.events, batch.chains, batch.blocked_keys);
     }
 
     /// Sends a keep-alive when one is due, because PostgreSQL ends a session that stays idle in a transaction for too
@@ -329,10 +328,8 @@ impl ClaimedRows {
     /// rows: if this claim has lost its locks unnoticed, the relay would otherwise send their events twice.
     pub(super) fn within(&self, scope: &ClaimScope) -> impl Iterator<Item = i64> {
         self.versions.keys().copied().filter(move |row| match scope {
-            ClaimScope::Walk { after, .. } => row >= after,
-            // A claim by ordering key cannot reach these rows, because it never asks for a key that an open claim holds.
-            ClaimScope::Keys(_) => false,
-            ClaimScope::Newest { .. } | ClaimScope::Events(_) => true,
+            ClaimScope::Span { after, .. } | ClaimScope::Range { after, .. } => row >= after,
+            _ => true,
         })
     }
 }

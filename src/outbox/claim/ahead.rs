@@ -13,7 +13,7 @@ use crossbeam_channel::bounded;
 use crate::outbox::pool::{Pool, PooledSession};
 
 use super::batch::ClaimScope;
-use super::queries::Hints;
+use super::queries;
 
 /// A transaction that was opened in advance is rolled back if no claim uses it within this time. A claim also waits at
 /// most this long for such a transaction to open. The time is short because an open transaction holds up migrations and
@@ -32,7 +32,10 @@ pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     pool.has_session();
     pool.idle.sort_by_key(|it| it.ahead.is_some());
     let Some((own, others)) = pool.idle.split_last_mut() else { return };
-    let is_backlog = !matches!(scope, ClaimScope::Walk { fresh: true, .. } | ClaimScope::Events(_));
+    let is_backlog = !matches!(
+        scope,
+        ClaimScope::Span { is_first: true, .. } | ClaimScope::DueTimes { .. } | ClaimScope::Events(_)
+    );
     let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
     // Open this claim's transaction before the next claim's, because a pooler may have only one server connection to
     // give.
@@ -52,8 +55,8 @@ fn begin(pooled: &mut PooledSession) {
     let statements = Arc::clone(&pooled.statements);
     pooled.ahead = Some(ahead);
     pooled.session.start("opening a claim", move |client| {
-        if !Hints::begin(client, &statements, true, true)
-            .is_ok_and(|hints| offer.send_timeout(hints, WAIT_MAX).is_ok())
+        if !queries::begin(client, &statements, true)
+            .is_ok_and(|are_many| offer.send_timeout(are_many, WAIT_MAX).is_ok())
         {
             let _ = client.batch_execute("rollback");
         }

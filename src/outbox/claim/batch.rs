@@ -1,7 +1,7 @@
 //! The types that describe a claim's request and its result. This file does no I/O.
 
 use std::collections::HashMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::event::{Event, Identity, Row};
 
@@ -48,19 +48,21 @@ impl ClaimRequest {
 /// The part of the table in which a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ClaimScope {
-    /// The claim goes along the table in id order. A series of such claims is called a walk.
-    Walk {
+    /// The claim reads the next unfinished rows in id order.
+    Span {
         /// The claim looks only at ids above this one. `i64::MIN` means that it starts at the first row.
         after: i64,
-        /// True if this is the first of a series of claims that go along the table. Such a claim also asks the server
-        /// which ordering keys are blocked, so that the series can skip their events.
-        fresh: bool,
-        /// The claim leaves out the events that have one of these ordering keys.
-        blocked_keys: Vec<String>,
+        /// The number of rows to read.
+        rows: usize,
+        /// False if the claim continues an earlier one that did not reach the table's end.
+        is_first: bool,
     },
-    /// The claim takes the newest due events, except those with a key in `blocked_keys`, so that new events overtake a
-    /// backlog.
-    Newest { blocked_keys: Vec<String> },
+    /// The claim locks the due rows with ids above `after` and up to `last`, without first looking which keys are blocked.
+    Range { after: i64, last: i64 },
+    /// The claim reads up to `rows` rows whose due time has come `within` this time.
+    DueTimes { within: Duration, rows: usize },
+    /// The claim takes the newest due events, so that new events overtake a backlog.
+    Newest,
     /// The claim takes the next due events of these ordering keys.
     Keys(Vec<String>),
     /// The claim takes the events that have these event ids. An application uses this scope to publish its own events
@@ -68,12 +70,18 @@ pub(crate) enum ClaimScope {
     Events(Vec<String>),
 }
 
-impl ClaimScope {
-    /// Returns the lowest id that a walk looks at, or `None` if the scope is not a walk.
-    pub(super) fn first_id(&self) -> Option<i64> {
-        let Self::Walk { after, .. } = self else { return None };
-        Some(if *after == i64::MIN { *after } else { after.saturating_add(1) })
-    }
+/// A claim reads at most this many rows to find its events, unless it may take more than that.
+pub(crate) const SPAN_MAX: usize = 5000;
+
+/// What a claim has seen of the rows that it read to find its events.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SpanSummary {
+    pub(crate) rows: usize,
+    pub(crate) last_id: Option<i64>,
+    /// The first row that is too young, or was tried during this drain. Such a row becomes due without a due time.
+    pub(crate) first_early: Option<i64>,
+    /// The time that the server needed, as far as the relay can tell it from the round trips.
+    pub(crate) took: Duration,
 }
 
 /// Rows that a claim must not take, because the relay has not yet been able to write their last outcome to the table.
@@ -160,8 +168,8 @@ pub(crate) struct Batch {
     /// The first row that the claim has locked but may not send, because an earlier event with the same ordering key is
     /// not in the claim. No other claim can take the row until this claim ends.
     pub(crate) withheld: Option<i64>,
-    /// Keys that cannot be sent now, because their first unfinished event is locked by another claim, not yet due, or
-    /// DEAD.
+    /// The keys of which the claim has locked rows, but not the first unfinished event. That event is locked by another
+    /// claim, not yet due, or DEAD.
     pub(crate) blocked_keys: Vec<String>,
     /// The requested keys or event ids that did not fit into the claim's limits on rows and bytes. The caller has to
     /// request them again.
@@ -170,6 +178,9 @@ pub(crate) struct Batch {
     pub(crate) left: Vec<(String, Left)>,
     /// The id of the last row that the claim looked at, if a limit stopped the claim before the end of the table.
     pub(crate) more_after: Option<i64>,
+    pub(crate) span: SpanSummary,
+    /// The number of rows that the claim read and could not take. This is zero for a claim that is full.
+    pub(crate) rows_in_vain: usize,
     /// An estimate of how many rows the next claim can take within `batch_bytes`.
     pub(crate) rows_fitting: usize,
 }

@@ -42,10 +42,11 @@ impl Outbox {
         let (pooled, (mut batch, few_scheduled_until)) = self.take_session(|pooled| {
             pooled.session.ensure_commits_finish()?;
             let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
+            let round_trip = pooled.session.round_trip;
             let (config, request, search) = (config.clone(), request.clone(), search.clone());
             pooled.session.call("claiming events", move |client| {
                 let mut queries = PostgresQueries::new(client, &statements, &config, &request);
-                queries.begun = begun;
+                (queries.begun, queries.round_trip) = (begun, round_trip);
                 queries.few_scheduled_until = few_scheduled_until;
                 let taken = take(&mut queries, search.clone());
                 let until = queries.few_scheduled_until;

@@ -9,63 +9,37 @@ use postgres::{Client, SimpleQueryMessage as Answer};
 
 use crate::clock;
 use crate::config::Settings;
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Kind, Result, Server};
 use crate::event::Row;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, Statements, Values, bigint, claim_values, columns, integer, seconds, values};
+use crate::outbox::sql::{
+    self, Statements, Values, bigint, claim_values, columns, from_row, integer, seconds, values,
+};
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
 
-use super::batch::{ClaimRequest, ClaimScope, Left, PausedDestinations};
+use super::batch::{ClaimRequest, ClaimScope, ExcludedRows, Left, PausedDestinations, SPAN_MAX, SpanSummary};
 use super::fetch;
 use super::order::Locked;
-use super::steps::{BLOCKED_KEYS_MAX, ClaimQueries, SPAN_ROWS};
+use super::steps::ClaimQueries;
 
 const WHAT: &str = "claiming events";
-
-/// When many events are scheduled for later, a claim first asks for the ids of the due rows, so that it need not read
-/// the scheduled ones. This constant limits that list. If more rows are due, it is cheaper to scan the table in id
-/// order.
-const DUE_IDS_MAX: i64 = 5000;
 
 /// Once the server has said that few events are scheduled for later, claims do not ask again for this long. Asking each
 /// time would make a small claim a quarter slower.
 const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 
-/// Two facts about the table that tell a claim which optional queries are worth running. They are read in the round
-/// trip that opens the claim's transaction.
-#[derive(Clone, Copy)]
-pub(in crate::outbox) struct Hints {
-    /// True if some ordering key may be blocked, for example by an event that is backing off. If this is false, the
-    /// claim saves the query that lists the blocked keys.
-    may_have_blocked_keys: bool,
-    /// True if so many events are scheduled or backing off that the claim should look up the due rows by their due
-    /// time.
-    are_many_scheduled: bool,
-}
-
-impl Hints {
-    /// Opens a claim's transaction. In the same round trip it can ask the server two questions: whether any ordering
-    /// key may be blocked, and whether many events are scheduled for later. A question that is not asked counts as
-    /// answered with no.
-    pub(super) fn begin(
-        client: &mut Client,
-        sql: &Statements,
-        asks_blocked: bool,
-        asks_scheduled: bool,
-    ) -> Result<Self> {
-        let are_many = (asks_scheduled && sql.fit.has_due_indexes).then_some(sql::scheduled::ARE_MANY);
-        // None of these statements has parameters, so they can share one round trip.
-        let all = [Some(sql::claim::BEGIN), asks_blocked.then_some(sql::order::MAY_HOLD), are_many];
-        let all = sql.of(&Vec::from_iter(all.into_iter().flatten()).join(";\n"));
-        let answers = client.simple_query(&all).map_err(|error| failure(WHAT, &error))?;
-        let says = |column: &str| {
-            answers.iter().any(
-                |answer| matches!(answer, Answer::Row(row) if matches!(row.try_get(column), Ok(Some("t")))),
-            )
-        };
-        Ok(Self { may_have_blocked_keys: says("may_hold"), are_many_scheduled: says("are_many") })
+/// Opens a claim's transaction. If `asks_scheduled` is true, it also returns whether so many events are scheduled or backing
+/// off that the claim should look up the due rows by their due time.
+pub(super) fn begin(client: &mut Client, sql: &Statements, asks_scheduled: bool) -> Result<bool> {
+    // Neither statement has parameters, so they can share one round trip.
+    let mut text = sql::claim::BEGIN.to_owned();
+    if asks_scheduled && sql.fit.has_due_indexes {
+        text = format!("{text};\n{}", sql::scheduled::ARE_MANY);
     }
+    let answers = client.simple_query(&sql.of(&text)).map_err(|error| failure(WHAT, &error))?;
+    let says_many = |answer: &Answer| matches!(answer, Answer::Row(row) if matches!(row.try_get("are_many"), Ok(Some("t"))));
+    Ok(answers.iter().any(says_many))
 }
 
 /// Implements [`ClaimQueries`] on the client of one PostgreSQL session, for the duration of one claim.
@@ -75,8 +49,11 @@ pub(super) struct PostgresQueries<'a> {
     config: &'a Settings,
     request: &'a ClaimRequest,
     /// Set if `ahead.rs` has already opened this claim's transaction, so that the claim need not send BEGIN. The value
-    /// has the facts about the table that were read together with that BEGIN.
-    pub(super) begun: Option<Hints>,
+    /// says whether many events are scheduled.
+    pub(super) begun: Option<bool>,
+    /// The session's round-trip time, and the time that the claim's queries have taken beyond their round trips.
+    pub(super) round_trip: Duration,
+    server_time: Duration,
     /// Until this time the claim assumes that few events are scheduled, and does not ask the server.
     pub(super) few_scheduled_until: Instant,
     /// Narrows down where the claim looks for due rows. The first value is the lowest id that may be due, and the
@@ -93,17 +70,27 @@ pub(super) struct PostgresQueries<'a> {
 }
 
 impl ClaimQueries for PostgresQueries<'_> {
+    /// If the claim reads old rows in id order and many events are scheduled for later, this also looks up the due rows.
     fn begin(&mut self) -> Result<()> {
-        self.open(false).map(drop)
-    }
-
-    fn begin_walk(&mut self) -> Result<Vec<String>> {
-        if !self.open(true)? {
-            return Ok(Vec::new());
+        let old_rows_after = match self.request.scope {
+            ClaimScope::Span { after, is_first, .. } if after == i64::MIN || !is_first => Some(after),
+            _ => None,
+        };
+        let after =
+            old_rows_after.filter(|_| self.due_rows.is_none() && Instant::now() >= self.few_scheduled_until);
+        self.due_rows.get_or_insert((i64::MIN, None));
+        let are_many_scheduled = match self.begun.take() {
+            Some(are_many) => are_many,
+            None => begin(self.client, self.statements, after.is_some())?,
+        };
+        if let Some(after) = after.filter(|_| are_many_scheduled) {
+            let values = values![first_id = first_id(after), ids_max = bigint(SPAN_MAX)];
+            let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
+            self.due_rows = self.query(sql::scheduled::DUE_IDS, values, read)?.pop();
+        } else if after.is_some() {
+            self.few_scheduled_until = Instant::now() + FEW_SCHEDULED_TTL;
         }
-        let values = values![keys_max = integer(BLOCKED_KEYS_MAX), drain_age = 0.0];
-        let keys: Vec<Vec<u8>> = self.query(sql::order::HELD_KEYS, values, |row| row.try_get(0))?;
-        Ok(keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect())
+        Ok(())
     }
 
     fn rollback(&mut self) -> Result<()> {
@@ -111,26 +98,22 @@ impl ClaimQueries for PostgresQueries<'_> {
         self.execute("rollback")
     }
 
-    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>> {
-        if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
-            return self.lock_within("{lock}", scope, rows_max, locked_reader());
-        }
-        let share = self.config.batch_bytes / rows_max.max(1);
-        let lock_and_fetch = sql::claim::LOCK_AND_FETCH.replace("{share}", &share.to_string());
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+        let share = bigint(self.config.batch_bytes / rows_max.max(1));
         let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());
         let mut fetched = Vec::new();
-        let locked = self.lock_within(&lock_and_fetch, scope, rows_max, |row| {
-            let locked = read_locked(row)?;
-            fetched.extend((locked.bytes <= bigint(share)).then(|| read_fetched(row)).transpose()?);
-            Ok(locked)
-        })?;
+        let locked =
+            self.lock_within(sql::claim::LOCK_AND_FETCH, values![share], scope, rows_max, |row| {
+                let locked = read_locked(row)?;
+                fetched.extend((locked.bytes <= share).then(|| read_fetched(row)).transpose()?);
+                Ok(locked)
+            })?;
         self.fetched = fetched;
         Ok(locked)
     }
 
     fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
-        let values = values![keys, locked, confirmed = &self.request.excluded.confirmed];
-        self.query(sql::order::UNFINISHED, values, |row| {
+        self.query(sql::order::UNFINISHED, values![keys, locked], |row| {
             let number: i64 = row.try_get("number")?;
             Ok((usize::try_from(number - 1).unwrap_or(usize::MAX), row.try_get("id")?))
         })
@@ -168,22 +151,6 @@ impl ClaimQueries for PostgresQueries<'_> {
             Ok((row.try_get("event_id")?, left))
         })
     }
-
-    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
-        let excluded = &self.request.excluded;
-        let values = values![
-            after = last,
-            span = SPAN_ROWS,
-            skipped = &excluded.rows,
-            confirmed = &excluded.confirmed
-        ];
-        let mut rows = self.query(sql::order::SKIP_AHEAD, values, |row| {
-            let (head, end): (Option<i64>, Option<i64>) = (row.try_get("head")?, row.try_get("last")?);
-            let is_full = row.try_get::<_, i64>("length")? >= SPAN_ROWS;
-            Ok(head.map(|head| head.saturating_sub(1)).or(end.filter(|_| is_full)))
-        })?;
-        Ok(rows.pop().flatten())
-    }
 }
 
 impl<'a> PostgresQueries<'a> {
@@ -199,36 +166,14 @@ impl<'a> PostgresQueries<'a> {
             config,
             request,
             begun: None,
+            round_trip: Duration::ZERO,
+            server_time: Duration::ZERO,
             few_scheduled_until: Instant::now(),
             due_rows: None,
             fetched: Vec::new(),
             failed: None,
             met_duplicate_ids: false,
         }
-    }
-
-    /// Opens the claim's transaction. If the claim scans the table in id order and many events are scheduled for later,
-    /// also looks up the ids of the due rows. Returns true if some ordering keys may be blocked and that lookup has not
-    /// already left their rows out; the caller should then list those keys.
-    fn open(&mut self, is_fresh: bool) -> Result<bool> {
-        let walk = self
-            .request
-            .scope
-            .first_id()
-            .filter(|_| self.due_rows.is_none() && Instant::now() >= self.few_scheduled_until);
-        self.due_rows.get_or_insert((i64::MIN, None));
-        let hints = match self.begun.take() {
-            Some(hints) => hints,
-            None => Hints::begin(self.client, self.statements, is_fresh, walk.is_some())?,
-        };
-        if let Some(first_id) = walk.filter(|_| hints.are_many_scheduled) {
-            let read = |row: &postgres::Row| Ok((row.try_get("first_id")?, row.try_get("ids")?));
-            self.due_rows =
-                self.query(sql::scheduled::DUE_IDS, values![first_id, ids_max = DUE_IDS_MAX], read)?.pop();
-        } else if walk.is_some() {
-            self.few_scheduled_until = Instant::now() + FEW_SCHEDULED_TTL;
-        }
-        Ok(hints.may_have_blocked_keys && matches!(self.due_rows, Some((_, None))))
     }
 
     /// Returns each of `ids` that belongs to more than one unfinished row. No query is needed if the table guarantees
@@ -241,35 +186,67 @@ impl<'a> PostgresQueries<'a> {
     }
 
     /// Locks up to `rows_max` due rows of `scope`, and converts each result row with `read`. `outer` is the SQL that
-    /// selects from the locked rows; its placeholder `{lock}` is replaced with the locking query.
+    /// selects from the locked rows, with the parameters `own`; its placeholder `{lock}` is replaced with the locking query.
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
+        own: Values<'_>,
         scope: &ClaimScope,
         rows_max: usize,
         read: impl FnMut(&postgres::Row) -> Queried<T>,
-    ) -> Result<Vec<T>> {
-        let skipped = &self.request.excluded.rows;
+    ) -> Result<(Vec<T>, SpanSummary)> {
+        let rows_max_of = |keys: usize| values![rows_max = integer((rows_max / keys.max(1)).max(1))].or(&own);
         let (lock, values) = match scope {
-            ClaimScope::Walk { blocked_keys, fresh, .. } => {
-                let (first_due, due_ids) = self.due_rows.clone().unzip();
-                let (first_id, due_ids) = (scope.first_id().max(first_due), due_ids.flatten());
-                let lock = if *fresh { sql::claim::WALK } else { sql::claim::BACKLOG };
-                (
-                    lock,
-                    values![rows_max = integer(rows_max), first_id, among = due_ids, blocked_keys, skipped],
-                )
+            ClaimScope::Span { after, rows, .. } => {
+                let (first_due, due_ids) = self.due_rows.clone().unwrap_or((i64::MIN, None));
+                let among = if due_ids.is_some() { "{among_due}" } else { "true" };
+                let values = values![first_id = first_id(*after).max(first_due), span = integer(*rows)];
+                let values = values.or(&values![due_ids]).or(&rows_max_of(1));
+                return self.search(outer, &sql::claim::SPAN_BY_ID.replace("{among}", among), values, read);
             }
-            ClaimScope::Newest { blocked_keys } => {
-                (sql::claim::NEWEST, values![rows_max = integer(rows_max), blocked_keys, skipped])
+            ClaimScope::Range { after, last } => {
+                let lock = sql::claim::LOCK_WANTED.replace("{is_wanted}", "{in_range}");
+                let values = values![first_id = first_id(*after), last_id = *last].or(&rows_max_of(1));
+                return Ok((
+                    self.query(&outer.replace("{lock}", &lock), values, read)?,
+                    SpanSummary::default(),
+                ));
             }
-            ClaimScope::Keys(keys) => {
-                let rows_max = integer((rows_max / keys.len().max(1)).max(1));
-                (sql::claim::KEYS, values![rows_max, keys, skipped])
+            ClaimScope::DueTimes { within, rows } if self.statements.fit.has_due_indexes => {
+                let values = values![within = seconds(*within), span = integer(*rows)].or(&rows_max_of(1));
+                return self.search(outer, sql::claim::SPAN_BY_DUE_TIME, values, read);
             }
-            ClaimScope::Events(event_ids) => (sql::claim::EVENTS, values![event_ids]),
+            // Without its index, this search would read the whole backlog.
+            ClaimScope::DueTimes { .. } => return Ok(Default::default()),
+            ClaimScope::Newest => (sql::claim::NEWEST, rows_max_of(1)),
+            ClaimScope::Keys(keys) => (sql::claim::KEYS, values![keys].or(&rows_max_of(keys.len()))),
+            ClaimScope::Events(event_ids) => (sql::claim::EVENTS, values![event_ids].or(&own)),
         };
-        self.query(&outer.replace("{lock}", lock), values, read)
+        Ok((self.query(&outer.replace("{lock}", lock), values, read)?, SpanSummary::default()))
+    }
+
+    /// Locks the sendable rows of the statement `span`, as [`PostgresQueries::lock_within`] does.
+    fn search<T>(
+        &mut self,
+        outer: &str,
+        span: &str,
+        values: Values<'_>,
+        mut read: impl FnMut(&postgres::Row) -> Queried<T>,
+    ) -> Result<(Vec<T>, SpanSummary)> {
+        let claimed = outer.replace("{lock}", sql::claim::LOCK_WANTED).replace("{is_wanted}", "{found}");
+        let search = sql::claim::SEARCH.replace("{span}", span).replace("{claimed}", &claimed);
+        let mut summary = None;
+        let rows = self.query(&search, values, |row| {
+            if summary.is_none() {
+                let rows = usize::try_from(row.try_get::<_, i64>("span_rows")?).unwrap_or(0);
+                summary =
+                    Some(from_row!(row => SpanSummary { last_id, first_early; rows, took: Duration::ZERO }));
+            }
+            // The first column is the id. It is null in the row that only describes the span.
+            row.try_get::<_, Option<i64>>(0)?.map(|_| read(row)).transpose()
+        })?;
+        let summary = SpanSummary { took: self.server_time, ..summary.unwrap_or_default() };
+        Ok((rows.into_iter().flatten().collect(), summary))
     }
 
     /// Runs a statement and converts each row with `read`. The caller passes the statement's specific parameters in
@@ -282,19 +259,30 @@ impl<'a> PostgresQueries<'a> {
     ) -> Result<Vec<T>> {
         let drain_age = seconds(clock::since(self.request.drain_began));
         let PausedDestinations { beginnings: paused, exceptions: not_paused } = &self.request.paused;
-        let values = own.or(&values![drain_age, min_age = self.min_age(), paused, not_paused]);
+        let ExcludedRows { rows: skipped, confirmed, .. } = &self.request.excluded;
+        let values =
+            own.or(&values![drain_age, min_age = self.min_age(), paused, not_paused, skipped, confirmed]);
         let values = values.or(&claim_values(self.config));
         // The test for paused destinations is added only while there are some, so that it costs nothing otherwise.
-        let sql = if paused.is_empty() { sql.into() } else { sql.replace("{due}", "{due_unless_paused}") };
+        let sql = match paused.is_empty() {
+            true => sql.replace("{is_paused}", "false"),
+            false => sql.replace("{is_paused}", "{paused}").replace("{due}", "{due_unless_paused}"),
+        };
         // Unless the setting `max_age` is used, the SQL that tests whether an event is too old is replaced with a plain
         // `false`. The server would otherwise parse that long expression for nothing, which slows a small claim.
         let too_old = self.config.max_age.map(|_| self.statements.of("{state} = 'over_max_age'"));
         let sql = self.statements.with(&sql, &[("over_max_age", too_old.as_deref().unwrap_or("false"))]);
         let (sql, parameters) = values.bind(&sql);
         // Convert the rows as they arrive. Collecting them first would keep every payload in memory twice.
-        let rows = self.client.query_typed_raw(&sql, parameters);
-        rows.and_then(|rows| rows.map(|row| read(&row)).collect())
-            .map_err(|error| failure(WHAT, self.failed.insert(error)))
+        let (prepared, began) = (&self.statements.prepared, Instant::now());
+        let rows = prepared
+            .query(self.client, &sql, parameters)
+            .and_then(|rows| rows.map(|row| read(&row)).collect());
+        self.server_time += began.elapsed().saturating_sub(self.round_trip);
+        rows.map_err(|error| match prepared.is_outdated(&error) {
+            true => Error::new(Kind::Unavailable(Server::Database), failure(WHAT, &error).what()),
+            false => failure(WHAT, self.failed.insert(error)),
+        })
     }
 
     pub(super) fn execute(&mut self, sql: &str) -> Result<()> {
@@ -310,6 +298,11 @@ impl<'a> PostgresQueries<'a> {
             _ => self.config.min_age.as_secs_f64(),
         }
     }
+}
+
+/// Returns the lowest id after the position `after`. The position `i64::MIN` is before every id.
+fn first_id(after: i64) -> i64 {
+    if after == i64::MIN { after } else { after.saturating_add(1) }
 }
 
 /// Returns a function that reads the result rows of one locking statement. It looks up the column positions only once.

@@ -1,5 +1,4 @@
-//! The steps of a claim: lock rows, check the order of their keys, and fetch the sendable rows. The steps are repeated
-//! if the rows exceed `batch_bytes`, or if all of them belong to blocked keys.
+//! The steps of a claim: lock rows, check the order of their keys, and fetch the sendable rows.
 //!
 //! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
@@ -9,37 +8,22 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
-use super::batch::{Batch, ClaimRequest, ClaimScope, Left};
+use super::batch::{Batch, ClaimRequest, ClaimScope, Left, SpanSummary};
 use super::order::{self, Locked, Sendable};
-
-/// A claim passes the server a list of blocked ordering keys, whose events are to be skipped. This constant limits the
-/// length of that list. The rows of further blocked keys do get locked, but the claim then finds that it may not send
-/// them.
-pub(crate) const BLOCKED_KEYS_MAX: usize = 5000;
 
 /// A claim grows beyond this number of rows only as far as its rows are expected to fit into a third of `batch_bytes`.
 /// A larger claim would use more memory without being faster.
 const MANY_ROWS: usize = 256;
-
-/// If every row that a claim has locked must wait for an earlier event of its ordering key, the claim releases the rows
-/// and tries others. It gives up after this number of tries.
-const TRIES_MAX: usize = 4;
-
-/// A claim that repeatedly finds only events of blocked ordering keys stops locking rows. It scans up to this number of
-/// rows without locks instead, to find where the next claim should start.
-pub(crate) const SPAN_ROWS: i64 = 20_000;
 
 /// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
 /// model.
 pub(crate) trait ClaimQueries {
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
-    /// Opens the transaction for the first of a series of claims that go along the table in id order. Returns the
-    /// ordering keys that are known to be blocked, so that the claims can skip their events.
-    fn begin_walk(&mut self) -> Result<Vec<String>>;
     fn rollback(&mut self) -> Result<()>;
-    /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
-    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>>;
+    /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped. The summary
+    /// is empty unless the scope is a span of rows.
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)>;
     /// Lists the oldest unfinished rows of each ordering key, so that the caller can see whether it has missed an
     /// earlier event. If the claim has locked three rows of a key (`locked_counts`), up to four are listed; the fourth
     /// shows that more follow. Each result is a pair of an index into `keys` and a row id.
@@ -48,33 +32,24 @@ pub(crate) trait ClaimQueries {
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
     /// Returns for each of `event_ids` the reason why the claim did not take the event.
     fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
-    /// Returns the id after which the next claim should look, when this claim has found only events of blocked ordering
-    /// keys up to the id `last`. Returns `None` if no sendable event follows before the end of the table.
-    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>>;
 }
 
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and is rolled back if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
-    search.begin(queries)?;
-    loop {
-        // Lock due rows with `for no key update skip locked`, within the limits on rows and bytes. See
-        // `sql::claim::WALK`.
-        let locked = search.lock(queries)?;
-        // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement,
-        // whose snapshot shows what other relays committed while the rows were being locked. See
-        // `sql::order::UNFINISHED`.
-        let (keys, counts) = order::keys(&locked);
-        let unfinished =
-            if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
-        let sendable = order::pick_sendable(&locked, keys, &unfinished);
-        if !sendable.ids.is_empty() {
-            let fetched = queries.fetch(&sendable.ids)?;
-            return search.into_batch(queries, sendable, fetched);
-        }
-        if !search.should_retry(queries, sendable.blocked_keys)? {
-            return Ok(search.batch);
-        }
+    queries.begin()?;
+    // Lock due rows with `for no key update skip locked`, within the limits on rows and bytes. See `sql::claim::SEARCH`.
+    let locked = search.lock(queries)?;
+    // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement, whose
+    // snapshot shows what other relays committed while the rows were being locked. See `sql::order::UNFINISHED`.
+    let (keys, counts) = order::keys(&locked);
+    let unfinished = if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
+    let sendable = order::pick_sendable(&locked, keys, &unfinished);
+    let fetched = if sendable.ids.is_empty() { Vec::new() } else { queries.fetch(&sendable.ids)? };
+    let batch = search.into_batch(queries, sendable, fetched)?;
+    if batch.events.is_empty() {
+        queries.rollback()?;
     }
+    Ok(batch)
 }
 
 /// The state of one claim while it looks for rows: its scope, its limits, and the batch that it has built so far.
@@ -83,7 +58,6 @@ pub(crate) struct Search {
     scope: ClaimScope,
     pub(super) rows_max: usize,
     bytes_max: usize,
-    tries: usize,
     batch: Batch,
 }
 
@@ -93,18 +67,8 @@ impl Search {
             scope: request.scope.clone(),
             rows_max: request.rows_max,
             bytes_max: config.batch_bytes,
-            tries: 0,
             batch: Batch { rows_fitting, ..Batch::default() },
         }
-    }
-
-    fn begin(&mut self, queries: &mut impl ClaimQueries) -> Result<()> {
-        let ClaimScope::Walk { fresh: true, blocked_keys, .. } = &mut self.scope else {
-            return queries.begin();
-        };
-        self.batch.blocked_keys = queries.begin_walk()?;
-        blocked_keys.extend(self.batch.blocked_keys.iter().cloned());
-        Ok(())
     }
 
     /// Locks as many of the next due rows as fit into `batch_bytes`, and returns them in id order.
@@ -114,7 +78,7 @@ impl Search {
             if let ClaimScope::Keys(names) | ClaimScope::Events(names) = &mut self.scope {
                 self.batch.overflow.extend(names.drain(asked.min(names.len())..));
             }
-            let mut rows = queries.lock(&self.scope, asked)?;
+            let (mut rows, span) = queries.lock(&self.scope, asked)?;
             rows.sort_by_key(|row| row.id);
             let (fit, bytes) = count_fitting(&rows, self.bytes_max);
             // Stop if all rows fit into the byte limit. Also stop if only one row was asked for, because the request
@@ -123,7 +87,7 @@ impl Search {
             if fit == rows.len() || asked <= 1 {
                 rows.truncate(fit);
                 self.batch.rows_fitting = self.rows_fitting(fit, bytes);
-                self.batch.more_after = rows.last().map(|row| row.id).filter(|_| rows.len() >= asked);
+                self.note_end(&rows, asked, span);
                 return Ok(rows);
             }
             // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
@@ -132,6 +96,24 @@ impl Search {
             queries.rollback()?;
             queries.begin()?;
         }
+    }
+
+    /// Records how far the claim has come. It ends at its last row if it is full, and otherwise at the end of its span.
+    fn note_end(&mut self, locked: &[Locked], asked: usize, span: SpanSummary) {
+        self.batch.span = span;
+        if locked.len() >= asked {
+            self.batch.more_after = locked.last().map(|row| row.id);
+            return;
+        }
+        self.batch.rows_in_vain = span.rows.saturating_sub(locked.len());
+        self.batch.more_after = match self.scope {
+            ClaimScope::Span { rows, .. } | ClaimScope::DueTimes { rows, .. } => {
+                span.last_id.filter(|_| span.rows >= rows)
+            }
+            // The claim has not seen the rows that it left, so the next one has to read them.
+            ClaimScope::Range { after, .. } => Some(after),
+            _ => None,
+        };
     }
 
     /// Returns how many rows the next claim should ask for, given that `rows` rows took `bytes` bytes.
@@ -156,36 +138,9 @@ impl Search {
             return Err(Error::new(Kind::Internal, text));
         }
         self.batch.events = fetched;
-        self.batch.blocked_keys.extend(sendable.blocked_keys);
+        self.batch.blocked_keys = sendable.blocked_keys;
         self.explain_left(queries)?;
         Ok(Batch { chains: sendable.chains, withheld: sendable.withheld, ..self.batch })
-    }
-
-    /// Releases the locked rows after none of them turned out to be sendable. Returns true if the claim should try
-    /// again. A new transaction is then open, and the scope leaves out `blocked_keys` or starts after the released
-    /// rows.
-    fn should_retry(&mut self, queries: &mut impl ClaimQueries, blocked_keys: Vec<String>) -> Result<bool> {
-        self.batch.blocked_keys.extend(blocked_keys.iter().cloned());
-        self.explain_left(queries)?;
-        queries.rollback()?;
-        let (ClaimScope::Walk { after, blocked_keys: known, .. }, Some(last)) =
-            (&mut self.scope, self.batch.more_after)
-        else {
-            return Ok(false);
-        };
-        self.tries += 1;
-        queries.begin()?;
-        if self.tries >= TRIES_MAX {
-            self.batch.more_after = queries.skip_ahead(last)?;
-            queries.rollback()?;
-            return Ok(false);
-        }
-        if known.len() + blocked_keys.len() <= BLOCKED_KEYS_MAX {
-            known.extend(blocked_keys);
-        } else {
-            *after = last;
-        }
-        Ok(true)
     }
 
     /// Records why events that were requested by event id were not taken. An application that publishes its own events

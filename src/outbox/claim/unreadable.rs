@@ -18,7 +18,7 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
-use super::batch::{Batch, ClaimScope, Left};
+use super::batch::{Batch, ClaimScope, Left, SpanSummary};
 use super::fetch::{self, lossy};
 use super::order::Locked;
 use super::queries::{PostgresQueries, locked_reader};
@@ -105,27 +105,24 @@ impl ClaimQueries for BisectingQueries<'_> {
         self.queries.begin()
     }
 
-    /// Opens the transaction, but skips the usual query for blocked ordering keys. That query is only an optimisation,
-    /// and it would fail if the unreadable value is one of the keys.
-    fn begin_walk(&mut self) -> Result<Vec<String>> {
-        self.begin().map(|()| Vec::new())
-    }
-
     fn rollback(&mut self) -> Result<()> {
         self.unreadable.clear();
         self.queries.rollback()
     }
 
-    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<Vec<Locked>> {
-        let lock_ids = |queries: &mut PostgresQueries<'_>, scope: &ClaimScope| -> Result<Vec<i64>> {
-            queries.lock_within(sql::claim::LOCK_IDS, scope, rows_max, |row| row.try_get("id"))
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+        let lock_ids = |queries: &mut PostgresQueries<'_>, scope: &ClaimScope| {
+            queries.lock_within(sql::claim::LOCK_IDS, values![], scope, rows_max, |row| {
+                row.try_get::<_, i64>("id")
+            })
         };
-        let ids = match scope {
+        let (ids, span) = match scope {
             ClaimScope::Events(all) => {
-                let (ids, bad) =
-                    self.bisect(all, |queries, part| lock_ids(queries, &ClaimScope::Events(part.into())))?;
+                let (ids, bad) = self.bisect(all, |queries, part| {
+                    Ok(lock_ids(queries, &ClaimScope::Events(part.into()))?.0)
+                })?;
                 self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
-                ids
+                (ids, SpanSummary::default())
             }
             _ => lock_ids(&mut self.queries, scope)?,
         };
@@ -143,7 +140,7 @@ impl ClaimQueries for BisectingQueries<'_> {
         // is not locked under that key.
         rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
         self.unreadable.extend(bad);
-        Ok(rows)
+        Ok((rows, span))
     }
 
     fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
@@ -178,10 +175,6 @@ impl ClaimQueries for BisectingQueries<'_> {
             left.push((event_id, why));
         }
         Ok(left)
-    }
-
-    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
-        self.queries.skip_ahead(last)
     }
 }
 

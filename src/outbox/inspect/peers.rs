@@ -19,23 +19,30 @@ impl PooledSession {
         let (table, facts) = (quoted_table(&database.table), facts.to_vec());
         let name = self.session.application_name.clone();
         // A role that may not do this still relays.
-        let look = move |client: &mut Client| Ok(read(client, &table, &facts, Some(&name)).ok());
-        self.session.call("looking for other relays", look).map(|peers| self.peers = peers)
+        let look = move |client: &mut Client| Ok(show(client, &table, &facts, Some(&name)).ok());
+        let (peers, is_direct) = self.session.call("looking for other relays", look)?.unzip();
+        if is_direct == Some(true) {
+            self.statements.prepared.allow();
+        }
+        self.peers = peers;
+        Ok(())
     }
 }
 
-/// Without an `application_name` the session shows nothing itself.
-pub(super) fn read(
+/// Returns the other relays, and whether this session is known to reach the server directly. Without an `application_name`
+/// the session shows nothing itself.
+pub(super) fn show(
     client: &mut Client,
     table: &str,
     facts: &[String],
     application_name: Option<&str>,
-) -> Queried<Vec<Peer>> {
-    let mut peers = Vec::new();
+) -> Queried<(Vec<Peer>, bool)> {
+    let (mut peers, mut is_direct) = (Vec::new(), false);
     for row in client.rows(sql::status::PEERS, values![table, facts, application_name])? {
+        is_direct = row.try_get("is_direct")?;
         if let Some(same) = row.try_get("same")? {
             peers.push((row.try_get("who")?, same));
         }
     }
-    Ok(peers)
+    Ok((peers, is_direct))
 }

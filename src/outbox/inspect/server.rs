@@ -130,7 +130,7 @@ impl Inspector {
     /// The sessions of relays on this table, compared with these facts.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
         let table = quoted_table(&self.database.table);
-        self.ask("looking for other relays", move |client| peers::read(client, &table, &facts, None))
+        self.ask("looking for other relays", move |client| Ok(peers::show(client, &table, &facts, None)?.0))
     }
 
     /// What has kept vacuum from removing dead rows, as [`Outbox::old_snapshots`](crate::outbox::Outbox::old_snapshots).

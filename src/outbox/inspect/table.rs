@@ -178,17 +178,13 @@ impl Inspector {
             let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
                 let parts: Vec<String> = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
-                let (among, blocked_keys, skipped) =
-                    (None::<Vec<i64>>, Vec::<String>::new(), Vec::<i64>::new());
                 let values = values![
-                    rows_max = integer(claim.batch_rows),
+                    span = integer(claim.batch_rows),
                     first_id = i64::MIN,
-                    among,
-                    blocked_keys,
-                    skipped
+                    skipped = Vec::<i64>::new()
                 ];
-                let explain =
-                    statements.of(&filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::WALK)]));
+                let explain = filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::SPAN_BY_ID)]);
+                let explain = statements.with(&explain, &[("among", "true"), ("is_paused", "false")]);
                 let rows = client.rows(&explain, values.or(&claim_values(&claim)))?;
                 let lines = rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<Queried<Vec<_>>>()?;
                 let uses_index = parts.iter().chain([&index]).any(|it| goes_along(&lines, it));

@@ -1,8 +1,8 @@
 //! The statements of `sql/`, with their shared parts and the table's name filled in.
 //!
-//! `build.rs` makes the constant `claim::WALK` of this section of `sql/claim.sql`:
+//! `build.rs` makes the constant `claim::FETCH` of this section of `sql/claim.sql`:
 //! ```sql
-//! -- name: walk
+//! -- name: fetch
 //! -- What it is for, its index and its locks.
 //! -- $rows_max int4: what the parameter means
 //! select id from {table} where {due} limit $rows_max
@@ -12,7 +12,9 @@
 //! The one place where identifiers become SQL. Values are always parameters, except for SET LOCAL and the probe's row id.
 
 mod named;
+mod prepared;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Settings;
@@ -21,6 +23,7 @@ use crate::message::HEADERS_TEXT_MAX;
 pub(super) use crate::text::quoted;
 
 pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
+use prepared::Prepared;
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
 
@@ -77,6 +80,7 @@ pub(crate) struct Statements {
     pub(super) fit: Fit,
     /// Whether a settle deletes confirmed events.
     pub(super) deletes: bool,
+    pub(super) prepared: Arc<Prepared>,
     values: Vec<(&'static str, String)>,
 }
 
@@ -94,7 +98,7 @@ impl Statements {
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];
-        Self { fit, deletes: false, values }
+        Self { fit, deletes: false, prepared: Arc::default(), values }
     }
 
     pub(super) fn deleting(self, deletes: bool) -> Self {

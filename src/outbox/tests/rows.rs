@@ -87,11 +87,9 @@ impl ModelRow {
                 || (self.available_at.is_none_or(|at| at <= now) && is_old && !is_tried))
     }
 
-    /// Models the last condition of the SQL part `held`. Returns true if the row is DEAD or not yet due, so that it
-    /// blocks its key for a while if it is the key's first event.
-    pub(super) fn is_held(&self, config: &Settings, now: u64) -> bool {
-        let waits = self.available_at.is_some_and(|at| at > now) && !self.is_over(config, now);
-        self.status == ModelStatus::Dead || waits
+    /// Returns whether the row is too young, or was tried during this drain.
+    pub(super) fn is_early(&self, config: &Settings, now: u64, drain_age: u64) -> bool {
+        !self.is_due(config, now, drain_age) && self.available_at.is_none_or(|at| at <= now)
     }
 
     fn last_backoff(&self) -> std::time::Duration {

@@ -2,6 +2,8 @@
 //! statement sees the rows that were committed when it began, but checks a row again in its latest version when it
 //! locks the row.
 
+use std::time::Duration;
+
 use crate::clock;
 use crate::error::Result;
 use crate::event::Payload;
@@ -9,8 +11,9 @@ use crate::event::Payload;
 use super::rows::{ModelDatabase, ModelRow, event_id, micros};
 use super::sessions::Wire;
 use crate::event::Row as Fetched;
+use crate::outbox::claim::batch::SpanSummary;
 use crate::outbox::claim::order::Locked;
-use crate::outbox::claim::steps::{ClaimQueries, SPAN_ROWS};
+use crate::outbox::claim::steps::ClaimQueries;
 use crate::outbox::{ClaimRequest, ClaimScope, DestinationText, ExcludedRows, Left};
 
 pub(super) struct ModelQueries<'a, 'y> {
@@ -22,6 +25,24 @@ pub(super) struct ModelQueries<'a, 'y> {
 impl ModelQueries<'_, '_> {
     fn round_trip<T>(&self, what: impl FnOnce(&mut ModelDatabase) -> T) -> Result<T> {
         self.wire.round_trip(self.session, what)
+    }
+
+    /// Models the statements `span_by_id` and `span_by_due_time`. The rows are returned in id order.
+    fn span<'r>(&self, rows: &'r ModelDatabase, scope: &ClaimScope) -> Vec<&'r ModelRow> {
+        let others = rows
+            .rows
+            .iter()
+            .filter(|row| row.is_unfinished() && !self.request.excluded.rows.contains(&row.id));
+        match *scope {
+            ClaimScope::Span { after, rows: most, .. } => {
+                others.filter(|row| row.id > after).take(most).collect()
+            }
+            ClaimScope::DueTimes { within, rows: most } => {
+                let has_come = |at: u64| at <= rows.now && at + micros(within) > rows.now;
+                others.filter(|row| row.available_at.is_some_and(has_come)).take(most).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Models the SQL part `due_unless_paused`.
@@ -46,25 +67,17 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         })
     }
 
-    fn begin_walk(&mut self) -> Result<Vec<String>> {
-        let config = &self.wire.config;
-        self.round_trip(|rows| {
-            let heads = rows.rows.iter().filter(|row| {
-                row.key.is_some_and(|key| {
-                    rows.holding(key, config.on_dead).next().map(|head| head.id) == Some(row.id)
-                })
-            });
-            heads
-                .filter(|row| row.is_held(config, rows.now))
-                .filter_map(|row| row.key.map(Into::into))
-                .collect()
-        })
-    }
-
-    fn lock(&mut self, scope: &ClaimScope, asked: usize) -> Result<Vec<Locked>> {
+    fn lock(&mut self, scope: &ClaimScope, asked: usize) -> Result<(Vec<Locked>, SpanSummary)> {
         let (config, session, drain_age) =
             (&self.wire.config, self.session, micros(clock::since(self.request.drain_began)));
-        let (relay, excluded) = (self.wire.relay, &self.request.excluded.rows);
+        let (relay, ExcludedRows { rows: excluded, confirmed, .. }) =
+            (self.wire.relay, &self.request.excluded);
+        // Some searches are slow, so that relays go over to new ids, due times and sweeps on these small tables too.
+        let is_slow = self.wire.rows.borrow_mut().chance.one_in(3);
+        let mut summary = SpanSummary {
+            took: Duration::from_millis(if is_slow { 30 } else { 1 }),
+            ..SpanSummary::default()
+        };
         // The statement judges which rows are due by the time of its snapshot, even if the clock advances while it
         // runs.
         let seen = |rows: &mut ModelDatabase| {
@@ -72,23 +85,36 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                 |row: &&ModelRow| row.is_due(config, rows.now, drain_age) && !self.is_paused(row, rows.now);
             let due = rows.rows.iter().filter(is_due);
             let seen: Vec<(i64, Option<&'static str>)> = match scope {
-                ClaimScope::Walk { after, blocked_keys, .. } => {
-                    let is_blocked = |row: &&ModelRow| {
-                        row.key.is_some_and(|key| blocked_keys.iter().any(|blocked| blocked == key))
+                ClaimScope::Span { .. } | ClaimScope::DueTimes { .. } => {
+                    let span = self.span(rows, scope);
+                    summary.rows = span.len();
+                    summary.last_id = span.iter().map(|row| row.id).max();
+                    summary.first_early =
+                        span.iter().find(|row| row.is_early(config, rows.now, drain_age)).map(|it| it.id);
+                    let is_wanted = |row: &&ModelRow| {
+                        row.key.is_none_or(|key| {
+                            let head =
+                                rows.holding(key, config.on_dead).find(|it| !confirmed.contains(&it.id));
+                            head.is_some_and(|head| span.iter().any(|it| it.id == head.id && is_due(it)))
+                        })
                     };
-                    due.filter(|row| row.id > *after && !is_blocked(row) && !excluded.contains(&row.id))
+                    span.iter()
+                        .copied()
+                        .filter(is_due)
+                        .filter(is_wanted)
                         .map(|row| (row.id, row.key))
                         .collect()
                 }
-                ClaimScope::Newest { blocked_keys } => {
+                ClaimScope::Range { after, last } => due
+                    .filter(|row| (after + 1..=*last).contains(&row.id) && !excluded.contains(&row.id))
+                    .map(|row| (row.id, row.key))
+                    .collect(),
+                ClaimScope::Newest => {
                     let is_head =
                         |key, id| rows.holding(key, config.on_dead).next().is_some_and(|row| row.id == id);
                     due.rev()
                         .filter(|row| !excluded.contains(&row.id))
-                        .filter(|row| {
-                            row.key
-                                .is_none_or(|key| !blocked_keys.contains(&key.into()) && is_head(key, row.id))
-                        })
+                        .filter(|row| row.key.is_none_or(|key| is_head(key, row.id)))
                         .map(|row| (row.id, row.key))
                         .collect()
                 }
@@ -108,11 +134,8 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             ClaimScope::Keys(keys) => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,
         };
-        let most = if matches!(scope, ClaimScope::Walk { .. } | ClaimScope::Newest { .. }) {
-            asked
-        } else {
-            usize::MAX
-        };
+        let most =
+            if matches!(scope, ClaimScope::Keys(_) | ClaimScope::Events(_)) { usize::MAX } else { asked };
         let lock = |rows: &mut ModelDatabase| {
             let mut locked: Vec<Locked> = Vec::new();
             for (id, key) in seen {
@@ -130,7 +153,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             }
             locked
         };
-        self.wire.round_trip(session, lock)
+        Ok((self.wire.round_trip(session, lock)?, summary))
     }
 
     fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
@@ -177,29 +200,6 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                 }
             };
             event_ids.iter().map(|id| (id.clone(), left(id))).collect()
-        })
-    }
-
-    fn skip_ahead(&mut self, last: i64) -> Result<Option<i64>> {
-        let (config, drain_age) = (&self.wire.config, micros(clock::since(self.request.drain_began)));
-        let ExcludedRows { rows: excluded, confirmed, .. } = &self.request.excluded;
-        self.round_trip(|rows| {
-            assert!(rows.rows.len() < usize::try_from(SPAN_ROWS).unwrap());
-            let is_head = |row: &&ModelRow| {
-                row.key.is_none_or(|key| {
-                    let mut holding = rows.holding(key, config.on_dead);
-                    holding
-                        .find(|earlier| !confirmed.contains(&earlier.id))
-                        .is_some_and(|head| head.id >= row.id)
-                })
-            };
-            let behind =
-                rows.rows.iter().filter(|row| row.id > last && row.is_due(config, rows.now, drain_age));
-            behind
-                .filter(|row| !excluded.contains(&row.id) && !self.is_paused(row, rows.now))
-                .filter(is_head)
-                .map(|row| row.id - 1)
-                .next()
         })
     }
 }

@@ -10,7 +10,7 @@ use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::Message;
-use crate::outbox::{Claim, ClaimRequest, ClaimScope, Outbox};
+use crate::outbox::{Claim, ClaimRequest, ClaimScope, Outbox, SPAN_MAX};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source;
 
@@ -18,7 +18,7 @@ use crate::relay::walk::START;
 
 /// A preview claims until it has enough events to list, but at most this many times. Events with blocked ordering keys
 /// are not listed, so a long run of them could otherwise take very many claims.
-const LOOKS_MAX: usize = 20;
+const LOOKS_MAX: usize = 200;
 
 /// The result of a dry run: the first due events, and what the relay would do with each of them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -106,7 +106,7 @@ pub(crate) fn preview_each(
 ) -> Result<(Preview, Vec<Finding>)> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
-    let (mut after, mut blocked_keys) = (START, Vec::new());
+    let mut after = START;
     let mut list = |events: &mut Vec<Previewed>, mut row: Row| {
         let (plan, message) = plan(&mut row, config);
         let Event { id, event_id, event_type, ordering_key, .. } = row.event;
@@ -118,11 +118,10 @@ pub(crate) fn preview_each(
         events.push(event);
     };
     for look in 0..LOOKS_MAX {
-        let scope = ClaimScope::Walk { after, fresh: look == 0, blocked_keys: blocked_keys.clone() };
+        let scope = ClaimScope::Span { after, rows: SPAN_MAX.max(limit), is_first: look == 0 };
         let (claim, batch) =
             outbox.claim_batch(ClaimRequest::new(scope, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;
-        blocked_keys.extend(batch.blocked_keys);
         batch.events.into_iter().for_each(|row| list(&mut seen.events, row));
         match batch.more_after {
             Some(last) if seen.events.len() < limit => after = last,

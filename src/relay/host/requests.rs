@@ -141,14 +141,14 @@ impl Cursor for Requests {
         self.began = Instant::now();
     }
 
-    fn next(&mut self, _: Duration, rows_max: usize, _: bool, busy_keys: Vec<String>) -> Option<ClaimScope> {
+    fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope> {
         while self.to_claim.len() < rows_max && self.began.elapsed() < DRAIN_MAX {
             match self.inbox.try_recv() {
                 Ok(request) => self.accept(request),
                 Err(_) => break,
             }
         }
-        self.busy_keys = busy_keys.into_iter().collect();
+        self.busy_keys = busy_keys();
         let firsts = std::iter::from_fn(|| self.to_claim.pop_first());
         let event_ids: Vec<String> = firsts.map(|(_, event_id)| event_id).take(rows_max).collect();
         (!event_ids.is_empty()).then_some(ClaimScope::Events(event_ids))

@@ -1,363 +1,298 @@
-//! Tests which rows `Walk` chooses for the next claim. The tests in this file make up each claim's result by hand. The
-//! `simulation` module runs several relays against a model of the table.
+//! Tests where `Walk` looks, and how many rows it reads. The tests in this file run one relay on a model of a table, with a
+//! clock that they move. The `simulation` module runs several relays, which compete for the rows.
 
 mod simulation;
 
+use std::collections::{BTreeMap, VecDeque};
+
 use super::*;
-use crate::event::Event;
-use crate::outbox::Chain;
+use crate::event::{Event, Row};
+use crate::relay::key_queues::KeyState;
+use crate::testing::simulated::set_clock;
 
-/// A poll interval so long that it never elapses in these tests, and so never restarts a scan of the table.
-const INTERVAL: Duration = Duration::from_secs(3600);
+const SECOND: Duration = Duration::from_secs(1);
+const ROWS_MAX: usize = 100;
 
-/// Returns the expected scope for a claim that continues a scan of the table after the row id `after`.
-fn walked(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
-    Some(ClaimScope::Walk { after, fresh: false, blocked_keys: strings(blocked_keys) })
+fn event(id: i64) -> Row {
+    Event::new(id, "01", "t").into()
 }
 
-/// Returns the expected scope for the first claim of a new scan, which starts after the row id `after`.
-fn began(after: i64, blocked_keys: &[&str]) -> Option<ClaimScope> {
-    Some(ClaimScope::Walk { after, fresh: true, blocked_keys: strings(blocked_keys) })
-}
-
-fn keys(keys: &[&str]) -> Option<ClaimScope> {
-    Some(ClaimScope::Keys(strings(keys)))
-}
-
-fn strings(keys: &[&str]) -> Vec<String> {
-    keys.iter().map(|it| (*it).into()).collect()
-}
-
-fn next(key: &str) -> Vec<(String, KeyState)> {
-    vec![(key.into(), KeyState::HasMore)]
-}
-
-fn held(key: &str) -> Vec<(String, KeyState)> {
-    vec![(key.into(), KeyState::Blocked)]
-}
-
-/// Builds the result of a claim. `claimed` holds the id of its first row and the keys of its events.
-fn batch_of(claimed: Option<(i64, &[&str])>, more_after: Option<i64>) -> Batch {
-    let mut batch = Batch { more_after, ..Batch::default() };
-    if let Some((first, keys)) = claimed {
-        batch.events.push(Event::new(first, "01", "t").into());
-        batch.chains.extend(strings(keys).into_iter().map(|key| Chain { key, ids: Vec::new(), more: false }));
-    }
+/// Builds the result of a claim that asked for `rows` rows, read `span`, and took `locked`.
+fn batch_of_span(span: &[i64], rows: usize, locked: &[i64], rows_max: usize) -> Batch {
+    let is_full = locked.len() >= rows_max;
+    let mut batch = Batch {
+        events: locked.iter().copied().map(event).collect(),
+        more_after: if is_full { locked.last() } else { span.last().filter(|_| span.len() >= rows) }.copied(),
+        rows_in_vain: if is_full { 0 } else { span.len() - locked.len() },
+        ..Batch::default()
+    };
+    batch.span.last_id = span.last().copied();
     batch
 }
 
-/// Wraps a walk with helpers that keep the tests short.
-struct TestWalk {
+/// A claim of a range of ids moves on only if it is full, and says nothing about the rows that it left.
+fn end_range(batch: &mut Batch, scope: &ClaimScope, rows_max: usize) {
+    if let ClaimScope::Range { after, .. } = *scope {
+        let last = batch.events.get(rows_max - 1).map(|event| event.id);
+        (batch.more_after, batch.rows_in_vain) = (last.or(Some(after)), 0);
+        batch.span = Batch::default().span;
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum State {
+    Due,
+    /// The row waits behind a DEAD event of its key.
+    Blocked,
+    BacksOffUntil(Instant),
+    /// The row becomes due at this time by its age, which no index announces.
+    YoungUntil(Instant),
+}
+
+/// One relay and the unfinished rows of its table. An event is published as soon as it is claimed.
+struct Model {
     walk: Walk,
-    /// The part of the table that the walk chose for its latest claim. The helpers report that claim's result for this
-    /// scope.
-    scope: Option<ClaimScope>,
+    rows: BTreeMap<i64, State>,
+    rows_read: usize,
+    claims: usize,
 }
 
-impl TestWalk {
-    fn new() -> Self {
-        Self { walk: Walk::new(), scope: None }
+impl Model {
+    /// Returns a relay that has polled a table whose rows 1 to `blocked` cannot be sent.
+    fn beside(blocked: i64) -> Self {
+        set_clock(Some(Instant::now()));
+        let rows = (1..=blocked).map(|id| (id, State::Blocked)).collect();
+        let mut model = Self { walk: Walk::new(), rows, rows_read: 0, claims: 0 };
+        model.drain();
+        (model.rows_read, model.claims) = (0, 0);
+        model
     }
 
-    /// Asks the walk for its next scope while no claim is open.
-    fn next_scope_idle(&mut self) -> Option<ClaimScope> {
-        self.next_scope_with(INTERVAL, 100, false, &[])
-    }
-
-    /// Asks the walk for its next scope while open claims hold `busy_keys`.
-    fn next_scope_beside(&mut self, busy_keys: &[&str]) -> Option<ClaimScope> {
-        self.next_scope_with(INTERVAL, 100, true, busy_keys)
-    }
-
-    fn next_scope_with(
-        &mut self,
-        interval: Duration,
-        rows_max: usize,
-        in_flight: bool,
-        busy_keys: &[&str],
-    ) -> Option<ClaimScope> {
-        self.scope = sorted(self.walk.next(interval, rows_max, in_flight, strings(busy_keys)));
-        self.scope.clone()
-    }
-
-    /// Tells the walk that its latest claim returned `batch` and lasted `took`.
-    fn claimed(&mut self, batch: Batch, took: Duration) {
-        let scope = self.scope.take().expect("a scope was chosen");
-        self.walk.claimed(&scope, &batch, took);
-    }
-
-    /// Tells the walk that its latest claim returned events with the ordering keys `keys`, starting at the row id
-    /// `first`.
-    fn took(&mut self, first: i64, keys: &[&str], more_after: Option<i64>) {
-        self.claimed(batch_of(Some((first, keys)), more_after), Duration::ZERO);
-    }
-
-    /// Tells the walk that its latest claim returned events with the ordering keys `keys`. The claim also found that
-    /// `blocked_keys` cannot be sent now, and had no room for the keys in `overflow`.
-    fn took_with(
-        &mut self,
-        first: i64,
-        keys: &[&str],
-        blocked_keys: &[&str],
-        overflow: &[&str],
-        more_after: Option<i64>,
-    ) {
-        let (blocked_keys, overflow) = (strings(blocked_keys), strings(overflow));
-        let batch = Batch { blocked_keys, overflow, ..batch_of(Some((first, keys)), more_after) };
-        self.claimed(batch, Duration::ZERO);
-    }
-
-    /// Tells the walk that its latest claim returned no events.
-    fn found_nothing(&mut self) {
-        self.claimed(batch_of(None, None), Duration::ZERO);
-    }
-
-    fn settled(&mut self, key_states: Vec<(String, KeyState)>, withheld: bool) {
-        self.walk.settled(KeysLeft { keys: key_states, withheld }, &Tally::default());
-    }
-
-    fn is_over(&self) -> bool {
-        self.walk.is_over()
-    }
-
-    fn is_at_its_end(&mut self) -> bool {
-        self.next_scope_idle().is_none() && self.is_over()
-    }
-}
-
-fn sorted(scope: Option<ClaimScope>) -> Option<ClaimScope> {
-    scope.map(|scope| match scope {
-        ClaimScope::Walk { after, fresh, mut blocked_keys } => {
-            blocked_keys.sort();
-            ClaimScope::Walk { after, fresh, blocked_keys }
+    fn drain(&mut self) {
+        self.walk.begin();
+        while let Some(scope) = self.walk.next(ROWS_MAX, &HashSet::new) {
+            let batch = self.claim(&scope);
+            self.walk.claimed(&scope, &batch, Duration::ZERO);
         }
-        keys => keys,
-    })
-}
-
-#[test]
-fn a_pass_continues_after_the_last_row_and_is_repeated_at_the_tables_end() {
-    let mut walk = TestWalk::new();
-    assert_eq!(walk.next_scope_idle(), began(START, &[]));
-    walk.took(5, &[], Some(7));
-    assert_eq!(walk.next_scope_beside(&[]), walked(7, &[]));
-    walk.took(8, &[], Some(9));
-    assert_eq!(walk.next_scope_beside(&[]), walked(9, &[]));
-    walk.took(10, &[], None);
-    // The table is scanned a second time, so that events committed during the first scan need not wait for the next
-    // poll.
-    assert_eq!(walk.next_scope_beside(&[]), began(4, &[]));
-    assert!(!walk.is_over());
-    walk.found_nothing();
-    assert!(walk.is_at_its_end());
-}
-
-#[test]
-fn an_empty_claim_in_mid_pass_does_not_end_the_walk() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took(5, &[], Some(7));
-    assert_eq!(walk.next_scope_idle(), walked(7, &[]));
-    walk.found_nothing();
-    assert!(!walk.is_over());
-    assert_eq!(walk.next_scope_idle(), began(4, &[]));
-    walk.found_nothing();
-    assert!(walk.is_at_its_end());
-}
-
-#[test]
-fn keys_in_open_claims_and_blocked_keys_are_skipped() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took_with(1, &["a"], &["x"], &[], Some(7));
-    assert_eq!(walk.next_scope_beside(&["a"]), walked(7, &["a", "x"]));
-    walk.took(8, &["b"], Some(9));
-    walk.settled(held("a"), false);
-    assert_eq!(walk.next_scope_beside(&["b"]), walked(9, &["a", "b", "x"]));
-    // A new scan of the table no longer skips the keys that were blocked, because they may be free by now.
-    walk.took(10, &[], None);
-    assert_eq!(walk.next_scope_beside(&["b"]), began(0, &["b"]));
-}
-
-#[test]
-fn resumed_keys_and_the_pass_take_turns() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took(1, &["a", "b"], Some(7));
-    walk.settled([next("a"), next("b")].concat(), false);
-    assert_eq!(walk.next_scope_idle(), keys(&["a", "b"]));
-    // This claim asked for two keys by name, so it does not move the scan of the table, which still continues after row
-    // 7.
-    walk.took(3, &["a", "b"], None);
-    assert_eq!(walk.next_scope_beside(&["a", "b"]), walked(7, &["a", "b"]));
-    walk.took(8, &[], Some(9));
-    walk.settled(next("a"), false);
-    assert_eq!(walk.next_scope_beside(&["b"]), keys(&["a"]));
-    walk.settled(next("b"), false);
-    assert_eq!(walk.next_scope_beside(&[]), walked(9, &[]));
-    walk.found_nothing();
-    assert_eq!(walk.next_scope_beside(&[]), keys(&["b"]));
-}
-
-#[test]
-fn keys_are_resumed_after_the_pass_has_ended() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.found_nothing();
-    for _ in 0..3 {
-        walk.settled(next("a"), false);
-        assert!(!walk.is_over());
-        assert_eq!(walk.next_scope_beside(&[]), keys(&["a"]));
+        assert!(self.walk.is_over());
     }
-    walk.settled(vec![("a".into(), KeyState::Finished)], false);
-    // The table must be scanned again, because the key may have got new events while the previous scan was skipping it.
-    assert!(!walk.is_over());
-    assert_eq!(walk.next_scope_idle(), began(START, &[]));
-    walk.found_nothing();
-    assert!(walk.is_at_its_end());
-}
 
-#[test]
-fn not_more_keys_are_asked_for_than_a_claim_has_rows() {
-    let mut walk = TestWalk::new();
-    walk.settled(["a", "b", "c"].map(next).concat(), false);
-    assert_eq!(walk.next_scope_with(INTERVAL, 2, false, &[]), keys(&["a", "b"]));
-    // Key "b" did not fit into the claim's `batch_bytes`. It goes to the back of the queue, so it is asked for again
-    // after "c".
-    walk.took_with(1, &["a"], &[], &["b"], None);
-    assert_eq!(walk.next_scope_beside(&["a"]), began(START, &["a"]));
-    assert_eq!(walk.next_scope_beside(&["a"]), keys(&["c", "b"]));
-}
-
-#[test]
-fn a_key_that_the_walk_has_taken_is_not_asked_for_again() {
-    let mut walk = TestWalk::new();
-    walk.walk.next_scope = NextScope::Pass;
-    walk.settled([next("a"), next("b")].concat(), false);
-    assert_eq!(walk.next_scope_idle(), began(START, &[]));
-    walk.took(1, &["a"], Some(7));
-    assert_eq!(walk.next_scope_beside(&["a"]), keys(&["b"]));
-}
-
-#[test]
-fn a_resumed_key_is_no_longer_blocked() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took_with(1, &[], &["a"], &[], Some(7));
-    walk.settled(next("a"), false);
-    assert_eq!(walk.next_scope_idle(), keys(&["a"]));
-    assert_eq!(walk.next_scope_idle(), walked(7, &[]));
-}
-
-#[test]
-fn no_more_keys_are_blocked_than_a_statement_takes() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    for n in 0..BLOCKED_KEYS_MAX + 5 {
-        walk.settled(held(&n.to_string()), false);
+    fn claim(&mut self, scope: &ClaimScope) -> Batch {
+        let now = clock::now();
+        let (span, rows): (Vec<i64>, _) = match *scope {
+            ClaimScope::Span { after, rows, .. } => {
+                (self.rows.range(after + 1..).map(|(id, _)| *id).take(rows).collect(), rows)
+            }
+            ClaimScope::Range { after, last } => {
+                (self.rows.range(after + 1..=last).map(|(id, _)| *id).collect(), 0)
+            }
+            ClaimScope::DueTimes { within, rows } => {
+                let has_ended =
+                    |state| matches!(state, State::BacksOffUntil(at) if at <= now && now < at + within);
+                (
+                    self.rows
+                        .iter()
+                        .filter(|(_, state)| has_ended(**state))
+                        .map(|(id, _)| *id)
+                        .take(rows)
+                        .collect(),
+                    rows,
+                )
+            }
+            _ => return Batch::default(),
+        };
+        let is_due = |id: &i64| match self.rows[id] {
+            State::Due => true,
+            State::Blocked => false,
+            State::BacksOffUntil(at) | State::YoungUntil(at) => at <= now,
+        };
+        let locked: Vec<i64> = span.iter().copied().filter(is_due).take(ROWS_MAX).collect();
+        let mut batch = batch_of_span(&span, rows, &locked, ROWS_MAX);
+        batch.span.first_early =
+            span.iter().copied().find(|id| matches!(self.rows[id], State::YoungUntil(at) if at > now));
+        end_range(&mut batch, scope, ROWS_MAX);
+        self.rows.retain(|id, _| !locked.contains(id));
+        self.rows_read += span.len();
+        self.claims += 1;
+        batch
     }
-    assert_eq!(walk.walk.pass.blocked_keys.len(), BLOCKED_KEYS_MAX);
-}
 
-#[test]
-fn a_long_pass_starts_over_after_each_poll_interval() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took_with(5, &[], &["x"], &[], Some(7));
-    std::thread::sleep(Duration::from_millis(2));
-    assert_eq!(walk.next_scope_with(Duration::from_millis(1), 100, true, &[]), began(START, &[]));
-    // The scan has just restarted, so it now continues for a whole poll interval before it restarts again.
-    walk.took(3, &[], Some(5));
-    assert_eq!(walk.next_scope_idle(), walked(5, &[]));
-}
-
-#[test]
-fn skipped_rows_get_another_pass_once_all_claims_are_settled() {
-    for (key_states, withheld) in
-        [(vec![("a".into(), KeyState::Finished)], false), (held("a"), false), (vec![], true)]
-    {
-        let mut walk = TestWalk::new();
-        walk.next_scope_idle();
-        walk.took(5, &["a"], None);
-        assert_eq!(walk.next_scope_beside(&["a"]), began(4, &["a"]));
-        walk.found_nothing();
-        assert_eq!(walk.next_scope_beside(&["a"]), None);
-        walk.settled(key_states, withheld);
-        assert_eq!(walk.next_scope_beside(&["b"]), None, "another claim is open");
-        assert!(!walk.is_over());
-        assert_eq!(walk.next_scope_idle(), began(4, &[]));
-        walk.found_nothing();
-        assert!(walk.is_at_its_end());
+    /// Runs the relay for `time`, as `Relay::run` does: it polls after each `interval`, and sweeps in between.
+    fn run(&mut self, time: Duration, interval: Duration) {
+        let end = clock::after(time);
+        let mut next_poll = clock::after(interval);
+        loop {
+            let put_off = self.walk.put_off_until().filter(|at| *at < next_poll);
+            let wakes_at = put_off.unwrap_or(next_poll).max(clock::now());
+            if wakes_at > end {
+                return set_clock(Some(end));
+            }
+            set_clock(Some(wakes_at));
+            self.walk.is_between_polls = put_off.is_some();
+            self.drain();
+            if put_off.is_none() {
+                next_poll += interval;
+            }
+        }
     }
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took(5, &[], None);
-    walk.next_scope_beside(&[]);
-    walk.found_nothing();
-    walk.settled(vec![], false);
-    assert!(walk.is_at_its_end(), "without keys nothing was skipped");
-}
 
-#[test]
-fn after_a_failed_settle_the_pass_finishes_and_is_not_repeated() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.took(1, &["a"], Some(7));
-    walk.settled(next("a"), false);
-    walk.walk.settled(KeysLeft { keys: vec![], withheld: false }, &Tally { gone: 1, ..Tally::default() });
-    walk.settled(next("b"), true);
-    std::thread::sleep(Duration::from_millis(2));
-    assert_eq!(walk.next_scope_with(Duration::ZERO, 100, false, &[]), walked(7, &[]));
-    walk.took(8, &[], Some(9));
-    assert_eq!(walk.next_scope_idle(), walked(9, &[]));
-    walk.took(10, &[], None);
-    assert!(walk.is_at_its_end());
-    // The failed settle prevented further scans of the table only in its own drain. The next drain scans from the start
-    // again.
-    walk.walk.begin();
-    assert_eq!(walk.next_scope_idle(), began(START, &[]));
-}
-
-#[test]
-fn a_slow_search_from_the_tables_start_is_throttled() {
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.claimed(batch_of(Some((700, &[])), Some(800)), Duration::from_secs(60));
-    for _ in 0..3 {
-        // Later drains start where the slow search found its first event.
-        walk.walk.begin();
-        assert_eq!(walk.next_scope_idle(), began(699, &[]));
-        walk.found_nothing();
-        assert!(walk.is_at_its_end());
+    fn is_sent(&self, id: i64) -> bool {
+        !self.rows.contains_key(&id)
     }
-    walk.walk.begin();
-    walk.next_scope_idle();
-    walk.took(750, &[], None);
-    walk.walk.begin();
-    assert_eq!(walk.next_scope_idle(), began(749, &[]));
-
-    let mut walk = TestWalk::new();
-    walk.next_scope_idle();
-    walk.claimed(batch_of(Some((700, &[])), Some(800)), Duration::from_millis(19));
-    walk.walk.begin();
-    assert_eq!(walk.next_scope_idle(), began(START, &[]), "it was cheap");
 }
 
-/// A scan that has found no due event yet keeps its position from one tick to the next. If it restarted in each tick, a
-/// relay with a short poll interval would never get past a long stretch of events whose keys are blocked.
 #[test]
-fn a_search_that_has_found_nothing_yet_continues_in_the_next_tick() {
-    let mut walk = Walk::new();
+fn on_an_ordinary_table_a_poll_is_one_claim_that_finds_everything() {
+    let mut model = Model::beside(10);
+    model.rows.insert(11, State::Due);
+    model.run(5 * SECOND, SECOND);
+    model.rows.insert(-3, State::Due);
+    model.run(SECOND, SECOND);
+    assert!(model.is_sent(11) && model.is_sent(-3));
+    assert_eq!(model.claims, 6);
+}
+
+#[test]
+fn the_rows_read_in_a_second_depend_on_neither_the_backlog_nor_the_interval() {
+    for (blocked, interval) in [(20_000, SECOND), (200_000, SECOND), (20_000, SECOND / 20)] {
+        let mut model = Model::beside(blocked);
+        model.run(3 * SECOND, interval);
+        model.rows_read = 0;
+        model.run(20 * SECOND, interval);
+        assert!(
+            (1000..3000).contains(&(model.rows_read / 20)),
+            "{blocked}, {interval:?}: {}",
+            model.rows_read
+        );
+    }
+}
+
+#[test]
+fn beside_a_backlog_the_next_poll_takes_new_events_and_ended_back_offs() {
+    let mut model = Model::beside(100_000);
+    model.rows.insert(90_000, State::BacksOffUntil(clock::after(5 * SECOND)));
+    model.run(4 * SECOND, SECOND);
+    model.rows.extend((100_001..101_000).map(|id| (id, State::Due)));
+    model.run(SECOND, SECOND);
+    assert!(model.is_sent(90_000));
+    assert_eq!(model.rows.last_key_value(), Some((&100_000, &State::Blocked)));
+}
+
+#[test]
+fn beside_a_backlog_a_commit_that_is_a_little_late_leaves_at_the_next_poll() {
+    let mut model = Model::beside(100_000);
+    model.run(3 * SECOND, SECOND / 10);
+    model.rows.extend((100_002..101_000).map(|id| (id, State::Due)));
+    model.run(SECOND / 2, SECOND / 10);
+    model.rows.insert(100_001, State::Due);
+    model.run(SECOND / 10, SECOND / 10);
+    assert!(model.is_sent(100_001));
+}
+
+#[test]
+fn beside_a_backlog_an_event_leaves_as_soon_as_it_is_old_enough() {
+    let mut model = Model::beside(100_000);
+    model.rows.insert(100_001, State::YoungUntil(clock::after(10 * SECOND)));
+    model.rows.insert(100_002, State::Due);
+    model.run(10 * SECOND, SECOND);
+    assert!(model.is_sent(100_001));
+}
+
+#[test]
+fn the_sweep_finds_a_row_that_nothing_announces_at_any_interval() {
+    for interval in [SECOND, 30 * SECOND] {
+        let mut model = Model::beside(60_000);
+        model.run(3 * SECOND, SECOND);
+        model.rows.insert(1, State::Due);
+        model.rows.insert(50_000, State::Due);
+        model.run(60 * SECOND, interval);
+        assert!(model.is_sent(1) && model.is_sent(50_000), "{interval:?}");
+    }
+}
+
+#[test]
+fn a_thorough_drain_finds_every_due_row() {
+    let mut model = Model::beside(60_000);
+    model.walk.is_thorough = true;
+    for id in [40_000, 7] {
+        model.rows.insert(id, State::Due);
+        model.drain();
+        assert!(model.is_sent(id));
+    }
+}
+
+#[test]
+fn a_poll_is_one_claim_again_once_the_backlog_is_gone() {
+    let mut model = Model::beside(20_000);
+    model.rows.values_mut().for_each(|state| *state = State::Due);
+    model.run(5 * SECOND, SECOND);
+    assert!(model.rows.is_empty());
+    model.claims = 0;
+    model.run(5 * SECOND, SECOND);
+    assert_eq!(model.claims, 5);
+}
+
+#[test]
+fn resumed_keys_are_asked_for_until_a_claim_succeeds_and_apart_from_withheld_ones() {
+    let mut model = Model::beside(0);
+    let keys = [("a", KeyState::HasMore), ("b", KeyState::Blocked), ("c", KeyState::Finished)];
+    let left =
+        KeysLeft { keys: keys.map(|(key, state)| (key.into(), state)).into(), withheld: vec!["d".into()] };
+    model.walk.settled(left, &Tally::default());
+    let failed = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
+    model.walk.claim_failed(failed);
+    for key in ["a", "d"] {
+        assert_eq!(model.walk.next(ROWS_MAX, &HashSet::new), Some(ClaimScope::Keys(vec![key.into()])));
+    }
+    assert!(model.walk.is_over());
+}
+
+#[test]
+fn a_key_whose_outcomes_were_not_written_is_not_resumed() {
+    let mut model = Model::beside(0);
+    let left = KeysLeft { keys: vec![("a".into(), KeyState::HasMore)], withheld: Vec::new() };
+    model.walk.settled(left, &Tally { gone: 1, ..Tally::default() });
+    assert!(model.walk.is_over());
+}
+
+fn resume(walk: &mut Walk, keys: impl IntoIterator<Item = impl ToString>) {
+    let keys = keys.into_iter().map(|key| (key.to_string(), KeyState::HasMore)).collect();
+    walk.settled(KeysLeft { keys, withheld: Vec::new() }, &Tally::default());
+}
+
+#[test]
+fn a_claim_names_no_key_twice_and_none_that_an_open_claim_has() {
+    let mut walk = Model::beside(0).walk;
+    let busy_keys = || HashSet::from(["busy".to_owned()]);
+    resume(&mut walk, ["a", "busy", "a", "b"]);
+    assert_eq!(walk.next(ROWS_MAX, &busy_keys), Some(ClaimScope::Keys(vec!["a".into(), "b".into()])));
+    resume(&mut walk, ["busy"]);
+    assert_eq!(walk.next(ROWS_MAX, &busy_keys), None);
+}
+
+#[test]
+fn many_resumed_keys_hold_up_the_pass_but_not_the_due_times() {
+    let mut walk = Model::beside(10_000).walk;
+    resume(&mut walk, 0..2 * keys::KEYS_MANY);
     walk.begin();
-    let scope = walk.next(INTERVAL, 100, false, Vec::new());
-    assert_eq!(scope, began(START, &[]));
-    let nothing = &batch_of(None, Some(70));
-    walk.claimed(&scope.unwrap(), nothing, Duration::ZERO);
+    let scopes = [(); 2].map(|()| walk.next(ROWS_MAX, &HashSet::new).unwrap());
+    assert!(matches!(scopes, [ClaimScope::Keys(_), ClaimScope::DueTimes { .. }]), "{scopes:?}");
+}
+
+/// Such claims lock as many rows as they may, and can send none of them.
+#[test]
+fn the_look_at_due_times_ends_although_another_session_has_locked_the_first_event_of_a_long_key() {
+    let mut walk = Model::beside(10_000).walk;
     walk.begin();
-    assert_eq!(walk.next(Duration::ZERO, 100, false, Vec::new()), walked(70, &[]));
-    // Once the search has reached the table's end, the next drain starts from the first row again.
-    let end = &batch_of(None, None);
-    walk.claimed(&walked(70, &[]).unwrap(), end, Duration::ZERO);
-    walk.begin();
-    assert_eq!(walk.next(INTERVAL, 100, false, Vec::new()), began(START, &[]));
+    let mut claims = 0;
+    while let Some(scope) = walk.next(ROWS_MAX, &HashSet::new) {
+        let is_full = matches!(scope, ClaimScope::DueTimes { .. });
+        walk.claimed(
+            &scope,
+            &Batch { more_after: is_full.then_some(100), ..Batch::default() },
+            Duration::ZERO,
+        );
+        claims += 1;
+        assert!(claims < 10, "{walk:?}");
+    }
 }

@@ -9,6 +9,7 @@ mod hosts;
 mod migrations;
 mod phases;
 mod pooler;
+mod prepared;
 mod probe;
 mod refusing;
 mod refusing_bounds;

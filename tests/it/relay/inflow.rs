@@ -11,7 +11,7 @@ use outboxd::outbox::{Confirmed, Outbox};
 use crate::harness::{unique, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// More than a claim remembers as barred, each with followers that are due.
+/// More than a claim reads at once, each with followers that are due.
 const KEYS: i64 = 12_000;
 
 fn confirmed(row: i64) -> Confirmed {

@@ -2,6 +2,7 @@
 //! different order. The test checks that every relay finishes, and that no event that could be sent is left behind.
 
 use super::*;
+use crate::outbox::Chain;
 use crate::testing::simulated::Chance;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +28,7 @@ struct WalkedClaim {
     number: u64,
     keyless: Vec<i64>,
     chains: Vec<WalkedChain>,
-    withheld: bool,
+    withheld: Vec<String>,
     settled: Vec<(i64, WalkedStatus)>,
 }
 
@@ -46,9 +47,6 @@ struct Walker {
     claims: Vec<WalkedClaim>,
     over: bool,
     batch: usize,
-    /// The number of rows that the table had when this relay last began a scan. The relay may miss rows that were
-    /// inserted later.
-    seen: usize,
 }
 
 struct WalkSimulation {
@@ -57,30 +55,32 @@ struct WalkSimulation {
     relays: Vec<Walker>,
     claims_taken: u64,
     sent: Vec<i64>,
-    interval: Duration,
+    /// The number of rows that the table had when the drains began. The relays may miss rows that were inserted later.
+    rows_at_start: usize,
 }
 
 const KEYS: [Option<&str>; 5] = [None, Some("a"), Some("b"), Some("c"), None];
 
 impl WalkSimulation {
     fn new(seed: u64) -> Self {
-        let interval = if seed % 3 == 0 { Duration::ZERO } else { INTERVAL };
         let mut simulation = Self {
             chance: Chance::new(seed),
             rows: vec![],
             relays: vec![],
             claims_taken: 0,
             sent: vec![],
-            interval,
+            rows_at_start: 0,
         };
         for _ in 0..4 + simulation.below(30) {
             simulation.insert();
         }
         for _ in 0..1 + simulation.below(3) {
             let batch = 1 + simulation.below(8);
-            let relay = Walker { walk: Walk::new(), claims: vec![], over: false, batch, seen: 0 };
-            simulation.relays.push(relay);
+            let mut walk = Walk::new();
+            walk.begin();
+            simulation.relays.push(Walker { walk, claims: vec![], over: false, batch });
         }
+        simulation.rows_at_start = simulation.rows.len();
         simulation
     }
 
@@ -126,49 +126,41 @@ impl WalkSimulation {
         if relay.claims.len() >= 3 {
             return;
         }
-        let busy_keys = relay.claims.iter().flat_map(|it| &it.chains).map(|it| it.key.to_owned()).collect();
-        let (batch, in_flight) = (relay.batch, !relay.claims.is_empty());
-        let Some(scope) = relay.walk.next(self.interval, batch, in_flight, busy_keys) else {
-            relay.over = !in_flight && relay.walk.is_over();
+        let rows_max = relay.batch;
+        let busy_keys =
+            || relay.claims.iter().flat_map(|it| &it.chains).map(|it| it.key.to_owned()).collect();
+        let Some(scope) = relay.walk.next(rows_max, &busy_keys) else {
+            relay.over = relay.claims.is_empty() && relay.walk.is_over();
             return;
         };
-        let (walked, mut after, mut blocked_keys, asked) = match scope.clone() {
-            ClaimScope::Walk { after, blocked_keys, .. } => (true, after, blocked_keys, vec![]),
-            ClaimScope::Keys(keys) => (false, 0, vec![], keys),
-            // The relay claims the newest events out of turn only after a second of real time, which a run of this
-            // model hardly ever takes. So the model returns no rows here; the simulation in `relay/tests` covers such
-            // claims.
-            ClaimScope::Newest { .. } => (false, 0, vec![], vec![]),
-            ClaimScope::Events(_) => panic!("a walk names no events"),
+        let mut batch = Batch::default();
+        let locked = match &scope {
+            ClaimScope::Span { after, rows, .. } => {
+                let span = self.span(number, *after, *rows);
+                let locked = self.lock_span(&span, rows_max);
+                batch = batch_of_span(&span, *rows, &locked, rows_max);
+                locked
+            }
+            ClaimScope::Range { after, last } => {
+                let free = self.free().map(|it| it.id).filter(|id| (after + 1..=*last).contains(id));
+                let locked: Vec<i64> = free.take(rows_max).collect();
+                batch = batch_of_span(&locked, 0, &locked, rows_max);
+                end_range(&mut batch, &scope, rows_max);
+                locked
+            }
+            ClaimScope::Keys(keys) => self.lock_keys(rows_max, keys),
+            other => panic!("the first drain of a relay asks for {other:?} only when time passes"),
         };
-        if matches!(scope, ClaimScope::Walk { fresh: true, .. }) {
-            relay.seen = self.rows.len();
+        let claim = self.sendable_claim(&locked, &mut batch.blocked_keys);
+        batch.events.clear();
+        if let Some(claim) = &claim {
+            locked.iter().for_each(|id| self.row(*id).lock = Some(claim.number));
+            batch.events.extend(locked.iter().map(|id| event(*id)));
+            let keys = claim.chains.iter().map(|chain| chain.key.into());
+            batch.chains.extend(keys.map(|key| Chain { key, ids: Vec::new(), more: false }));
         }
-        let mut found = Vec::new();
-        let (claim, first, more_after) = loop {
-            let locked = if walked {
-                self.lock_walk(batch, after, &blocked_keys)
-            } else {
-                self.lock_keys(batch, &asked)
-            };
-            let more_after = locked.last().copied().filter(|_| walked && locked.len() >= batch);
-            let claim = self.sendable_claim(&locked, &mut found);
-            if let Some(claim) = &claim {
-                locked.iter().for_each(|id| self.row(*id).lock = Some(claim.number));
-            }
-            if claim.is_some() || more_after.is_none() {
-                break (claim, locked.iter().min().copied(), more_after);
-            }
-            blocked_keys.extend(found.iter().cloned());
-            if self.below(2) == 0 {
-                after = more_after.unwrap_or(after);
-            }
-        };
         let relay = &mut self.relays[number];
-        let keys: Option<Vec<&str>> =
-            claim.as_ref().map(|claim| claim.chains.iter().map(|chain| chain.key).collect());
-        let batch = Batch { blocked_keys: found, ..batch_of(first.zip(keys.as_deref()), more_after) };
-        let took = if self.claims_taken % 4 == 0 { INTERVAL } else { Duration::ZERO };
+        let took = if self.claims_taken % 4 == 0 { SECOND } else { Duration::ZERO };
         relay.walk.claimed(&scope, &batch, took);
         relay.claims.extend(claim);
     }
@@ -177,10 +169,21 @@ impl WalkSimulation {
         self.rows.iter().filter(|it| it.status == WalkedStatus::Waiting && it.lock.is_none())
     }
 
-    fn lock_walk(&self, batch: usize, after: i64, blocked_keys: &[String]) -> Vec<i64> {
-        let is_blocked = |row: &WalkedRow| row.key.is_some_and(|key| blocked_keys.iter().any(|it| it == key));
-        let rows = self.free().filter(|it| it.id > after && !is_blocked(it));
-        rows.take(batch).map(|it| it.id).collect()
+    /// Returns the ids of the next unfinished rows, except those in the relay's own open claims.
+    fn span(&self, relay: usize, after: i64, rows: usize) -> Vec<i64> {
+        let is_own = |row: &WalkedRow| self.relays[relay].claims.iter().any(|it| row.lock == Some(it.number));
+        let unfinished = self.rows.iter().filter(|it| it.status != WalkedStatus::Done && !is_own(it));
+        unfinished.map(|it| it.id).filter(|id| *id > after).take(rows).collect()
+    }
+
+    /// Locks the rows of the span that have no key, or whose key's first unfinished row is in the span and is due.
+    fn lock_span(&self, span: &[i64], rows_max: usize) -> Vec<i64> {
+        let has_due_head = |key| {
+            let head = self.rows.iter().find(|it| it.key == Some(key) && it.status != WalkedStatus::Done);
+            head.is_some_and(|head| head.status == WalkedStatus::Waiting && span.contains(&head.id))
+        };
+        let wanted = self.free().filter(|it| span.contains(&it.id) && it.key.is_none_or(has_due_head));
+        wanted.take(rows_max).map(|it| it.id).collect()
     }
 
     fn lock_keys(&self, batch: usize, asked: &[String]) -> Vec<i64> {
@@ -216,7 +219,7 @@ impl WalkSimulation {
         let keyless: Vec<i64> = keyless.map(|it| it.id).collect();
         let ours = keyless.len() + chains.iter().map(|it| it.ids.len()).sum::<usize>();
         self.claims_taken += 1;
-        let (number, withheld) = (self.claims_taken, ours < locked.len());
+        let (number, withheld) = (self.claims_taken, blocked_keys.clone());
         (ours > 0).then_some(WalkedClaim { number, keyless, chains, withheld, settled: vec![] })
     }
 
@@ -275,12 +278,11 @@ impl WalkSimulation {
     }
 
     /// Returns the rows that the relays wrongly left unsent. Two kinds of row do not count: a row behind a DEAD or
-    /// backing-off event of its key, and a row that was inserted after some relay had begun its last scan.
+    /// backing-off event of its key, and a row that was inserted during the drains.
     fn left_behind(&self) -> Vec<i64> {
-        let seen = self.relays.iter().map(|it| it.seen).min().unwrap_or_default();
         let mut held = HashSet::new();
         let mut left = Vec::new();
-        for row in &self.rows[..seen] {
+        for row in &self.rows[..self.rows_at_start] {
             match (row.status, row.key) {
                 (WalkedStatus::Waiting, key) if !key.is_some_and(|key| held.contains(key)) => {
                     left.push(row.id)
@@ -305,6 +307,7 @@ impl WalkSimulation {
 
 #[test]
 fn walks_come_to_their_end_and_leave_nothing_behind_that_could_be_sent() {
+    set_clock(Some(Instant::now()));
     let mut sent = 0;
     for seed in 0..4000 {
         let mut simulation = WalkSimulation::new(seed);

@@ -1,5 +1,6 @@
 //! Which rows a run takes: every due rule at its borders, by the database's clock.
 
+mod blocked;
 mod ids;
 mod max_age;
 mod rounded;

@@ -21,7 +21,7 @@ fn once(world: &mut World, options: &[&str], code: i32) -> (String, f64) {
     share_read(world, |world| world.once(&[&["--min-age", "0s"], options].concat(), code).stdout)
 }
 
-fn share_read<T>(world: &mut World, work: impl FnOnce(&mut World) -> T) -> (T, f64) {
+pub(super) fn share_read<T>(world: &mut World, work: impl FnOnce(&mut World) -> T) -> (T, f64) {
     let read = |world: &mut World| -> f64 {
         // A session may keep its counts to itself until it ends.
         let sessions = "select count(*) = 1, pg_stat_force_next_flush() from pg_stat_activity where datname = current_database()";

@@ -36,7 +36,7 @@ fn lock(client: &mut Client, ids: &[i64]) {
 /// A claim that is stopped after it has locked the follower of a locked event, and before it looks at the order.
 ///
 /// A policy on the table calls a function for each row that the claim's statements read; for the last row of the table
-/// it waits while the gate is closed.
+/// it waits while the gate is closed. It lets a transaction without an id pass, because that has locked no row yet.
 struct Gate {
     world: World,
     url: String,
@@ -57,7 +57,7 @@ impl Gate {
             insert into gate values (true);
             create function passes(row_id bigint) returns boolean language plpgsql volatile security definer as $$
             begin
-                while row_id = {last} and (select closed from gate) loop
+                while row_id = {last} and txid_current_if_assigned() is not null and (select closed from gate) loop
                     perform pg_sleep(0.005);
                 end loop;
                 return true;
@@ -298,22 +298,19 @@ fn claims_that_are_open_together_never_jump_over_each_other() {
     panic!("after 300 turns only {} of 7 keys were taken", open.len());
 }
 
+/// A lock is a write to the row's page, and would keep an operator's `skip` waiting.
 #[test]
-fn a_walk_knows_from_its_start_which_keys_are_held_back() {
+fn a_claim_locks_no_event_of_a_key_that_is_held_back() {
     let mut world = World::new();
-    // Too young to be locked, so nothing is found out from the followers.
-    let min_age = Duration::from_secs(7200);
-    let mut outbox = outbox(&world.database.url, |config| config.claim.min_age = min_age);
-    let cases: &[(&str, &str, &[&str])] = &[
-        ("free", "status = 'WAITING'", &[]),
-        ("later", "status = 'FAILED', fail_count = 1, available_at = now() + interval '1 hour'", &["later"]),
-        ("dead", "status = 'DEAD'", &["dead", "later"]),
-    ];
-    for (key, change, expected) in cases {
-        let rows = insert_chain(&mut world.client, "t", Some(key), 2);
+    let backs_off = "status = 'FAILED', fail_count = 1, available_at = now() + interval '1 hour'";
+    for (key, change) in [("later", backs_off), ("dead", "status = 'DEAD'")] {
+        let rows = insert_chain(&mut world.client, "t", Some(key), 3);
         set(&mut world.client, &rows[..1], change);
-        let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
-        assert!(ids(&look).is_empty(), "{key}: {look:?}");
-        assert_eq!(look.barred, *expected, "{key}");
     }
+    let free = insert_chain(&mut world.client, "t", Some("free"), 2);
+    let mut outbox = outbox(&world.database.url, |_| {});
+    let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
+    assert_eq!(ids(&look), free);
+    let unlocked = world.client.query("select from event_outbox for no key update skip locked", &[]).unwrap();
+    assert_eq!(unlocked.len(), 6);
 }

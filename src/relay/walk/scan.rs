@@ -1,0 +1,96 @@
+//! Follows one way along the table in id order, and says where the next pass has to begin.
+
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::outbox::{Batch, ClaimScope};
+
+use super::{COMMIT_DELAY, FEW_EVENTS};
+
+/// A search of the whole table is repeated at every poll if it has read fewer rows than this in vain, and has taken less
+/// than [`CHEAP_TIME`]. The time matters while an old snapshot keeps vacuum from removing finished rows from the index.
+const CHEAP_ROWS: usize = 200;
+const CHEAP_TIME: Duration = Duration::from_millis(20);
+
+/// A pass or a sweep that is under way.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Scan {
+    pub(super) began: Instant,
+    pub(super) start: i64,
+    /// The next claim looks after this id.
+    pub(super) position: i64,
+    rows_in_vain: usize,
+    /// The time of those of the scan's queries that found few events.
+    time_in_vain: Duration,
+    /// The first row that the scan has left because it is not due yet, and that no due time will announce.
+    first_early: Option<i64>,
+    /// True if the last claim was full of neighbouring events that could all be sent. The next claim then expects the same,
+    /// and spares the server the search.
+    is_amid_backlog: bool,
+}
+
+impl Scan {
+    pub(super) fn after(start: i64) -> Self {
+        Self {
+            began: clock::now(),
+            start,
+            position: start,
+            rows_in_vain: 0,
+            time_in_vain: Duration::ZERO,
+            first_early: None,
+            is_amid_backlog: false,
+        }
+    }
+
+    pub(super) fn scope(&self, rows: usize, rows_max: usize) -> ClaimScope {
+        let after = self.position;
+        match self.is_amid_backlog {
+            true => ClaimScope::Range { after, last: after.saturating_add_unsigned(2 * rows_max as u64) },
+            false => ClaimScope::Span { after, rows, is_first: after == self.start },
+        }
+    }
+
+    pub(super) fn record(&mut self, batch: &Batch) {
+        let position = batch.more_after.unwrap_or(self.position);
+        let ids_passed = position.abs_diff(self.position);
+        // The later events of a key that this claim has are likely to follow, and the next claim could not send those.
+        let open_keys = batch.chains.iter().filter(|chain| chain.more).count();
+        self.is_amid_backlog = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed)
+            && batch.rows_in_vain == 0
+            && open_keys <= batch.events.len() / FEW_EVENTS;
+        self.position = position;
+        self.rows_in_vain += batch.rows_in_vain;
+        if batch.events.len() < FEW_EVENTS {
+            self.time_in_vain += batch.span.took;
+        }
+        self.first_early = self.first_early.or(batch.span.first_early);
+    }
+
+    pub(super) fn was_cheap(&self) -> bool {
+        self.rows_in_vain < CHEAP_ROWS && self.time_in_vain < CHEAP_TIME
+    }
+}
+
+/// Says where the new ids begin.
+#[derive(Debug)]
+pub(super) struct NewIds {
+    pub(super) after: i64,
+    /// The highest id that a pass has seen, and when. It becomes `after` once a pass has begun [`COMMIT_DELAY`] later.
+    next: Option<(i64, Instant)>,
+}
+
+impl NewIds {
+    pub(super) fn after(id: i64) -> Self {
+        Self { after: id, next: None }
+    }
+
+    /// Moves on after a pass whose last claim saw rows up to `highest`. If the pass has met a backlog that cannot be sent,
+    /// only its last span counts as new.
+    pub(super) fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
+        let committed = self.next.take_if(|(_, seen)| pass.began >= *seen + COMMIT_DELAY).map(|(id, _)| id);
+        let after_backlog = (!pass.was_cheap()).then_some(pass.position);
+        let after = committed.into_iter().chain(after_backlog).fold(self.after, i64::max);
+        self.after = pass.first_early.map_or(after, |early| after.min(early.saturating_sub(1)));
+        self.next = self.next.or(highest.map(|id| (id, clock::now())));
+    }
+}
