@@ -24,6 +24,7 @@ mod world;
 
 mod audit;
 mod backlog;
+mod blocked;
 mod database;
 mod idle;
 mod latency;
@@ -48,7 +49,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 14] = [
+const GROUPS: [(&str, &str, Measure); 15] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
@@ -59,6 +60,7 @@ const GROUPS: [(&str, &str, Measure); 14] = [
     ("audit", "Audit and replay", audit::measure),
     ("order", "Ordering keys", order::measure),
     ("backlog", "New events beside a backlog", backlog::measure),
+    ("blocked", "Finding events beside blocked keys", blocked::measure),
     ("recovery", "After a lost connection", recovery::measure),
     ("silent", "Beside a silent queue", silent::measure),
     ("settings", "Settings", settings::measure),

@@ -49,6 +49,11 @@ pub fn cpu_seconds(program: &Proc) -> f64 {
     stat(program.id()).unwrap().own
 }
 
+/// Returns the CPU time of the server process of one session.
+pub fn backend_cpu_seconds(backend: u32) -> f64 {
+    stat(backend).unwrap().own
+}
+
 /// Of all the server's processes, also those that have ended.
 pub fn server_cpu_seconds(server: &Postgres) -> f64 {
     let lock = fs::read_to_string(server.folder().join("data/postmaster.pid")).unwrap();

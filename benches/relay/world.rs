@@ -84,7 +84,11 @@ pub struct World<'a> {
 
 impl<'a> World<'a> {
     pub fn new(servers: &'a Servers) -> Self {
-        let postgres = servers.postgres().unwrap();
+        Self::on(servers, servers.postgres().unwrap())
+    }
+
+    /// Puts the database on this server, for a group that needs other server settings than the rest.
+    pub fn on(servers: &'a Servers, postgres: &'a Postgres) -> Self {
         // Dropped with its group, so that autovacuum does not work on it during the next one.
         let database = Cluster::new(postgres.url("postgres"), false).database();
         let mut config = Config::new(&database.url, servers.amqp_url()).unwrap();
