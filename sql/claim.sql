@@ -101,7 +101,7 @@ left join (
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $first_id int8
 -- $span int4
-select id, ordering_key collate "C" as key, {state} as state, {is_paused} as is_paused
+select id, {span_key} as key, {state} as state, {is_paused} as is_paused
 from {table}
 where status in ('WAITING', 'FAILED') and id >= $first_id and {among} and {not_skipped}
 order by id
@@ -117,7 +117,7 @@ id = any($due_ids)
 -- Index: the one by due time. Locks: none.
 -- $within float8: in seconds
 -- $span int4
-select id, ordering_key collate "C" as key, {state} as state, {is_paused} as is_paused
+select id, {span_key} as key, {state} as state, {is_paused} as is_paused
 {by_due_time}
     and {tried} in (0, 1)
     and available_at > statement_timestamp() - make_interval(secs => $within)
@@ -357,7 +357,7 @@ having count(*) > 1
 
 -- name: lock_ids
 -- Locks rows with the inner statement, but returns only their ids. The planner drops the unused columns of a subquery,
--- so an unreadable size cannot fail this statement.
+-- and a span leaves out its keys for this statement, so an unreadable size or key cannot fail it.
 -- Index and locks: as in the inner statement.
 select id::bigint from (
 {lock}

@@ -235,6 +235,9 @@ impl<'a> PostgresQueries<'a> {
     ) -> Result<(Vec<T>, SpanSummary)> {
         let claimed = outer.replace("{lock}", sql::claim::LOCK_WANTED).replace("{is_wanted}", "{found}");
         let search = sql::claim::SEARCH.replace("{span}", span).replace("{claimed}", &claimed);
+        // A damaged key would fail the whole span. Without keys every due row is wanted, and the order is checked afterwards.
+        let key = if outer == sql::claim::LOCK_IDS { "null::text" } else { "ordering_key collate \"C\"" };
+        let search = search.replace("{span_key}", key);
         let mut summary = None;
         let rows = self.query(&search, values, |row| {
             if summary.is_none() {

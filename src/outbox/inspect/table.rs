@@ -184,7 +184,10 @@ impl Inspector {
                     skipped = Vec::<i64>::new()
                 ];
                 let explain = filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::SPAN_BY_ID)]);
-                let explain = statements.with(&explain, &[("among", "true"), ("is_paused", "false")]);
+                let explain = statements.with(
+                    &explain,
+                    &[("among", "true"), ("is_paused", "false"), ("span_key", "ordering_key")],
+                );
                 let rows = client.rows(&explain, values.or(&claim_values(&claim)))?;
                 let lines = rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<Queried<Vec<_>>>()?;
                 let uses_index = parts.iter().chain([&index]).any(|it| goes_along(&lines, it));

@@ -92,6 +92,7 @@ const SAMPLES: Texts = &[
     ("source.with_assigned", "1 as fail_count"),
     ("source.with_generated", "fail_count"),
     ("source.written_at", "created_at"),
+    ("span_key", "ordering_key"),
     ("statement", "claim::span_by_id"),
     ("statuses", "'DEAD'"),
     ("table", "event_outbox"),

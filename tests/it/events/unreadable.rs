@@ -125,6 +125,22 @@ mod slow {
     }
 
     #[test]
+    fn a_damaged_key_ends_its_row_and_stops_no_other() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.sql(
+            "alter table event_outbox drop constraint event_outbox_ordering_key_fits_an_index,
+                alter ordering_key set storage external",
+        );
+        let bad = odd(&mut world, &queue, "ordering_key = repeat('x', 2300)");
+        world.insert_many(&queue, GOOD);
+        world.sql(DAMAGE);
+        let output = world.outboxd(&["once"]);
+        assert_eq!(world.published(), GOOD, "{output:?}");
+        assert_ne!(world.row(bad).status, "PUBLISHED");
+    }
+
+    #[test]
     fn a_damaged_value_ends_its_row_and_holds_only_its_key() {
         let mut world = World::new();
         let queue = world.queue();
