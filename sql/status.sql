@@ -55,9 +55,14 @@ case
     when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) and isfinite(created_at) then created_at
 end as refused_at
 
+-- part: waits_for_due_time
+-- True if an event is scheduled or backs off.
+coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'scheduled'), false)
+
 -- name: backlog
--- The oldest and the newest unfinished events, counted by their state and by whether an earlier event of their key holds
--- them back. Reading both ends keeps a large blocked backlog from hiding new events that nobody sends.
+-- Counts the unfinished events by their state, and by whether an earlier event of their key holds them back. All events that
+-- wait for their due time are counted, because their keys do not matter. Of the others only the oldest and the newest are.
+-- Reading both ends keeps a large blocked backlog from hiding new events that nobody sends.
 -- Index: the one of unfinished rows; that of `candidates`, once for each key. Locks: none, so what a relay is sending
 -- counts as due. The statement has no join, whose method would depend on statistics.
 -- $rows_max int8: how many events to read at each end, or null for all
@@ -67,14 +72,15 @@ end as refused_at
 with oldest as materialized (
     select {backlog_columns}
     from {table}
-    where status in ('WAITING', 'FAILED')
+    where status in ('WAITING', 'FAILED') and not {waits_for_due_time}
     order by id
     limit $rows_max
 ),
 newest as materialized (
     select {backlog_columns}
     from {table}
-    where status in ('WAITING', 'FAILED') and id > (select max(id) from oldest)
+    where status in ('WAITING', 'FAILED') and not {waits_for_due_time}
+        and id > (select max(id) from oldest having count(*) >= $rows_max)
     order by id desc
     limit $rows_max
 ),
@@ -92,7 +98,7 @@ judged as (
             id > min(
                 case
                     when blocks then id
-                    -- The event that blocks the key may be DEAD, or lie between the two ends.
+                    -- The event that blocks the key may be DEAD, or wait for its due time.
                     when is_first then (
                         select id
                         from {table}
@@ -122,6 +128,16 @@ counted as (
         min(refused_at) as refused_at
     from judged
     group by state, held
+    union all
+    select state, false, count(*), null, null, null, min(refused_at)
+    from (
+        select {backlog_columns}
+        from {table}
+        where status in ('WAITING', 'FAILED') and available_at > statement_timestamp()
+        offset 0
+    ) as later
+    where state in ('backing_off', 'scheduled')
+    group by state
 )
 select
     state,

@@ -41,7 +41,7 @@ fn a_key_that_was_never_blocked_lags_beside_one_that_was_just_released() {
     assert_eq!(lag(&world), (60, true));
 }
 
-/// This test writes 200,000 events.
+/// These tests write 200,000 events.
 mod slow {
     use super::*;
 
@@ -63,5 +63,22 @@ mod slow {
         assert_eq!(status["backlog_more"], true);
         assert_eq!(lag(&world), (60, true));
         assert!(says(&world, &["status"]).contains("\nheld back    199999+\n"));
+    }
+
+    #[test]
+    fn many_scheduled_events_are_counted_exactly_and_hide_no_due_event() {
+        let mut world = World::new();
+        for half in ["a", "b"] {
+            world.sql(&format!(
+                "insert into event_outbox (event_id, event_type, payload, available_at)
+                 select '{half}' || n, 'x', '{{}}', now() + interval '1 day' from generate_series(1, 100100) as n"
+            ));
+            if half == "a" {
+                write(&mut world, WAITING);
+            }
+        }
+        let status = json(&world, &["status"]);
+        assert_eq!([&status["scheduled"], &status["due"]], [200_200, 1]);
+        assert_eq!(status["backlog_more"], false);
     }
 }
