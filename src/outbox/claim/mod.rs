@@ -60,7 +60,8 @@ impl Outbox {
             self.pool.idle.push(pooled);
             return Ok((None, batch));
         }
-        if batch.more_after.is_some() {
+        // A few events amid many rows that cannot be sent are no backlog, and need no further session.
+        if batch.more_after.is_some() && batch.rows_in_vain == 0 {
             self.preopen_sessions();
         }
         let mut claim = Claim::new(pooled, &batch.events);
