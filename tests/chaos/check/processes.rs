@@ -11,9 +11,10 @@ use super::{Facts, Violations};
 /// What a slow machine adds to any time.
 const SLACK: Duration = Duration::from_secs(15);
 
-/// What a relay may have beyond what it had before the first fault, once all are over.
+/// What a relay may have beyond what it had before the first fault, once all are over. A backlog opens up to three more
+/// sessions, each with a thread and four files, and they stay open for longer than the run waits.
 const MORE_THREADS: u64 = 6;
-const MORE_FILES: u64 = 8;
+const MORE_FILES: u64 = 14;
 
 /// What it may have beyond that while faults go on: connections and sessions that are being given up.
 const MOST_THREADS: u64 = 40;
@@ -278,7 +279,8 @@ mod tests {
     #[test]
     fn each_process_beyond_its_bounds_is_found() {
         assert_eq!(broken(|facts| facts.samples[3].threads += 7), "I9");
-        assert_eq!(broken(|facts| facts.samples[3].files += 9), "I9");
+        assert_eq!(broken(|facts| facts.samples[3].files += 15), "I9");
+        assert_eq!(broken(|facts| facts.samples[3].files += 12), "");
         assert_eq!(broken(|facts| facts.samples[3].rss_kib += 6_000), "I9");
         assert_eq!(broken(|facts| facts.samples[1..3].iter_mut().for_each(|it| it.broker_held = 2)), "I9");
         assert_eq!(broken(|facts| facts.samples[1].threads += 41), "I9");
