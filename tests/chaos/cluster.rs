@@ -65,7 +65,12 @@ fn begin(nodes: &mut Nodes, fault: NodeFault, node: usize) {
 fn end(nodes: &mut Nodes, fault: NodeFault, node: usize) {
     match fault {
         Kill => nodes.all[node].restart(),
-        Drain => nodes.all[node].upgrade("revive"),
+        // The node also restarts, as in an upgrade. After `revive` alone, a queue of two members may never elect a leader.
+        Drain => {
+            nodes.all[node].upgrade("revive");
+            nodes.all[node].kill();
+            nodes.all[node].restart();
+        }
         // A node that is thawed after its peers gave it up would stay partitioned.
         Silent => {
             nodes.all[node].kill_frozen();
