@@ -156,7 +156,10 @@ fn a_missing_exchange_with_a_non_latin_name_costs_other_routes_nothing() {
          [[route]]\nevent_type = \"invoice\"\nexchange = \"{missing}\"\n"
     ));
     let check = world.outboxd(&["check", "--config", world.config_path()]);
-    assert!(check.stdout.contains("the relay will declare it") && !check.stdout.contains("541"), "{check:?}");
+    assert!(
+        check.stdout.contains("the relay will declare it") && !check.stdout.contains("INTERNAL_ERROR"),
+        "{check:?}"
+    );
     let [refused, _, _] = ["invoice", "order", &queue].map(|event_type| world.insert(event_type, "{}"));
     assert_eq!(world.once(&[], 75).stdout, "claimed 3: published 2, failed 1\n");
     assert!(world.row(refused).last_error.unwrap().contains(&format!("declare exchange \"{missing}\"")));
