@@ -377,7 +377,7 @@ impl Destinations {
                 if clock::since(trouble.seen) < unused_after || tested.contains(&key) {
                     return true;
                 }
-                // The routing key of one order never comes again, so only a few such entries are kept.
+                // A routing key may be used only once, such as `order.17`, so only a few unused entries are kept.
                 trouble.silence = None;
                 kept += 1;
                 kept <= TESTS_PER_GROUP

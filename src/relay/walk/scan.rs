@@ -22,7 +22,8 @@ pub(super) struct Scan {
     rows_in_vain: usize,
     /// The time of those of the scan's queries that found few events.
     time_in_vain: Duration,
-    /// The first row that the scan has left because it is not due yet, and that no due time will announce.
+    /// The first row that was too young, or was tried during this drain. The search by due time will not find such a row, so
+    /// the next pass must begin before it.
     first_early: Option<i64>,
     /// True if the last claim was full of neighbouring events that could all be sent. The next claim then expects the same,
     /// and spares the server the search.
@@ -53,7 +54,8 @@ impl Scan {
     pub(super) fn record(&mut self, batch: &Batch) {
         let position = batch.more_after.unwrap_or(self.position);
         let ids_passed = position.abs_diff(self.position);
-        // The later events of a key that this claim has are likely to follow, and the next claim could not send those.
+        // If many of this claim's keys have further events, the next ids probably belong to those keys. The next claim would
+        // lock them in vain, because they must wait for this claim's events.
         let open_keys = batch.chains.iter().filter(|chain| chain.more).count();
         self.is_amid_backlog = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed)
             && batch.rows_in_vain == 0
