@@ -1,7 +1,18 @@
--- Moving rows of an application's table into the outbox. {source} is that table, and {pending}, {payload} and so on are
--- the operator's SQL. Names that share a scope with that SQL begin with outboxd_, so that they hide none of its columns.
+-- Moves rows of an application's table into the outbox. `src/source/mod.rs` defines the words, and has an example.
 --
 -- A source need not have a key or an index. So one scan lists many rows, and each batch then finds its rows by ctid.
+--
+-- The placeholders are of four kinds:
+--   The operator's SQL, from the keys of the [[source]] with the same names: {pending}, {done}, {order_by}, {event_id},
+--     {event_type}, {payload}, {ordering_key}, {headers}, {exchange}, {routing_key}, {created_at}, {available_at} and
+--     {expired_at}. Our names that share a scope with that SQL begin with outboxd_, so that they hide none of its columns.
+--   Values from the catalog, which `describe` reads: {source_oid}, {id_seed}, {payload_type}, {event_type_type},
+--     {event_id_max}, {row_name}, {written_at}, {may_have_triggers} and {outbox_takes_bytes}. Those of the outbox alone,
+--     {payload_text} and {last_error_max}, are the same as in a claim.
+--   Values from the settings and the caller: the source's table {source}, the outbox {table}, {has_event_ids} and
+--     {batch_bytes}; and for one batch {batch}, {batch_rows}, {row_lock} and {mark}.
+--   Parts. Every other placeholder is a section of this file that begins with "part:". In a part, {column} is the
+--     argument that follows the part's name where it is used.
 
 -- part: row_version
 -- Names one version of a row. A ctid alone repeats among partitions, and after a vacuum. VACUUM FULL moves rows and keeps
@@ -20,8 +31,8 @@ ctid = split_part(outboxd_row, ' ', 1)::tid and {row_version} = outboxd_row
 -- part: is_pending
 -- CASE keeps the expression away from rows on which it fails. Without such rows the planner sees the bare expression,
 -- and can use a partial index.
--- $failing text[]: row versions
-case when cardinality($failing) = 0 or {row_version} <> all ($failing) then ({pending}) end
+-- $unlistable text[]: row versions
+case when cardinality($unlistable) = 0 or {row_version} <> all ($unlistable) then ({pending}) end
 
 -- part: writer
 -- The 64-bit id of the transaction that wrote a row, if that is not older than the current transaction.
@@ -35,10 +46,10 @@ hashtextextended(({ordering_key})::text collate "C", 0)
 -- The payload in the outbox's type. An oid stands for its large object. COALESCE turns a domain into its base type.
 (
     select case
-        when pg_typeof(value) = 'oid'::regtype and {takes_bytes} then lo_get(value::text::oid)::text
+        when pg_typeof(value) = 'oid'::regtype and {outbox_takes_bytes} then lo_get(value::text::oid)::text
         when pg_typeof(value) = 'oid'::regtype then convert_from(lo_get(value::text::oid), 'UTF8')
-        when pg_typeof(value) = 'bytea'::regtype and not {takes_bytes} then convert_from(value::text::bytea, 'UTF8')
-        when pg_typeof(value) <> 'bytea'::regtype and {takes_bytes} then convert_to(value::text, 'UTF8')::text
+        when pg_typeof(value) = 'bytea'::regtype and not {outbox_takes_bytes} then convert_from(value::text::bytea, 'UTF8')
+        when pg_typeof(value) <> 'bytea'::regtype and {outbox_takes_bytes} then convert_to(value::text, 'UTF8')::text
         else value::text
     end::{payload_type}
     from (select coalesce(({payload}), null) as value offset 0) as given
@@ -68,7 +79,7 @@ coalesce(({created_at})::timestamptz, statement_timestamp()) as created_at,
 ({expired_at})::timestamptz as expired_at
 
 -- part: event_fault
--- Says why `event` cannot be appended, and is null if it can. Rows without a fault are called sound below.
+-- Says why `event` cannot be appended, and is null if it can. Rows without a fault are called valid below.
 case
     when event.event_id is null then 'not_read'
     when coalesce(event.event_type, '') = '' then 'no_type'
@@ -122,7 +133,7 @@ insert into {table} (
 event_id, event_type::{event_type_type}, payload, 'WAITING', 0, ordering_key, headers, exchange, routing_key,
 created_at, available_at, expired_at
 
--- part: takes_turn
+-- part: mover_lock
 -- This lock allows one mover for each table at a time, until its transaction ends.
 pg_try_advisory_xact_lock(hashtext('outboxd source'), {source_oid}::oid::int4)
 
@@ -177,7 +188,8 @@ rollback to savepoint outboxd_has_pending;
 release savepoint outboxd_has_pending
 
 -- name: describe
--- What the other statements need to know of both tables. Each column is the value of the placeholder of its name.
+-- Reads what the other statements need to know of both tables. The booleans are the fields of `TableFacts`. Each other
+-- column is the value of the placeholder with its name.
 -- $source text: quoted
 -- $outbox text: quoted
 -- $order_by text: the operator's
@@ -197,15 +209,14 @@ select
                     and indnkeyatts = 1 and indkey[0] = event_id.attnum
             )
         )
-    )::text as allows_one_statement,
+    ) as allows_one_statement,
     format_type(payload.atttypid, -1) as payload_type,
-    (select 'bytea'::regtype in (oid, typbasetype) from pg_type where oid = payload.atttypid)::text as takes_bytes,
+    (select 'bytea'::regtype in (oid, typbasetype) from pg_type where oid = payload.atttypid) as outbox_takes_bytes,
     format_type(event_type.atttypid, -1) as event_type_type,
     least(nullif(event_id.atttypmod, -1) - 4, 255)::text as event_id_max,
-    (source.relhastriggers or source.relhassubclass)::text as has_triggers,
-    case source.relkind when 'p' then '' else 'concurrently ' end as concurrently,
-    -- This command's policies can hide a row from this role, besides those of SELECT. Locking a row counts as an update.
-    case when has_any_column_privilege(source.oid, 'update') then 'update' else 'select' end as command,
+    source.relhastriggers or source.relhassubclass as may_have_triggers,
+    source.relkind = 'p' as is_partitioned,
+    has_any_column_privilege(source.oid, 'update') as may_update,
     -- Yields a condition that finds the row.
     coalesce(
         (
@@ -262,7 +273,7 @@ where foreign_key is not null
 order by 3
 
 -- name: list
--- The first pending rows that are not held back. Ties go by the writing transaction, then by the statement within it (cmin),
+-- Lists the first pending rows that are not held. Ties go by the writing transaction, then by the statement within it (cmin),
 -- then by the place in the table. That place alone is not enough, because a small row may fill a gap on an earlier page.
 -- Index: one on `order_by` where `pending`, if there is one. Locks: no rows.
 -- $held_rows text[]: row versions
@@ -281,21 +292,21 @@ from (
 
 -- name: move_rows
 -- Moves a batch in one round trip, and returns the number of its rows. It stops before the first row that is locked, has
--- changed or cannot become an event, and takes no row if another relay has the turn. It fails if the outbox has an id already,
--- or if a row is not appended or stays pending. {mark} is `update_sound` or `delete_sound`.
-with recursive outboxd_turn as (
-    select {takes_turn} as is_ours
-), {read_rows fault is null and (select is_ours from outboxd_turn)}, outboxd_sound as not materialized (
+-- changed or cannot become an event, and takes no row if another relay is moving rows of the table. It fails if the outbox has an id already,
+-- or if a row is not appended or stays pending. {mark} is `update_valid` or `delete_valid`.
+with recursive outboxd_lock as (
+    select {mover_lock} as is_ours
+), {read_rows fault is null and (select is_ours from outboxd_lock)}, outboxd_valid as not materialized (
     select * from outboxd_batch where fault is null
 ), outboxd_appended as (
     {insert_events}
-    select {event_values}, null from outboxd_sound order by number
+    select {event_values}, null from outboxd_valid order by number
     returning 1
 ), outboxd_marked as (
     {mark}
 )
 select taken, {assert taken = appended and taken = done}, set_config('outboxd.marked', marked::text, true) is null
-from (select count(*) as taken from outboxd_sound) as sound
+from (select count(*) as taken from outboxd_valid) as valid_rows
 cross join (select count(*) as appended from outboxd_appended) as appended
 cross join (
     select count(*) filter (where not is_pending) as done, coalesce(array_remove(array_agg(marked), null), '{}') as marked
@@ -308,22 +319,22 @@ select {assert not is_undone} from (select {is_undone current_setting('outboxd.m
 -- Fails the statement unless the condition {column} is true. Plain SQL has no RAISE, so a cast fails instead.
 (case when {column} then null else 'outboxd will move this batch step by step' end)::int4
 
--- part: is_sound
--- Finds the rows of outboxd_sound, in one scan. The ctid is enough, unless the table has partitions or children.
-ctid = any (array(select split_part(outboxd_row, ' ', 1)::tid from outboxd_sound))
-    and (not {has_triggers} or {row_version} in (select outboxd_row from outboxd_sound))
+-- part: is_valid
+-- Finds the rows of outboxd_valid, in one scan. The ctid is enough, unless the table has partitions or children.
+ctid = any (array(select split_part(outboxd_row, ' ', 1)::tid from outboxd_valid))
+    and (not {may_have_triggers} or {row_version} in (select outboxd_row from outboxd_valid))
 
--- part: update_sound
+-- part: update_valid
 -- Marks the rows that `move_rows` appends.
-update {source} set {done} where {is_sound} returning {after_update}
+update {source} set {done} where {is_valid} returning {after_update}
 
--- part: delete_sound
+-- part: delete_valid
 -- Deletes the rows that `move_rows` appends.
-delete from {source} where {is_sound} returning {after_delete}
+delete from {source} where {is_valid} returning {after_delete}
 
--- name: take_turn
+-- name: lock_mover
 -- Returns false if another relay is moving rows of this table. A batch that is moved step by step begins with it.
-select {takes_turn}
+select {mover_lock}
 
 -- name: examine
 -- Locks the rows of a batch, unless {row_lock} is empty, and says for each whether it can become an event. A null is no row.
@@ -381,7 +392,7 @@ order by outboxd_number
 -- `marked` is the new row version. It takes xmin from the transaction, because RETURNING cannot read xmin from a row that
 -- moves between partitions with different column layouts.
 ({pending}) is true as is_pending,
-case when {has_triggers} then concat_ws(' ', ctid, tableoid, pg_current_xact_id()::xid, pg_relation_filenode(tableoid)) end as marked
+case when {may_have_triggers} then concat_ws(' ', ctid, tableoid, pg_current_xact_id()::xid, pg_relation_filenode(tableoid)) end as marked
 
 -- part: after_delete
 -- A deleted row has the same columns as an updated one.
@@ -424,12 +435,12 @@ case
     else false
 end
 
--- name: failing_input
--- DO takes no parameters, so `failing` reads them from a setting of the transaction.
+-- name: stuck_rows_input
+-- DO takes no parameters, so `stuck_rows` reads them from a setting of the transaction.
 -- $input text: JSON
 select set_config('outboxd.input', $input, true)
 
--- name: failing
+-- name: stuck_rows
 -- Finds the pending rows on which an expression fails: among input.rows, or else in the whole table. It tries many rows
 -- at once, and one by one only where that fails. In the server, a failure costs no round trip and logs no payload.
 do $do$
@@ -440,7 +451,7 @@ declare
     one_row constant text := 'select %s from %s where ctid = %L and tableoid = %s';
     attempt constant text := 'select (%s) is null from %s where ctid = any (%L) and case when tableoid = %s then (%s) end';
     candidates text := format('%s where (%s)', source, pending);
-    result refcursor := 'outboxd_failing';
+    result refcursor := 'outboxd_stuck';
     failures jsonb[] := array[]::jsonb[];
     expression jsonb;
     relation oid;
@@ -498,9 +509,9 @@ begin
 end
 $do$
 
--- name: failing_output
--- What `failing` has found.
-fetch all from outboxd_failing
+-- name: stuck_rows_output
+-- What `stuck_rows` has found.
+fetch all from outboxd_stuck
 
 -- name: take_bytes
 -- For the operator to run.

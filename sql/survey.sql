@@ -3,8 +3,8 @@
 
 -- name: count
 -- How many rows are pending, and the age of the oldest.
--- $failing text[]: row versions
-select pending + cardinality($failing) as pending, {age oldest} as oldest
+-- $unlistable text[]: row versions
+select pending + cardinality($unlistable) as pending, {age oldest} as oldest
 from (
     select count(*) as pending, min(coalesce(({created_at})::timestamptz, {written_at}::timestamptz)) as oldest
     from {source}

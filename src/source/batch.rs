@@ -1,4 +1,5 @@
-//! One transaction: lock a batch of rows, append their events, and mark or delete them. All of it commits, or none.
+//! Moves a batch. One transaction locks the rows, appends their events, and marks or deletes the rows. If the process dies
+//! before the commit, the rows are still pending and the outbox has none of their events.
 //!
 //! An ordinary batch is moved in one statement. A batch in which something is wrong is moved step by step, which finds out
 //! what becomes of each row.
@@ -8,9 +9,11 @@ use std::collections::{HashMap, HashSet};
 use postgres::Client;
 use serde_json::json;
 
-use super::fault::{FIX_ROW, Fault, Tried, refusal};
+use super::describe::DescribedTable;
+use super::fault::{FIX_ROW, Fault, Tried, problem};
 use super::held::PendingRow;
-use super::table::{SourceTable, WRITE, transact_at_once};
+use super::table::SourceTable;
+use super::transaction::{self, Access};
 use crate::error::Error;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
@@ -20,21 +23,30 @@ use crate::outbox::table::widen_event_id;
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
 pub(super) enum RowOutcome {
-    /// The row is moved. The variant holds the event id if the outbox has had that event before.
-    Moved(Option<String>),
-    /// It is locked, or behind a row of its key that stays.
+    /// The row is moved.
+    Moved,
+    /// The row is moved, and the outbox has had its event before. Someone has set the row back to pending.
+    MovedAgain { event_id: String },
+    /// The row is locked, or follows a held row of its ordering key.
     Held,
-    /// It was set back to pending while its event is unfinished.
-    Early,
-    /// It has changed since it was listed.
+    /// The row has changed since it was listed.
     Changed,
+    /// The row was set back to pending, and its earlier event is not published yet.
+    EventUnfinished,
+    /// The row cannot be moved. The error is `None` if the row was stuck before, and was not tried again.
     Stuck(Option<Error>),
+}
+
+impl RowOutcome {
+    pub(super) fn is_moved(&self) -> bool {
+        matches!(self, Self::Moved | Self::MovedAgain { .. })
+    }
 }
 
 /// The rows for one transaction. Its methods return the outcomes of the first rows, at least of one, and leave the other rows
 /// to the next batch.
 pub(super) struct SourceBatch {
-    /// In order, each with its outcome if that is known beforehand.
+    /// The rows in their order. A row that comes with an outcome is not tried.
     pub(super) rows: Vec<(PendingRow, Option<RowOutcome>)>,
     /// At most this many of the rows are moved.
     pub(super) rows_max: usize,
@@ -44,40 +56,48 @@ columns!(Examined: state, event_id);
 
 impl SourceBatch {
     /// Returns whether [`SourceBatch::move_in_one_statement`] may be tried.
-    pub(super) fn is_ordinary(&self, table: &SourceTable) -> bool {
-        table.sql("{allows_one_statement}") == "true" && self.rows.iter().all(|(_, known)| known.is_none())
+    pub(super) fn is_ordinary(&self, table: &DescribedTable) -> bool {
+        table.facts.allows_one_statement && self.rows.iter().all(|(_, outcome)| outcome.is_none())
     }
 
+    /// Moves the rows before the first one that is locked, has changed or cannot become an event, in one round trip.
     /// Fails with [`Fault::SomeRow`] if anything is wrong with the first row, or with writing any row.
     pub(super) fn move_in_one_statement(
         &self,
         pooled: &mut PooledSession,
         table: &SourceTable,
     ) -> Tried<Vec<RowOutcome>> {
-        let mark = table.sql(if table.source.deletes() { "{delete_sound}" } else { "{update_sound}" });
+        let mark = table.sql(if table.source.deletes() { "{delete_valid}" } else { "{update_valid}" });
         let further = [("row_lock", row_lock(table)), ("mark", &mark)];
-        let result =
-            transact_at_once(pooled, WRITE, &self.sql(table, source::MOVE_ROWS, self.rows_max, &further))?;
+        let result = transaction::run_at_once(
+            pooled,
+            Access::Write,
+            &self.sql(table, source::MOVE_ROWS, self.rows_max, &further),
+        )?;
         match result.first().and_then(|row| row.try_get("taken").ok()??.parse().ok()) {
-            None | Some(0) => Err(Fault::SomeRow(refusal("the first row cannot be moved", FIX_ROW))),
-            Some(taken) => Ok(vec![RowOutcome::Moved(None); taken]),
+            None | Some(0) => Err(Fault::SomeRow(problem("the first row cannot be moved", FIX_ROW))),
+            Some(taken) => Ok(vec![RowOutcome::Moved; taken]),
         }
     }
 
+    /// Locks and examines the rows, appends the events of those that can be moved, and marks those rows.
     pub(super) fn move_step_by_step(
         &self,
         client: &mut Client,
         table: &SourceTable,
     ) -> Tried<Vec<RowOutcome>> {
-        if !client.value::<bool>(&table.sql(source::TAKE_TURN), values![])? {
+        if !client.value::<bool>(&table.sql(source::LOCK_MOVER), values![])? {
             return Err(Fault::Busy);
         }
         let outcomes = self.examine(client, table, row_lock(table))?;
         let (mut rows, mut sent_before) = (Vec::new(), Vec::new());
         for ((row, _), outcome) in self.rows.iter().zip(&outcomes) {
-            let RowOutcome::Moved(repeated_id) = outcome else { continue };
-            rows.push(row.version.as_str());
-            sent_before.extend(repeated_id.clone());
+            if outcome.is_moved() {
+                rows.push(row.version.as_str());
+            }
+            if let RowOutcome::MovedAgain { event_id } = outcome {
+                sent_before.push(event_id.clone());
+            }
         }
         if rows.is_empty() {
             return Ok(outcomes);
@@ -86,7 +106,7 @@ impl SourceBatch {
         let mut changed = |sql| client.changed(&table.sql(sql), values![].or(&shared));
         let revived = if sent_before.is_empty() { 0 } else { changed(source::RESEND)? };
         if revived + changed(source::APPEND)? < rows.len() as u64 {
-            return Err(Fault::SomeRow(refusal("the outbox skipped its event", "check its triggers")));
+            return Err(Fault::SomeRow(problem("the outbox skipped its event", "check its triggers")));
         }
         mark(client, table, &rows)?;
         Ok(outcomes)
@@ -103,14 +123,14 @@ impl SourceBatch {
         let examined = client.rows(&statement, values![])?;
         let Some(at) = examined.first().map(Examined::of) else { return Ok(Vec::new()) };
         let (mut outcomes, mut held_keys, mut event_ids) = (Vec::new(), HashSet::new(), HashSet::new());
-        for ((row, known), found) in self.rows.iter().zip(&examined) {
+        for ((row, beforehand), found) in self.rows.iter().zip(&examined) {
             let event_id = found.try_get::<_, Option<&str>>(at.event_id)?.unwrap_or_default();
-            let outcome = match known {
+            let outcome = match beforehand {
                 _ if row.key.is_some_and(|key| held_keys.contains(&key)) => RowOutcome::Held,
-                Some(known) => known.clone(),
+                Some(outcome) => outcome.clone(),
                 None => outcome(found.try_get(at.state)?, event_id, table),
             };
-            if !matches!(outcome, RowOutcome::Moved(_)) {
+            if !outcome.is_moved() {
                 held_keys.extend(row.key);
             } else if event_ids.len() >= self.rows_max || !event_ids.insert(event_id) {
                 // A repeated id begins the next batch, which compares its row with the event of this one.
@@ -125,24 +145,26 @@ impl SourceBatch {
     /// with parameters cannot share a round trip with BEGIN and COMMIT.
     fn sql(&self, table: &SourceTable, statement: &str, count: usize, further: &[(&str, &str)]) -> String {
         let rows = self.rows.iter().take(count);
-        let versions = Vec::from_iter(rows.map(|(row, known)| known.is_none().then_some(&row.version)));
+        let versions =
+            Vec::from_iter(rows.map(|(row, beforehand)| beforehand.is_none().then_some(&row.version)));
         let literal = format!("'{}'", json!(versions).to_string().replace('\'', "''"));
         let count = versions.len().to_string();
         table.sql_with(statement, &[further, &[("batch", &literal), ("batch_rows", &count)]].concat())
     }
 }
 
-/// The weakest lock that `done` needs anyway.
+/// Returns the lock that `done` would take anyway, so that the application waits no more than it must.
 fn row_lock(table: &SourceTable) -> &'static str {
     if table.source.deletes() { "for update skip locked" } else { "for no key update skip locked" }
 }
 
+/// Converts a `state` of the statement `examine`.
 fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutcome {
-    let stuck = |what: &str, remedy: &str| RowOutcome::Stuck(Some(refusal(what, remedy)));
+    let stuck = |what: &str, remedy: &str| RowOutcome::Stuck(Some(problem(what, remedy)));
     match state {
-        None => RowOutcome::Moved(None),
-        Some("finished") => RowOutcome::Moved(Some(event_id.into())),
-        Some("unfinished") => RowOutcome::Early,
+        None => RowOutcome::Moved,
+        Some("finished") => RowOutcome::MovedAgain { event_id: event_id.into() },
+        Some("unfinished") => RowOutcome::EventUnfinished,
         Some("changed") => RowOutcome::Changed,
         Some("no_type") => stuck("event_type is null or empty", FIX_ROW),
         Some("no_payload") => stuck("payload is null", FIX_ROW),
@@ -186,5 +208,5 @@ pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> T
 }
 
 fn not_done(what: &str) -> Error {
-    refusal(what, "the move was rolled back; `done` must make `pending` false")
+    problem(what, "the move was rolled back; `done` must make `pending` false")
 }

@@ -3,10 +3,11 @@
 
 use postgres::Client;
 
-use super::fault::{Fault, Tried, refusal};
+use super::fault::{Fault, Tried, problem};
 use super::held::PendingRow;
-use super::table::{READ, SourceTable};
+use super::table::SourceTable;
 use super::tokens::{Token, joined, split, tokens, unwrapped};
+use super::transaction::Access;
 use crate::error::Error;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, survey, values};
@@ -19,11 +20,12 @@ pub(super) fn flaw(
     table: &SourceTable,
     rows: &[PendingRow],
 ) -> Tried<Option<Error>> {
-    let Some(assignments) = assignments(&table.sql("{done}")).filter(|_| !rows.is_empty()) else {
+    let Some(assignments) = assignments(&table.expression("done")).filter(|_| !rows.is_empty()) else {
         return Ok(None);
     };
     let rows = Vec::from_iter(rows.iter().map(|row| row.version.clone()));
-    match table.transact(pooled, READ, move |client, table| predict(client, table, assignments, rows)) {
+    match table.transact(pooled, Access::Read, move |client, table| predict(client, table, assignments, rows))
+    {
         Err(Fault::SomeRow(error)) => {
             Ok(Some(error.after("`done` fails on a pending row").with_remedy(FIX_DONE)))
         }
@@ -40,7 +42,7 @@ fn predict(
     rows: Vec<String>,
 ) -> Tried<Option<Error>> {
     let (columns, expressions): (Vec<_>, Vec<_>) = assignments.into_iter().unzip();
-    let values = values![columns, expressions, pending = table.sql("{pending}")];
+    let values = values![columns, expressions, pending = table.expression("pending")];
     let described = client.row(survey::DESCRIBE_DONE, values.or(&table.names()))?;
     if described.try_get("depends_on_trigger")? {
         return Ok(None);
@@ -53,10 +55,10 @@ fn predict(
     // Even a read-only transaction would deliver the notifications of a function in `done` at its commit.
     client.batch_execute("rollback and chain")?;
     if let Some(constraint) = after.try_get::<_, Option<&str>>("violated")? {
-        return Ok(Some(refusal(format!("`done` violates {constraint}"), FIX_DONE)));
+        return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));
     }
     let remedy = "such rows are never sent; `done` must make `pending` false";
-    Ok(after.try_get::<_, bool>("stays_pending")?.then(|| refusal("`done` leaves rows pending", remedy)))
+    Ok(after.try_get::<_, bool>("stays_pending")?.then(|| problem("`done` leaves rows pending", remedy)))
 }
 
 /// Returns each column with its new value. Returns `None` for `delete`, for an assignment to a part of a column, and for

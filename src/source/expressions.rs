@@ -1,17 +1,54 @@
-//! Finds the key of a `[[source]]` whose SQL the server rejects, and suggests quotes where they are probably missing.
-//! A move is one statement with all expressions, so its error does not say which of them is wrong.
+//! Finds the key of a `[[source]]` whose SQL fails, for the whole table or on single rows. It also suggests quotes where
+//! they are probably missing. A batch is one statement with all expressions, so its error does not say which is wrong.
 
 use postgres::Client;
 use postgres::error::{DbError, ErrorPosition, SqlState};
+use serde_json::json;
 
-use super::fault::{Fault, Tried};
-use super::table::{SCAN, SourceTable};
+use super::describe::{DescribedTable, describe};
+use super::fault::{FIX_ROW, Fault, Tried, problem};
+use super::held::{HELD_MAX, PendingRow};
+use super::table::SourceTable;
 use super::tokens::{Token, tokens};
-use crate::config::Source;
+use super::transaction::Access;
 use crate::error::{Error, Kind};
+use crate::outbox::connect::words;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, survey, values};
+use crate::outbox::sql::{Run, quoted_table, source, survey, values};
+use crate::outbox::table::init_command;
 use crate::text::quoted;
+
+/// The kind of SQL that a key holds.
+#[derive(Clone, Copy)]
+enum Form {
+    Condition,
+    SortOrder,
+    Assignments,
+    Payload,
+    /// A value that is cast to this type.
+    Value(&'static str),
+}
+
+/// The keys that hold SQL, in the order in which they are tried. `done` comes last, because a role that may only read
+/// cannot plan it.
+const KEYS: [(&str, Form); 13] = [
+    ("pending", Form::Condition),
+    ("event_type", Form::Value("text")),
+    ("payload", Form::Payload),
+    ("order_by", Form::SortOrder),
+    ("event_id", Form::Value("text")),
+    ("ordering_key", Form::Value("text")),
+    ("headers", Form::Value("jsonb")),
+    ("exchange", Form::Value("text")),
+    ("routing_key", Form::Value("text")),
+    ("created_at", Form::Value("timestamptz")),
+    ("available_at", Form::Value("timestamptz")),
+    ("expired_at", Form::Value("timestamptz")),
+    ("done", Form::Assignments),
+];
+
+/// The query that lists pending rows uses only these keys.
+const USED_FOR_LISTING: [&str; 3] = ["pending", "order_by", "ordering_key"];
 
 /// The keys whose value is often a constant.
 const OFTEN_CONSTANT: [&str; 3] = ["event_type", "exchange", "routing_key"];
@@ -24,10 +61,10 @@ const FIT: &str = "make the [[source]] fit the table";
 pub(super) fn with_key(pooled: &mut PooledSession, table: &SourceTable, fault: Fault) -> Fault {
     let (Fault::Table(error) | Fault::SomeRow(error)) = &fault else { return fault };
     // A table that cannot be a source at all is a worse problem than any expression.
-    if error.kind() != Kind::Configuration || table.described(pooled).is_err() {
+    if error.kind() != Kind::Configuration || describe(pooled, table).is_err() {
         return fault;
     }
-    match table.transact(pooled, SCAN, first_rejected) {
+    match table.transact(pooled, Access::Scan, first_rejected) {
         Ok(Some(error)) => Fault::Table(error),
         Err(lost @ Fault::Session(_)) => lost,
         Ok(None) | Err(_) => fault,
@@ -39,18 +76,15 @@ fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
     client.rows(&value_plan(table, "null", "text"), values![])?;
     let names = client.rows(survey::NAMES_TO_QUOTE, table.names())?;
     let names = names.iter().map(|row| row.try_get("name")).collect::<Result<Vec<String>, _>>()?;
-    // `done` comes last, because a role that may only read cannot plan it.
-    let others = Source::keys().filter(|key| !["table", "done"].contains(key));
-    let keys = others.chain((!table.source.deletes()).then_some("done"));
-    for key in keys.filter(|key| table.source.get(key).is_some()) {
-        let sql = table.sql(&format!("{{{key}}}"));
-        let statement = match key {
-            "pending" => table.sql_with(survey::CONDITION_PLAN, &[("expression", &sql)]),
-            "order_by" => table.sql(survey::ORDER_PLAN),
-            "done" => table.sql(survey::DONE_PLAN),
-            "headers" => value_plan(table, &sql, "jsonb"),
-            "created_at" | "available_at" | "expired_at" => value_plan(table, &sql, "timestamptz"),
-            _ => value_plan(table, &sql, "text"),
+    for (key, form) in keys_set(table) {
+        let sql = table.expression(key);
+        let statement = match form {
+            Form::Condition => table.sql_with(survey::CONDITION_PLAN, &[("expression", &sql)]),
+            Form::SortOrder => table.sql(survey::ORDER_PLAN),
+            Form::Assignments if table.source.deletes() => continue,
+            Form::Assignments => table.sql(survey::DONE_PLAN),
+            Form::Payload => value_plan(table, &sql, "text"),
+            Form::Value(cast) => value_plan(table, &sql, cast),
         };
         let Err(error) = client.rows(&statement, values![]) else { continue };
         let place = error.as_db_error().and_then(|db| Place::of(db, &statement));
@@ -68,6 +102,74 @@ fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
 
 fn value_plan(table: &SourceTable, expression: &str, cast: &str) -> String {
     table.sql_with(survey::VALUE_PLAN, &[("expression", expression), ("type", cast)])
+}
+
+fn keys_set(table: &SourceTable) -> impl Iterator<Item = (&'static str, Form)> {
+    KEYS.into_iter().filter(|(key, _)| table.source.get(key).is_some())
+}
+
+/// Says where [`stuck_rows`] looks.
+pub(super) enum Among {
+    /// It tries all expressions on these row versions.
+    Rows(Vec<String>),
+    /// It tries the expressions of the query that lists rows, on the whole table.
+    Unlistable,
+}
+
+/// Returns the rows on which an expression fails, each with an error that names the key.
+pub(super) fn stuck_rows(
+    pooled: &mut PooledSession,
+    table: &DescribedTable,
+    among: Among,
+) -> Tried<Vec<(PendingRow, Error)>> {
+    let rows = match among {
+        Among::Rows(rows) => Some(rows),
+        Among::Unlistable => None,
+    };
+    let keys = keys_set(table).filter(|(key, _)| rows.is_some() || USED_FOR_LISTING.contains(key));
+    let expressions =
+        Vec::from_iter(keys.filter_map(|(key, form)| Some((key, on_one_row(table, key, form)?))));
+    let input = json!({
+        "source": quoted_table(&table.found.name),
+        "pending": table.expression("pending"),
+        "key": table.sql("{key_hash}"),
+        "expressions": expressions,
+        "rows": rows,
+        "rows_max": HELD_MAX,
+    });
+    table.transact(pooled, Access::Read, move |client, table| {
+        client.row(source::STUCK_ROWS_INPUT, values![input = input.to_string()])?;
+        client.batch_execute(&table.sql(source::STUCK_ROWS))?;
+        let read = |row: &postgres::Row| {
+            let why = error_on_row(table, row.try_get("setting")?, row.try_get("code")?);
+            Ok((PendingRow { version: row.try_get("version")?, key: row.try_get("key")? }, why))
+        };
+        client.rows(source::STUCK_ROWS_OUTPUT, values![])?.iter().map(read).collect()
+    })
+}
+
+/// Returns a value that fails on a row exactly if the key's SQL does. `done` has none, because it writes.
+fn on_one_row(table: &SourceTable, key: &str, form: Form) -> Option<String> {
+    let sql = table.expression(key);
+    match form {
+        Form::Condition => Some(sql),
+        Form::SortOrder => Some(format!("rank() over (order by {sql})")),
+        Form::Assignments => None,
+        Form::Payload => Some(table.sql("{source_payload}")),
+        Form::Value(cast) => Some(format!("({sql})::{cast}")),
+    }
+}
+
+/// Words the error from its SQLSTATE alone, because the server's own message may quote the payload.
+fn error_on_row(table: &SourceTable, key: &str, code: &str) -> Error {
+    if key != "payload" || code != SqlState::CHARACTER_NOT_IN_REPERTOIRE.code() {
+        return problem(format!("`{key}` fails: {} (SQLSTATE {code})", words::value(code)), FIX_ROW);
+    }
+    let init = init_command(&table.config.database.table);
+    problem(
+        "payload is not UTF-8 text",
+        format!("let the outbox take any bytes with: {}; then run: {init}", table.sql(source::TAKE_BYTES)),
+    )
 }
 
 /// The place in a statement at which the server reports an error.
@@ -117,5 +219,19 @@ impl<'a> Place<'a> {
         let text = self.rest.first()?.text.trim_matches('"');
         (*self.code == SqlState::UNDEFINED_COLUMN && is_value && !is_qualified)
             .then(|| format!("{advice}: '{text}'"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::config::Source;
+
+    #[test]
+    fn every_key_of_a_source_but_its_table_has_a_form() {
+        let with_form = BTreeSet::from(KEYS.map(|(key, _)| key));
+        assert_eq!(with_form, Source::keys().filter(|key| *key != "table").collect());
     }
 }

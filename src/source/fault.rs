@@ -8,6 +8,7 @@ use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::{failure, waited_for_table};
 use crate::outbox::connect::words::words;
 
+/// The result of a transaction on a source.
 pub(super) type Tried<T> = Result<T, Fault>;
 
 pub(super) enum Fault {
@@ -48,8 +49,8 @@ impl From<postgres::Error> for Fault {
         let is_placed = matches!(db.position(), Some(ErrorPosition::Original(_)));
         let message = if is_placed { db.message().into() } else { words(db) };
         let text = format!("{message} (SQLSTATE {})", db.code().code());
-        let of_row = Self::SomeRow(refusal(&text, FIX_ROW));
-        let of_settings = Self::Table(refusal(&text, "make the [[source]] fit the table"));
+        let of_row = Self::SomeRow(problem(&text, FIX_ROW));
+        let of_settings = Self::Table(problem(&text, "make the [[source]] fit the table"));
         let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
         match Cause::of(&error) {
             // A trigger's RAISE may use any SQLSTATE, and a policy rejects a row with the SQLSTATE of a missing privilege.
@@ -70,6 +71,7 @@ impl From<postgres::Error> for Fault {
 
 pub(super) const FIX_ROW: &str = "fix the row or the [[source]], or mark the row as done";
 
-pub(super) fn refusal(what: impl Into<String>, remedy: impl Into<String>) -> Error {
+/// Returns an error that only the operator can end, by changing the `[[source]]`, the table or a row.
+pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Error {
     Error::new(Kind::Configuration, what).with_remedy(remedy)
 }

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The mover pauses while this many moved events are unsettled. They fill the drain's open claims, and keep it busy during
-/// the mover's next listing.
+/// The mover pauses while this many moved events are unsettled. They fill the drain's open claims, and keep it busy while
+/// the mover lists its next rows.
 const UNSETTLED_MAX: usize = 12_000;
 
-/// The mover ends its move if the drain makes no room within this time.
+/// The mover returns if the drain makes no room within this time.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A paused mover looks for room this often.
@@ -38,11 +38,11 @@ impl Unsettled {
     }
 }
 
-/// The mover's end of the flow control, for one move.
+/// The mover's end of the flow control, for one call of `Mover::move_rows`.
 pub(crate) struct Flow<'a> {
     unsettled: &'a Unsettled,
     is_halted: &'a dyn Fn() -> bool,
-    /// How many rows of this move have been added to `unsettled`.
+    /// How many rows of this call have been added to `unsettled`.
     reported: Cell<usize>,
     has_timed_out: Cell<bool>,
 }
@@ -56,7 +56,7 @@ impl<'a> Flow<'a> {
         (self.is_halted)()
     }
 
-    /// Tells the drain that this move has moved `rows` rows in all.
+    /// Tells the drain that this call has moved `rows` rows in all.
     pub(super) fn report(&self, rows: usize) {
         self.unsettled.0.fetch_add(rows.saturating_sub(self.reported.replace(rows)), Relaxed);
     }

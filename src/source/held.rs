@@ -1,21 +1,22 @@
-//! The rows of one table that cannot be moved now, and the keys that they hold back. Pure.
+//! Remembers a table's held rows and their ordering keys. This file does no I/O.
 //!
-//! A pass goes along the pending rows and leaves these out of its next listings, so it gets past any number of them.
+//! The next turns do not list these rows, and so get past any number of them. When a turn comes to the table's last
+//! pending row, the table *starts over*: it forgets the held rows, so that they are tried again.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use crate::error::Error;
 
-/// Most rows and keys that a pass holds back: some megabytes, which go to the server with each listing.
+/// A table has at most this many held rows and keys. They take some megabytes, and go to the server with each turn.
 pub(super) const HELD_MAX: usize = 100_000;
 
-/// The log names at most this many stuck rows of a table. Each pass tries the named rows again.
-const NAMED_MAX: usize = 20;
+/// The log names at most this many stuck rows of a table. Those rows are tried again each time the table starts over.
+const LOGGED_MAX: usize = 20;
 
-/// Trying a stuck row may cost a transaction. So the other stuck rows take turns: each is tried again within this many
-/// passes, as long as that needs no more than `RETRIED_MAX` rows in a pass.
-const RETRY_PASSES: usize = 5;
+/// Trying a stuck row may cost a transaction. So only one in `RETRY_SHARE` of the other stuck rows is tried each time, and
+/// at most `RETRIED_MAX` of them. The rows that have waited longest come first.
+const RETRY_SHARE: usize = 5;
 const RETRIED_MAX: usize = 1000;
 
 /// A version of a pending row, and the hash of its ordering key.
@@ -27,82 +28,109 @@ pub(super) struct PendingRow {
 
 #[derive(Default)]
 pub(super) struct Held {
-    /// Only rows without a key.
+    /// The versions of the held rows that have no ordering key.
     pub(super) rows: Vec<String>,
+    /// The keys of the other held rows. Every later row with such a key is held too.
     pub(super) keys: HashSet<i64>,
-    /// Rows on which `pending`, `order_by` or `ordering_key` fails.
-    pub(super) failing: Vec<String>,
-    /// How many listed rows were moved, and how many not.
-    pub(super) moved: usize,
-    pub(super) skipped: usize,
-    /// Whether another pass may move some of them at once.
-    pub(super) may_clear: bool,
-    /// The stuck rows, each with the number of passes that have not tried it since its last try.
-    pub(super) stuck: HashMap<String, u32>,
-    pub(super) named: Vec<(String, Error)>,
-    /// The rows that were stuck in the pass before, and that this pass does not try again. The numbers are as in `stuck`.
-    pub(super) known: HashMap<String, u32>,
+    /// The stuck rows on which `pending`, `order_by` or `ordering_key` fails. They would fail the query that lists rows.
+    pub(super) unlistable: Vec<String>,
+    /// The stuck rows that the log names, each with its error.
+    pub(super) logged: Vec<(String, Error)>,
+    /// How many rows were moved since the table started over.
+    pub(super) moved_past: usize,
+    /// How many listed rows were held since the table started over.
+    count: usize,
+    /// This is true if a held row can probably be moved at the next try.
+    is_brief: bool,
+    /// All stuck rows. The number says how often the table has started over without trying the row.
+    stuck: HashMap<String, u32>,
+    /// The rows that were stuck before the table started over, and that are not tried this time. The numbers are as in `stuck`.
+    not_retried: HashMap<String, u32>,
 }
 
 impl Held {
     pub(super) fn hold(&mut self, row: &PendingRow) {
-        self.skipped += 1;
+        self.count += 1;
         match row.key {
             Some(key) => drop(self.keys.insert(key)),
             None => self.rows.push(row.version.clone()),
         }
     }
 
-    /// The row stays until someone acts. There is no reason if it was not tried in this pass.
-    pub(super) fn stick(&mut self, row: &PendingRow, why: Option<Error>) {
+    /// Holds a row that need not wait for the next poll.
+    pub(super) fn hold_briefly(&mut self, row: &PendingRow) {
         self.hold(row);
-        let passes = self.known.get(&row.version).map_or(0, |passes| passes + 1);
-        if self.stuck.insert(row.version.clone(), passes).is_none() && self.named.len() < NAMED_MAX {
-            self.named.extend(why.map(|why| (row.version.clone(), why)));
+        self.is_brief = true;
+    }
+
+    /// Holds a stuck row. `why` is `None` if the row was not tried this time.
+    pub(super) fn hold_stuck(&mut self, row: &PendingRow, why: Option<Error>) {
+        self.hold(row);
+        let waited = self.not_retried.get(&row.version).map_or(0, |waited| waited + 1);
+        if self.stuck.insert(row.version.clone(), waited).is_none() && self.logged.len() < LOGGED_MAX {
+            self.logged.extend(why.map(|why| (row.version.clone(), why)));
         }
+    }
+
+    pub(super) fn is_stuck_without_retry(&self, row: &PendingRow) -> bool {
+        self.not_retried.contains_key(&row.version)
+    }
+
+    pub(super) fn stuck_count(&self) -> usize {
+        self.stuck.len()
+    }
+
+    /// Estimates how many of the next listed rows will be held, so that a turn can list that many more.
+    pub(super) fn expected(&self) -> usize {
+        self.count + self.not_retried.len()
+    }
+
+    /// Returns whether more rows were moved than held. Trying the held rows again then at most doubles the work.
+    pub(super) fn are_outnumbered(&self) -> bool {
+        self.moved_past > self.count
     }
 
     pub(super) fn is_full(&self) -> bool {
         self.rows.len() + self.keys.len() > HELD_MAX
     }
 
-    /// Begins the next pass. Returns whether it should follow at once.
+    /// Forgets the held rows. Returns whether some of them can probably be moved at once.
     pub(super) fn start_over(&mut self) -> bool {
-        let Self { mut stuck, named, may_clear, .. } = std::mem::take(self);
-        // All that were tried again went through, so the cause is probably fixed for the others too.
-        if named.is_empty() {
-            return may_clear || !stuck.is_empty();
+        let Self { mut stuck, logged, is_brief, .. } = std::mem::take(self);
+        // Every stuck row that was tried again has been moved, so the cause is probably fixed for the others too.
+        if logged.is_empty() {
+            return is_brief || !stuck.is_empty();
         }
-        stuck.retain(|row, _| named.iter().all(|(version, _)| version != row));
+        stuck.retain(|row, _| logged.iter().all(|(version, _)| version != row));
         let mut waiting = Vec::from_iter(stuck);
-        waiting.sort_by_key(|(_, passes)| Reverse(*passes));
-        let retried = waiting.len().div_ceil(RETRY_PASSES).clamp(NAMED_MAX, RETRIED_MAX);
-        self.known = waiting.into_iter().skip(retried).collect();
-        may_clear
+        waiting.sort_by_key(|(_, waited)| Reverse(*waited));
+        let retried = waiting.len().div_ceil(RETRY_SHARE).clamp(LOGGED_MAX, RETRIED_MAX);
+        self.not_retried = waiting.into_iter().skip(retried).collect();
+        is_brief
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::source::fault::refusal;
+    use crate::source::fault::problem;
 
     #[test]
-    fn every_stuck_row_is_tried_again_within_five_passes_but_not_in_each() {
+    fn every_stuck_row_is_tried_again_within_five_polls_but_not_at_each() {
         let rows = Vec::from_iter((0..500).map(|n| PendingRow { version: n.to_string(), key: None }));
         let (mut held, mut last_tried) = (Held::default(), [0; 500]);
-        for pass in 0..20 {
+        for poll in 0..20 {
             let mut tries = 0;
             for (row, last_tried) in rows.iter().zip(&mut last_tried) {
-                let is_tried = !held.known.contains_key(&row.version);
-                held.stick(row, is_tried.then(|| refusal("payload is null", "fix it")));
-                assert!(pass - *last_tried <= 5, "row {} in pass {pass}", row.version);
+                let is_tried = !held.is_stuck_without_retry(row);
+                held.hold_stuck(row, is_tried.then(|| problem("payload is null", "fix it")));
+                assert!(poll - *last_tried <= 5, "row {} at poll {poll}", row.version);
                 if is_tried {
-                    *last_tried = pass;
+                    *last_tried = poll;
                     tries += 1;
                 }
             }
-            assert!(pass == 0 || tries < 150, "{tries} rows are tried in pass {pass}");
+            assert!(poll == 0 || tries < 150, "{tries} rows are tried at poll {poll}");
             held.start_over();
         }
     }

@@ -3,9 +3,11 @@
 use postgres::Client;
 use serde_json::Value;
 
-use super::fault::{Fault, Tried, refusal};
-use super::table::{READ, SourceTable};
+use super::describe::DescribedTable;
+use super::fault::{Fault, Tried, problem};
+use super::table::SourceTable;
 use super::tokens::{Token, joined, split, tokens, unwrapped};
+use super::transaction::Access;
 use crate::config::TableName;
 use crate::error::Error;
 use crate::outbox::claim::fetch::StoredBytes;
@@ -22,34 +24,38 @@ const NOT_IN_INDEX: [&str; 9] =
 const DEPTH_MAX: usize = 8;
 
 /// Returns a warning with the statement to run, if finding the pending rows takes a sequential scan.
-pub(super) fn missing(pooled: &mut PooledSession, table: &SourceTable) -> Tried<Option<Error>> {
-    let (pending, mut planner) = (table.sql("{pending}"), Planner { pooled, table });
+pub(super) fn missing(pooled: &mut PooledSession, table: &DescribedTable) -> Tried<Option<Error>> {
+    let (pending, mut planner) = (table.expression("pending"), Planner { pooled, table });
     if table.source.deletes() || planner.scans(&pending)?.is_empty() {
         return Ok(None);
     }
     let Some(predicate) = planner.predicate(&tokens(&pending), 0)? else {
         let remedy = "add a condition to `pending` that has no subquery and no function such as now(), \
             or index a column that it compares";
-        return Ok(Some(refusal(UNINDEXED, remedy)));
+        return Ok(Some(problem(UNINDEXED, remedy)));
     };
     let mut unindexed = Vec::from_iter(planner.scans(&predicate)?.into_iter().map(|scan| scan.table));
     if unindexed.is_empty() {
         return Ok(None);
     }
     // Partitions get the index of their parent. Tables that merely inherit do not.
-    let is_partitioned = table.sql("{concurrently}").is_empty();
+    let is_partitioned = table.facts.is_partitioned;
     if is_partitioned {
         unindexed = vec![table.found.name.clone()];
     }
     let columns = planner.columns()?;
     let statement = |name: &TableName| {
-        let parts =
-            [("source", &*quoted_table(name)), ("index_columns", &columns), ("expression", &predicate)];
+        let parts = [
+            ("concurrently", if is_partitioned { "" } else { "concurrently " }),
+            ("source", &*quoted_table(name)),
+            ("index_columns", &columns),
+            ("expression", &predicate),
+        ];
         table.sql_with(survey::PENDING_INDEX, &parts)
     };
     let caution = if is_partitioned { " (creating one on a partitioned table blocks writes)" } else { "" };
     let statements = Vec::from_iter(unindexed.iter().map(statement));
-    Ok(Some(refusal(format!("{UNINDEXED}{caution}"), statements.join("; "))))
+    Ok(Some(problem(format!("{UNINDEXED}{caution}"), statements.join("; "))))
 }
 
 struct Planner<'a> {
@@ -91,7 +97,7 @@ impl Planner<'_> {
 
     /// Returns the first items of `order_by`, as far as an index can have them.
     fn columns(&mut self) -> Tried<String> {
-        let (order_by, mut columns) = (self.table.sql("{order_by}"), Vec::new());
+        let (order_by, mut columns) = (self.table.expression("order_by"), Vec::new());
         let order_by = tokens(&order_by);
         for item in split(unwrapped(&order_by), ",") {
             let end = item.iter().position(|it| it.is_any(&["asc", "desc", "nulls"])).unwrap_or(item.len());
@@ -118,7 +124,7 @@ impl Planner<'_> {
             return Ok(false);
         }
         let sql = self.table.sql_with(survey::IMMUTABLE_PLAN, &[("expression", &joined(expression))]);
-        let planned = self.table.transact(self.pooled, READ, move |client, _| {
+        let planned = self.table.transact(self.pooled, Access::Read, move |client, _| {
             client.batch_execute(survey::FIND_CONTRADICTIONS)?;
             plan(client, &sql)
         });
@@ -133,7 +139,7 @@ impl Planner<'_> {
     /// Returns the sequential scans of the source that a condition takes. Other tables in a subquery do not count.
     fn scans(&mut self, condition: &str) -> Tried<Vec<Scan>> {
         let sql = self.table.sql_with(survey::CONDITION_PLAN, &[("expression", condition)]);
-        self.table.transact(self.pooled, READ, move |client, table| {
+        self.table.transact(self.pooled, Access::Read, move |client, table| {
             let mut family = Vec::new();
             for row in client.rows(survey::FAMILY, table.names())? {
                 family.push(TableName { schema: row.try_get("schema")?, name: row.try_get("name")? });

@@ -1,9 +1,44 @@
-//! Sources: applications' own outbox tables, whose pending rows are moved into ours. The drain knows nothing of them.
+//! A *source* is an application's own outbox table, or one such table for each tenant. The relay never publishes from
+//! it. It *moves* each pending row: one transaction appends an event to the relay's outbox, and marks or deletes the
+//! row. From there the drain publishes the event like any other, and knows nothing of sources.
 //!
-//! In reading order: `mover` gives each table its `turn`, in which each `batch` is one transaction of `sql/source.sql`.
+//! | word | meaning |
+//! |---|---|
+//! | *pending* row | The operator's condition `pending` is true for the row. |
+//! | *turn* | The time that one table gets. A turn lists the table's first pending rows once, and moves them in batches. |
+//! | *batch* | The rows that one transaction moves. |
+//! | *held* row | A pending row that stays for now. It is locked, has just changed, is stuck, or follows a held row of its ordering key. |
+//! | *stuck* row | A held row that has an error, such as a null payload. It stays until someone fixes it, and the log names it. |
+//!
+//! For example, a table has five pending rows. The application has locked row 2, and row 4 has no payload:
+//!
+//! | row | 1 | 2 | 3 | 4 | 5 |
+//! |---|---|---|---|---|---|
+//! | ordering key | `a` | `a` | `a` | `b` | `c` |
+//!
+//! 1. At a poll, `mover.rs` sees that the table has pending rows, and gives it a turn.
+//! 2. `turn.rs` lists the five rows in the order of `order_by`, without locking them.
+//! 3. `batch.rs` tries them in one statement. That statement computes an event from row 1 with the operator's
+//!    expressions, appends it, and applies `done` to the row. It stops before the locked row 2, and commits.
+//! 4. The next batch begins with row 2, so one statement moves nothing. The batch is then run step by step, which finds
+//!    an outcome for each row: 2 is held because it is locked, 3 is held behind it, 4 is stuck, and 5 is moved.
+//! 5. The drain claims the events of the rows 1 and 5. Their routes make messages of them.
+//! 6. The turn has come to the last pending row, so the table forgets its held rows. The next poll tries 2, 3 and 4 again.
+//!
+//! Those three files are the main path, and `sql/source.sql` has their statements. The other files serve them:
+//!
+//! - **The table.** `table` fills the operator's SQL into statements, `describe` adds the catalog's facts, and
+//!   `transaction` runs the statements.
+//! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait for the drain.
+//! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
+//!   `[[source]]`. `group` joins the findings that many tenants have alike.
+//! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `index` and `tokens`.
+//!   `adopt` proposes a `[[source]]` for a table.
 
 pub(crate) mod adopt;
 mod batch;
+mod batch_size;
+mod describe;
 mod done;
 mod expressions;
 mod fault;
@@ -12,9 +47,11 @@ mod group;
 mod held;
 mod index;
 mod mover;
+mod state;
 mod survey;
 mod table;
 mod tokens;
+mod transaction;
 mod turn;
 
 pub(crate) use flow::{Flow, Unsettled};

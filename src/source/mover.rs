@@ -1,64 +1,59 @@
-//! Gives the tables of all sources their turns, on one of the outbox's sessions. One table's outage is no other's.
+//! Gives the tables of all sources their turns, on one of the outbox's sessions. An outage of one table does not stop
+//! the others.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::batch_size::BatchSize;
+use super::describe::describe;
 use super::expressions;
-use super::fault::Fault;
+use super::fault::{Fault, Tried};
 use super::flow::Flow;
 use super::held::Held;
+use super::state::TableState;
 use super::table::{SourceTable, are_idle};
-use super::turn::{LISTED_MAX, Moved, NextBatch, TURN_MAX, TableTurn};
+use super::turn::{LISTED_MAX, Moved, TURN_MAX, Turn, TurnEnd, TurnLimits};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::pool::PooledSession;
 
-/// A move ends after this time, so that its findings are reported. A turn that has begun is finished first.
+/// The mover returns after this time, so that its findings are reported. A turn that has begun is finished first.
 const MOVING_MAX: Duration = Duration::from_secs(10);
 
-/// The fewest rows that are worth a turn's round trips.
-const SHARE_MIN: usize = 100;
+/// A turn may move at least this many rows, because fewer are not worth its round trips.
+const TURN_ROWS_MIN: usize = 100;
 
-/// A table that is locked for longer has an outage.
-const LOCKED_MAX: Duration = Duration::from_secs(2);
-
-/// A table whose listing or batch fails only after this time rests for a while, so that it does not slow the others.
-const SLOW: Duration = Duration::from_secs(5);
-const SLOW_REST: Duration = Duration::from_secs(60);
-
-/// The number of a source, and the name of one of its tables.
-type Name = (usize, String);
+/// A table is known by the number of its source and by its name, because two sources may share a table.
+type TableId = (usize, String);
 
 #[derive(Default)]
 pub(crate) struct Mover {
-    states: BTreeMap<Name, TableState>,
-    /// The tables that are still to have their turn in this round.
-    round: VecDeque<(Name, SourceTable)>,
+    tables: BTreeMap<TableId, TableMemory>,
+    /// The tables that wait for their turn. The queue is filled again only when it is empty, so no table is left out.
+    queue: VecDeque<(TableId, SourceTable)>,
 }
 
+/// All that the mover remembers of a table from one turn to the next.
 #[derive(Default)]
-struct TableState {
+struct TableMemory {
+    state: TableState,
     held: Held,
-    next: NextBatch,
+    batch_size: BatchSize,
     last_turn: Option<Instant>,
-    /// Whether another turn may move more at once.
-    has_more: bool,
-    stuck: Vec<Finding>,
-    outage: Option<Finding>,
-    locked_since: Option<Instant>,
-    rests_until: Option<Instant>,
+    /// The warnings about stuck rows, and about row security.
+    warnings: Vec<Finding>,
 }
 
 impl Mover {
-    /// Moves up to `rows_max` rows, in rounds of one turn for each table that has pending rows. A table with a backlog gets
-    /// its turn only while the drain has room. The others always move a batch, so that no backlog delays them.
+    /// Moves up to `rows_max` rows. A table with a backlog gets its turn only while the drain has room. Any other table
+    /// always moves one batch, so that no backlog delays it.
     ///
     /// # Errors
-    /// The database or the outbox is unusable. What is wrong with a source is among the [`Mover::findings`].
+    /// Fails if the database or the outbox is unusable. A problem with a source is among the [`Mover::findings`].
     pub(crate) fn move_rows(&mut self, outbox: &mut Outbox, rows_max: usize, flow: &Flow) -> Result<Moved> {
         let config = outbox.config.clone();
         let (mut moved, began) = (Moved::default(), Instant::now());
@@ -67,22 +62,19 @@ impl Mover {
         loop {
             let (mut pooled, tables) = outbox.take_session(|pooled| {
                 pooled.session.ensure_commits_finish()?;
-                self.find(pooled, &config)
+                self.find_tables(pooled, &config)
             })?;
-            if self.round.is_empty() {
-                self.begin_round(&mut pooled, tables)?;
+            if self.queue.is_empty() {
+                self.fill_queue(&mut pooled, tables)?;
             }
             let moved_before = moved.rows;
-            let turn_max = if self.states.len() > 1 { TURN_MAX } else { MOVING_MAX };
-            while let Some((name, table)) = self.round.pop_front() {
-                let state = self.states.entry(name).or_default();
-                if state.has_more && !flow.wait_for_room() {
+            while let Some((id, table)) = self.queue.pop_front() {
+                let limits = self.limits_of_next_turn(rows_max - moved.rows);
+                let memory = self.tables.entry(id).or_default();
+                if memory.state.has_more() && !flow.wait_for_room() {
                     continue;
                 }
-                let left = (rows_max - moved.rows).min(LISTED_MAX);
-                let share = (left / (self.round.len() + 1)).max(SHARE_MIN).min(left);
-                state.take_turn(&mut pooled, &table, share, turn_max, &mut moved, flow)?;
-                flow.report(moved.rows);
+                memory.take_turn(&mut pooled, &table, limits, &mut moved, flow)?;
                 if !goes_on(&moved) {
                     break;
                 }
@@ -94,95 +86,132 @@ impl Mover {
         }
     }
 
-    /// Whether rows may be left that could be moved now. That is so before the first round, too.
+    /// Returns whether rows may be left that could be moved now. That is also so before the first turn.
     pub(crate) fn has_more(&self) -> bool {
-        self.states.is_empty() || !self.round.is_empty() || self.states.values().any(|it| it.has_more)
+        self.tables.is_empty() || !self.queue.is_empty() || self.tables.values().any(|it| it.state.has_more())
     }
 
-    /// The present outages, then the stuck rows.
+    /// Returns the present outages, and then the warnings.
     pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
-        self.states.values().flat_map(|it| &it.outage).chain(self.states.values().flat_map(|it| &it.stuck))
+        let outages = self.tables.values().filter_map(|it| it.state.finding());
+        outages.chain(self.tables.values().flat_map(|it| &it.warnings))
     }
 
-    fn find(&self, pooled: &mut PooledSession, config: &Arc<Settings>) -> Result<Vec<(Name, SourceTable)>> {
+    fn find_tables(
+        &self,
+        pooled: &mut PooledSession,
+        config: &Arc<Settings>,
+    ) -> Result<Vec<(TableId, SourceTable)>> {
         let mut all = Vec::new();
         for (number, source) in config.sources.iter().enumerate() {
-            let tables = SourceTable::all(pooled, config, source, |it| {
-                self.states.contains_key(&(number, it.to_string()))
+            let tables = SourceTable::all(pooled, config, source, |name| {
+                self.tables.contains_key(&(number, name.to_string()))
             })?;
             all.extend(tables.into_iter().map(|it| ((number, it.found.name.to_string()), it)));
         }
         Ok(all)
     }
 
-    fn begin_round(&mut self, pooled: &mut PooledSession, tables: Vec<(Name, SourceTable)>) -> Result<()> {
-        let (mut before, mut quiet) = (std::mem::take(&mut self.states), Vec::new());
-        for (name, table) in tables {
-            let state = self.states.entry(name.clone()).or_insert(before.remove(&name).unwrap_or_default());
-            if !state.has_more && state.outage.is_none() && state.stuck.is_empty() && table.found.exists {
-                quiet.push((name, table));
-            } else if state.rests_until.is_none_or(|until| until < Instant::now()) {
-                self.round.push_back((name, table));
+    /// Queues the tables that need a turn, and forgets the tables that are gone.
+    fn fill_queue(&mut self, pooled: &mut PooledSession, tables: Vec<(TableId, SourceTable)>) -> Result<()> {
+        let (mut before, mut caught_up) = (std::mem::take(&mut self.tables), Vec::new());
+        for (id, table) in tables {
+            let memory = self.tables.entry(id.clone()).or_insert(before.remove(&id).unwrap_or_default());
+            if matches!(memory.state, TableState::CaughtUp)
+                && memory.warnings.is_empty()
+                && table.found.exists
+            {
+                caught_up.push((id, table));
+            } else if !memory.state.is_paused() {
+                self.queue.push_back((id, table));
             }
         }
-        let idle = are_idle(pooled, &quiet.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
-        self.round.extend(quiet.into_iter().zip(idle).filter_map(|(it, is_idle)| (!is_idle).then_some(it)));
+        // Most tables have nothing new, and one query finds that out for many of them.
+        let idle = are_idle(pooled, &caught_up.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
+        self.queue
+            .extend(caught_up.into_iter().zip(idle).filter_map(|(it, is_idle)| (!is_idle).then_some(it)));
         // Backlogs come last, because they may have to wait for the drain. The one that has waited longest goes first.
-        let place = |name: &Name| self.states.get(name).map(|state| (state.has_more, state.last_turn));
-        self.round.make_contiguous().sort_by_key(|(name, _)| place(name));
+        let place = |id: &TableId| self.tables.get(id).map(|it| (it.state.has_more(), it.last_turn));
+        self.queue.make_contiguous().sort_by_key(|(id, _)| place(id));
         Ok(())
+    }
+
+    /// Shares `rows_left` between the next turn and the tables that are still in the queue.
+    fn limits_of_next_turn(&self, rows_left: usize) -> TurnLimits {
+        let rows_left = rows_left.min(LISTED_MAX);
+        TurnLimits {
+            rows: (rows_left / (self.queue.len() + 1)).max(TURN_ROWS_MIN).min(rows_left),
+            time: if self.tables.len() > 1 { TURN_MAX } else { MOVING_MAX },
+        }
     }
 }
 
-impl TableState {
+impl TableMemory {
+    /// Runs a turn, and records the state in which it leaves the table. Fails only if the session is unusable.
     fn take_turn(
         &mut self,
         pooled: &mut PooledSession,
         table: &SourceTable,
-        rows: usize,
-        time_max: Duration,
+        limits: TurnLimits,
         moved: &mut Moved,
         flow: &Flow,
     ) -> Result<()> {
         self.last_turn = Some(Instant::now());
-        let (step_began, moved_before) = (Cell::new(Instant::now()), moved.rows);
-        let taken = table.described(pooled).and_then(|ref table| {
-            let (held, next) = (&mut self.held, &mut self.next);
-            let mut turn = TableTurn { pooled, table, held, next, moved, dry_run: None };
-            let is_through = turn.take(rows, time_max, &|moved| {
-                flow.report(moved);
-                let has_room = flow.wait_for_room();
-                step_began.set(Instant::now());
-                has_room
-            })?;
-            // Beside an endless backlog, held rows get another try whenever moving has been most of the work.
-            let starts_over = is_through || turn.held.moved > turn.held.skipped;
-            if starts_over || self.stuck.is_empty() {
-                self.stuck = turn.findings()?;
-            }
-            Ok((starts_over && self.held.start_over()) || !is_through)
-        });
-        if moved.rows > moved_before {
-            self.locked_since = None;
-        }
-        match taken {
-            Ok(has_more) => (self.has_more, self.outage, self.locked_since) = (has_more, None, None),
+        let (statement_began, moved_before) = (Cell::new(Instant::now()), moved.rows);
+        let between_batches = |rows| {
+            flow.report(rows);
+            let has_room = flow.wait_for_room();
+            statement_began.set(Instant::now());
+            has_room
+        };
+        let result = self.try_turn(pooled, table, limits, moved, &between_batches);
+        flow.report(moved.rows);
+        self.state = match result {
+            Ok(state) => state,
             Err(fault) => {
-                self.failed(table, expressions::with_key(pooled, table, fault), step_began.get())?
+                if moved.rows > moved_before {
+                    // The table has worked since any earlier lock or outage, so this fault is a new one.
+                    self.state = TableState::Backlog;
+                }
+                self.held.start_over();
+                let fault = expressions::with_key(pooled, table, fault);
+                self.state_after(fault, table, statement_began.get())?
             }
-        }
+        };
         Ok(())
     }
 
-    /// Records the fault of a turn. `began` is the start of the step that failed, which is a listing or a batch.
-    fn failed(&mut self, table: &SourceTable, fault: Fault, began: Instant) -> Result<()> {
-        self.held.start_over();
-        self.locked_since = matches!(fault, Fault::Locked(_)).then(|| self.locked_since.unwrap_or(began));
-        self.has_more = self.locked_since.is_some_and(|since| since.elapsed() < LOCKED_MAX);
-        if !self.has_more {
-            self.outage = fault.outage()?.map(|error| table.outage(error));
-            self.rests_until = (began.elapsed() > SLOW).then(|| Instant::now() + SLOW_REST);
+    fn try_turn(
+        &mut self,
+        pooled: &mut PooledSession,
+        table: &SourceTable,
+        limits: TurnLimits,
+        moved: &mut Moved,
+        between_batches: &dyn Fn(usize) -> bool,
+    ) -> Tried<TableState> {
+        let table = &describe(pooled, table)?;
+        let (held, batch_size) = (&mut self.held, &mut self.batch_size);
+        let mut turn = Turn { pooled, table, held, batch_size, moved, dry_run: None };
+        let end = turn.run(limits, between_batches)?;
+        // Beside an endless backlog no turn comes to the last row, but the held rows must still get another try.
+        let starts_over = end == TurnEnd::LastRow || turn.held.are_outnumbered();
+        if starts_over || self.warnings.is_empty() {
+            self.warnings = turn.warnings()?;
         }
-        Ok(())
+        let may_move_held_rows = starts_over && self.held.start_over();
+        Ok(if end == TurnEnd::Limit || may_move_held_rows {
+            TableState::Backlog
+        } else {
+            TableState::CaughtUp
+        })
+    }
+
+    /// `began` is the start of the statement that failed.
+    fn state_after(&self, fault: Fault, table: &SourceTable, began: Instant) -> Result<TableState> {
+        if let Fault::Locked(error) = fault {
+            return Ok(self.state.after_lock_timeout(table.outage(error), began));
+        }
+        let outage = fault.outage()?.map(|error| TableState::outage(table.outage(error), began));
+        Ok(outage.unwrap_or(TableState::CaughtUp))
     }
 }

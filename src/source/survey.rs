@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use postgres::Client;
 
-use super::batch::{RowOutcome, SourceBatch, mark};
-use super::fault::{Fault, Tried, refusal};
+use super::batch::{SourceBatch, mark};
+use super::batch_size::BatchSize;
+use super::describe::{DescribedTable, describe};
+use super::fault::{Fault, Tried, problem};
 use super::group::grouped;
 use super::held::{Held, PendingRow};
-use super::table::{READ, SCAN, SourceTable, WRITE, are_idle};
+use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, tokens};
-use super::turn::{Moved, NextBatch, TURN_MAX, TableTurn};
+use super::transaction::Access;
+use super::turn::{Moved, TURN_MAX, Turn, TurnLimits};
 use super::{done, expressions, index};
 use crate::config::Source;
 use crate::error::finding::Finding;
@@ -20,19 +23,19 @@ use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, claim_values, inspect, survey, values};
 
-/// How many rows of each table are tried. Stuck rows gather at the front.
-const SAMPLE: usize = 200;
+/// A survey tries this many rows of each table. That is enough, because stuck rows gather at the front.
+const TRIED_ROWS: usize = 200;
 
 const DENIED: Kind = Kind::Denied(Server::Database);
 
 /// The state of one `[[source]]`, over all its tables.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Survey {
-    /// Its `table`, as configured.
+    /// The source's `table`, as it is configured.
     pub(crate) name: String,
-    /// None if the rows of any of its tables could not be counted.
+    /// The number of pending rows. This is `None` if the rows of any of the tables could not be counted.
     pub(crate) pending: Option<u64>,
-    /// None also if no column tells a row's age, and if `pending` is not known.
+    /// The age of the oldest pending row. This is `None` if there is none, if no column tells it, or if `pending` is `None`.
     pub(crate) oldest: Option<Duration>,
     /// An outage is an error, a stuck row a warning. Each table has its own findings.
     pub(crate) findings: Vec<Finding>,
@@ -44,7 +47,7 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Surv
         let is_idle = survey.pending == Some(0);
         let (table, rows) =
             if is_idle { (plan_events(pooled, table)?, Vec::new()) } else { survey.fill(pooled, table)? };
-        match table.transact(pooled, READ, plan_done) {
+        match table.transact(pooled, Access::Read, plan_done) {
             Err(Fault::Table(error)) if error.kind() == DENIED => {}
             planned => planned?,
         }
@@ -52,7 +55,7 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Surv
     })
 }
 
-/// Also returns the first events that moving would make due.
+/// Works like [`survey`], and passes to `each` the first `limit` events that moving would make due.
 pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],
@@ -64,10 +67,11 @@ pub(crate) fn preview(
         let (table, rows) = survey.fill(pooled, table)?;
         let too_old = table.sql("{state} = 'over_max_age'");
         let sql = table.sql_with(survey::PREVIEW, &[("over_max_age", &too_old)]);
-        // One at a time, as payloads may be large.
+        // The rows are read one at a time, because payloads may be large.
         for row in rows.into_iter().take(left) {
             let (sql, values) = (sql.clone(), values![rows = vec![row.version]].or(&shared));
-            let due = table.transact(pooled, READ, move |client, _| Ok(client.rows(&sql, values)?))?;
+            let due =
+                table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
             due.iter().try_for_each(|row| fetch::reader()(row).map(&mut each))?;
             left -= 1;
         }
@@ -75,18 +79,18 @@ pub(crate) fn preview(
     })
 }
 
-/// Everything that would keep rows from being moved, or slow it.
+/// Returns everything that would keep rows from being moved, or would make moving slow.
 pub(crate) fn check(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Finding>> {
     let surveys = each_table(outbox, sources, true, |pooled, table, survey| {
         if table.found.exists {
-            table.transact(pooled, SCAN, privileges)?;
+            table.transact(pooled, Access::Scan, privileges)?;
         }
         let (table, rows) = survey.fill(pooled, table)?;
         survey.findings.extend(advice(pooled, &table, &rows)?);
-        table.transact(pooled, READ, plan_done)?;
+        table.transact(pooled, Access::Read, plan_done)?;
         // A rollback does not undo all that a trigger may do.
-        if let Some(row) = rows.first().filter(|_| table.sql("{has_triggers}") == "false").cloned() {
-            table.transact(pooled, WRITE, |client, table| try_done(client, table, row))?;
+        if let Some(row) = rows.first().filter(|_| !table.facts.may_have_triggers).cloned() {
+            table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
         }
         survey.predict_done(pooled, &table, &rows)
     })?;
@@ -152,15 +156,17 @@ impl Survey {
         &mut self,
         pooled: &mut PooledSession,
         table: &SourceTable,
-    ) -> Tried<(SourceTable, Vec<PendingRow>)> {
-        let (table, mut held, mut rows) = (table.described(pooled)?, Held::default(), Vec::new());
-        let (next, moved, dry_run) = (&mut NextBatch::default(), &mut Moved::default(), Some(&mut rows));
-        let mut turn = TableTurn { pooled, table: &table, held: &mut held, next, moved, dry_run };
-        let findings = turn.take(SAMPLE, TURN_MAX, &|_| true).and_then(|_| turn.findings());
+    ) -> Tried<(DescribedTable, Vec<PendingRow>)> {
+        let (table, mut held, mut rows) = (describe(pooled, table)?, Held::default(), Vec::new());
+        let (batch_size, moved) = (&mut BatchSize::default(), &mut Moved::default());
+        let mut turn =
+            Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
+        let limits = TurnLimits { rows: TRIED_ROWS, time: TURN_MAX };
+        let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
         // Rows are counted also while an expression fails, as they pile up then.
         let mut count = |further: &[(&str, &str)]| {
-            let (sql, failing) = (table.sql_with(survey::COUNT, further), held.failing.clone());
-            table.transact(pooled, SCAN, move |client, _| Ok(client.row(&sql, values![failing])?))
+            let (sql, unlistable) = (table.sql_with(survey::COUNT, further), held.unlistable.clone());
+            table.transact(pooled, Access::Scan, move |client, _| Ok(client.row(&sql, values![unlistable])?))
         };
         let counted = count(&[]).or_else(|_| count(&[("created_at", "null")]))?;
         let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
@@ -179,13 +185,13 @@ fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
     let Some(grants): Option<String> = client.value(survey::GRANTS, values.or(&table.names()))? else {
         return Ok(());
     };
-    Err(Fault::Table(refusal("the role lacks privileges", grants).of_kind(DENIED)))
+    Err(Fault::Table(problem("the role lacks privileges", grants).of_kind(DENIED)))
 }
 
 /// Has the server plan a table's expressions, without scanning the table. Returns the table described.
-fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> Tried<SourceTable> {
-    let (table, batch) = (table.described(pooled)?, SourceBatch { rows: Vec::new(), rows_max: 0 });
-    table.transact(pooled, READ, move |client, table| batch.examine(client, table, ""))?;
+fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
+    let (table, batch) = (describe(pooled, table)?, SourceBatch { rows: Vec::new(), rows_max: 0 });
+    table.transact(pooled, Access::Read, move |client, table| batch.examine(client, table, ""))?;
     Ok(table)
 }
 
@@ -196,18 +202,18 @@ fn plan_done(client: &mut Client, table: &SourceTable) -> Tried<()> {
 
 fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> Tried<()> {
     let batch = SourceBatch { rows: vec![(row.clone(), None)], rows_max: 1 };
-    if let [RowOutcome::Moved(..)] = batch.examine(client, table, "for update skip locked")?.as_slice() {
+    if batch.examine(client, table, "for update skip locked")?.first().is_some_and(|it| it.is_moved()) {
         mark(client, table, &[&row.version])?;
     }
     Ok(client.batch_execute("rollback and chain")?)
 }
 
-fn advice(pooled: &mut PooledSession, table: &SourceTable, rows: &[PendingRow]) -> Tried<Vec<Finding>> {
+fn advice(pooled: &mut PooledSession, table: &DescribedTable, rows: &[PendingRow]) -> Tried<Vec<Finding>> {
     let rows = Vec::from_iter(rows.iter().map(|row| row.version.clone()));
     let advice = [
         index::missing(pooled, table)?,
-        table.transact(pooled, READ, zoneless_times)?,
-        table.transact(pooled, READ, |client, table| large_objects(client, table, rows))?,
+        table.transact(pooled, Access::Read, zoneless_times)?,
+        table.transact(pooled, Access::Read, |client, table| large_objects(client, table, rows))?,
     ];
     Ok(advice.into_iter().flatten().map(|it| table.warning(it)).collect())
 }
@@ -218,7 +224,7 @@ fn zoneless_times(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
         return Ok(None);
     }
     let what = format!("times without a zone are read in the session's zone ({zoneless})");
-    Ok(Some(refusal(what, "set time_zone to the application's, or write: COLUMN at time zone 'UTC'")))
+    Ok(Some(problem(what, "set time_zone to the application's, or write: COLUMN at time zone 'UTC'")))
 }
 
 /// Hibernate stores a `@Lob` as a large object, and only its number in the column, even in one of type text.
@@ -230,7 +236,7 @@ fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) ->
         [column] => format!("{}::oid", column.text),
         expression => format!("({})::oid", joined(expression)),
     };
-    Ok(Some(refusal(
+    Ok(Some(problem(
         "the first pending payloads are numbers of large objects, and consumers would get only those numbers",
         format!("to send the objects' contents, write as `payload`: {cast}"),
     )))

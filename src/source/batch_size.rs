@@ -1,0 +1,70 @@
+//! Chooses the size of a table's next batch, from the time that its earlier batches took. This file does no I/O.
+
+use std::time::Duration;
+
+/// A table's first batch is small, because its expressions or triggers may be slow. Each later batch may have `GROWTH` times
+/// as many rows as the one before.
+pub(super) const FIRST_ROWS: usize = 128;
+const GROWTH: usize = 4;
+
+/// Batches are sized to take this long, because a migration waits for them. If listing the rows is slow, a batch may take
+/// `LIST_FACTOR` times as long as that did.
+const BATCH_TIME: Duration = Duration::from_millis(150);
+const LIST_FACTOR: u32 = 4;
+
+/// A batch of up to `FIRST_ROWS` rows may take this long. Its time may be a fixed cost, such as a slow commit, which fewer
+/// rows would not lower.
+const SMALL_BATCH_TIME: Duration = Duration::from_secs(5);
+
+pub(super) struct BatchSize {
+    pub(super) rows: usize,
+    /// This is true after a batch in which something was wrong, because one statement would probably fail again.
+    pub(super) is_step_by_step: bool,
+}
+
+impl Default for BatchSize {
+    fn default() -> Self {
+        Self { rows: FIRST_ROWS, is_step_by_step: false }
+    }
+}
+
+/// Returns how long a batch should take in a turn that needed `listing` to list its rows.
+pub(super) fn batch_time(listing: Duration) -> Duration {
+    BATCH_TIME.max(listing * LIST_FACTOR)
+}
+
+impl BatchSize {
+    /// Adapts the size to a batch of `rows` rows. A batch that was quick because few rows were pending says nothing.
+    pub(super) fn adapt(&mut self, rows: usize, took: Duration, time_max: Duration) {
+        let rows_within = |time: Duration| {
+            usize::try_from(rows as u128 * time.as_micros() / took.as_micros().max(1)).unwrap_or(usize::MAX)
+        };
+        if rows >= self.rows || took > time_max {
+            let fitting = rows_within(time_max).max(rows_within(SMALL_BATCH_TIME).min(FIRST_ROWS));
+            self.rows = fitting.min(rows * GROWTH).max(1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_shrink_for_slow_rows_but_not_for_a_slow_commit() {
+        for (name, commit_ms, row_us, expected) in [
+            ("quick", 0, 50, [512, 2048, 3000]),
+            ("a slow commit", 400, 50, [128, 128, 128]),
+            ("a slow trigger", 0, 100_000, [50, 50, 50]),
+        ] {
+            let mut size = BatchSize::default();
+            let sizes = [(); 3].map(|()| {
+                let took =
+                    Duration::from_millis(commit_ms) + Duration::from_micros(row_us * size.rows as u64);
+                size.adapt(size.rows, took, BATCH_TIME);
+                size.rows
+            });
+            assert_eq!(sizes, expected, "{name}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Reads from the catalog what the statements need to know of a source's table and of the outbox, and refuses a table
+//! that cannot be a source. Each turn reads it anew, because a migration may have changed either table.
+
+use std::ops::Deref;
+
+use postgres::Client;
+
+use super::fault::{Fault, Tried, problem};
+use super::table::{SourceTable, tables};
+use super::transaction::Access;
+use crate::config::{Source, TableName};
+use crate::outbox::pool::PooledSession;
+use crate::outbox::sql::{Run, from_row, source, values};
+
+/// These columns of the statement `describe` are pieces of SQL. Each is the value of the placeholder with its name.
+const PLACEHOLDERS: [&str; 7] =
+    ["source_oid", "id_seed", "payload_type", "event_type_type", "event_id_max", "row_name", "written_at"];
+
+/// A table whose statements also have the catalog's values filled in. All statements but `has_pending` need them.
+pub(super) struct DescribedTable {
+    table: SourceTable,
+    pub(super) facts: TableFacts,
+}
+
+pub(super) struct TableFacts {
+    /// This is false if either table has rules, or if no unique index would notice an event id that the outbox has already.
+    pub(super) allows_one_statement: bool,
+    /// This is true if the table has triggers or foreign keys, or has partitions or children, which may have their own.
+    pub(super) may_have_triggers: bool,
+    pub(super) is_partitioned: bool,
+    /// This is false for a role that may only read the table.
+    pub(super) may_update: bool,
+    /// This is true if the outbox stores payloads as `bytea`, and false if it stores them as text or JSON.
+    outbox_takes_bytes: bool,
+}
+
+impl Deref for DescribedTable {
+    type Target = SourceTable;
+
+    fn deref(&self) -> &SourceTable {
+        &self.table
+    }
+}
+
+pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
+    let unusable = |what| Fault::Table(problem(what, "check `table` of the [[source]]; case counts"));
+    if !table.found.exists {
+        return Err(unusable("the table does not exist"));
+    }
+    table.transact(pooled, Access::Scan, move |client, table| {
+        let values = values![
+            order_by = table.expression("order_by"),
+            pending = table.expression("pending"),
+            has_ids = table.source.get("event_id").is_some()
+        ];
+        let row = client.rows(source::DESCRIBE, values.or(&table.names()))?.pop();
+        let row = row.ok_or_else(|| unusable("it is a view, a foreign table or the relay's own outbox"))?;
+        if table.source.deletes() {
+            refuse_cascade(client, table)?;
+        }
+        let facts = from_row!(row => TableFacts {
+            allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes
+        });
+        let mut table = table.clone();
+        for name in PLACEHOLDERS {
+            table.fill_in(name, row.try_get(name)?);
+        }
+        table.fill_in("may_have_triggers", facts.may_have_triggers.to_string());
+        table.fill_in("outbox_takes_bytes", facts.outbox_takes_bytes.to_string());
+        Ok(DescribedTable { table, facts })
+    })
+}
+
+/// Fails if deleting a row of this table can delete rows of any source, which would then never be sent.
+fn refuse_cascade(client: &mut Client, table: &SourceTable) -> Tried<()> {
+    let reached = client.rows(source::CASCADE, table.names())?;
+    if reached.is_empty() {
+        return Ok(());
+    }
+    let mut sources = Vec::new();
+    for name in table.config.sources.iter().filter_map(Source::table) {
+        sources.extend(tables(client, &name)?.into_iter().map(|found| found.name));
+    }
+    for row in reached {
+        let name = TableName { schema: row.try_get("schema")?, name: row.try_get("name")? };
+        if sources.contains(&name) {
+            let key: &str = row.try_get("foreign_key")?;
+            return Err(Fault::Table(problem(
+                format!("foreign key {key} would delete pending rows of {name} before they are sent"),
+                "mark rows instead of deleting them, or make the key on delete set null",
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! The state in which its last turn has left a table. It decides when the table gets its next turn. This file does no
+//! I/O; it only reads the clock.
+
+use std::time::{Duration, Instant};
+
+use crate::error::finding::Finding;
+
+/// A table that is locked for longer than this has an outage.
+const LOCKED_MAX: Duration = Duration::from_secs(2);
+
+/// If a statement fails only after `SLOW`, its table gets no turn for `SLOW_PAUSE`, so that it does not slow the others.
+const SLOW: Duration = Duration::from_secs(5);
+const SLOW_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+pub(super) enum TableState {
+    /// The last turn left no row that can be moved now, or another relay is moving the table's rows.
+    #[default]
+    CaughtUp,
+    /// More rows can be moved as soon as the drain has room for them.
+    Backlog,
+    /// The table or the outbox is locked, as during a migration. Most locks are brief, so the table is tried again at once.
+    Locked { since: Instant },
+    /// No row can be moved. Each poll after `paused_until` tries again.
+    Outage { finding: Finding, paused_until: Instant },
+}
+
+impl TableState {
+    /// Returns the state after a statement that began at `began` has failed for the whole table.
+    pub(super) fn outage(finding: Finding, began: Instant) -> Self {
+        let pause = if began.elapsed() > SLOW { SLOW_PAUSE } else { Duration::ZERO };
+        Self::Outage { finding, paused_until: Instant::now() + pause }
+    }
+
+    /// Returns the state after a statement that began at `began` has given up waiting for a lock on a table.
+    pub(super) fn after_lock_timeout(&self, finding: Finding, began: Instant) -> Self {
+        let since = match self {
+            Self::CaughtUp | Self::Backlog => began,
+            Self::Locked { since } => *since,
+            Self::Outage { .. } => return Self::outage(finding, began),
+        };
+        if since.elapsed() < LOCKED_MAX { Self::Locked { since } } else { Self::outage(finding, began) }
+    }
+
+    /// Returns whether the table wants another turn before the next poll.
+    pub(super) fn has_more(&self) -> bool {
+        matches!(self, Self::Backlog | Self::Locked { .. })
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        matches!(self, Self::Outage { paused_until, .. } if Instant::now() < *paused_until)
+    }
+
+    pub(super) fn finding(&self) -> Option<&Finding> {
+        match self {
+            Self::Outage { finding, .. } => Some(finding),
+            Self::CaughtUp | Self::Backlog | Self::Locked { .. } => None,
+        }
+    }
+}

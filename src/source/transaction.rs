@@ -1,0 +1,75 @@
+//! Runs the transactions on a source's table. They have short limits, and any fault rolls them back, so that the session
+//! stays usable for the next table.
+
+use postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
+
+use super::fault::{Fault, Tried};
+use crate::outbox::connect::failure::failure;
+use crate::outbox::pool::PooledSession;
+use crate::outbox::sql::{session, source};
+
+const WHAT: &str = "reading a source";
+
+/// Says what a transaction does with the table.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    /// The transaction only reads, and may scan the table.
+    Scan,
+    /// The transaction reads given rows, which it finds by their ctid.
+    Read,
+    /// The transaction locks and writes given rows, which it finds by their ctid.
+    Write,
+}
+
+/// Does `work` in a transaction.
+pub(super) fn run<T: Send + 'static>(
+    pooled: &mut PooledSession,
+    access: Access,
+    work: impl FnOnce(&mut Client) -> Tried<T> + Send + 'static,
+) -> Tried<T> {
+    let begin = begin(pooled, access);
+    roll_back_on_fault(pooled, move |client| {
+        client.batch_execute(&begin).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
+        let done = work(client)?;
+        client.batch_execute("commit")?;
+        Ok(done)
+    })
+}
+
+/// Runs statements without parameters as one transaction, in one round trip. Returns the rows of all of them.
+pub(super) fn run_at_once(
+    pooled: &mut PooledSession,
+    access: Access,
+    statements: &str,
+) -> Tried<Vec<SimpleQueryRow>> {
+    let query = [&begin(pooled, access), statements, "commit"].join(";\n");
+    let messages = roll_back_on_fault(pooled, move |client| Ok(client.simple_query(&query)?))?;
+    let row = |message| match message {
+        SimpleQueryMessage::Row(row) => Some(row),
+        _ => None,
+    };
+    Ok(messages.into_iter().filter_map(row).collect())
+}
+
+fn begin(pooled: &PooledSession, access: Access) -> String {
+    let settings: &[&str] = match access {
+        Access::Scan => &[source::READ_ONLY],
+        Access::Read => &[source::READ_ONLY, source::BY_CTID],
+        Access::Write => &[session::READ_WRITE, source::BY_CTID],
+    };
+    [&[&*pooled.session.begin(), source::LIMITS], settings].concat().join(";\n")
+}
+
+fn roll_back_on_fault<T: Send + 'static>(
+    pooled: &mut PooledSession,
+    work: impl FnOnce(&mut Client) -> Tried<T> + Send + 'static,
+) -> Tried<T> {
+    let tried = pooled.session.call(WHAT, move |client| match work(client) {
+        Err(Fault::Session(error)) => Err(error),
+        Err(fault) => {
+            client.batch_execute("rollback").map(|()| Err(fault)).map_err(|error| failure(WHAT, &error))
+        }
+        done => Ok(done),
+    });
+    tried.map_err(Fault::Session)?
+}
