@@ -144,6 +144,12 @@ set local lock_timeout = '50ms';
 set local work_mem = '32MB';
 set local jit = off
 
+-- name: commit
+-- Commits that notify queue for one lock of the whole server, and lock_timeout applies to that wait too. Beside busy writers
+-- it takes longer than `limits` allows.
+set local lock_timeout = '5s';
+commit
+
 -- name: read_only
 -- Comes before the transaction's first query.
 set transaction read only

@@ -31,7 +31,7 @@ pub(super) fn run<T: Send + 'static>(
     roll_back_on_fault(pooled, move |client| {
         client.batch_execute(&begin).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
         let done = work(client)?;
-        client.batch_execute("commit")?;
+        client.batch_execute(commit(access))?;
         Ok(done)
     })
 }
@@ -42,7 +42,7 @@ pub(super) fn run_at_once(
     access: Access,
     statements: &str,
 ) -> Tried<Vec<SimpleQueryRow>> {
-    let query = [&begin(pooled, access), statements, "commit"].join(";\n");
+    let query = [&begin(pooled, access), statements, commit(access)].join(";\n");
     let messages = roll_back_on_fault(pooled, move |client| Ok(client.simple_query(&query)?))?;
     let row = |message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
@@ -58,6 +58,13 @@ fn begin(pooled: &PooledSession, access: Access) -> String {
         Access::Write => &[session::READ_WRITE, source::BY_CTID],
     };
     [&[&*pooled.session.begin(), source::LIMITS], settings].concat().join(";\n")
+}
+
+fn commit(access: Access) -> &'static str {
+    match access {
+        Access::Scan | Access::Read => "commit",
+        Access::Write => source::COMMIT,
+    }
 }
 
 fn roll_back_on_fault<T: Send + 'static>(

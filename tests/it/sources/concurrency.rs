@@ -1,7 +1,8 @@
 //! Beside other relays, the application and its migrations.
 
 use super::{App, DEADLINE, RUN, TABLE};
-use crate::harness::{Direction, Proxy, wait_until};
+use crate::harness::{Direction, Postgres, PostgresOptions, Proxy, Servers, wait_until};
+use crate::world::{World, init};
 
 #[test]
 fn a_locked_row_is_not_overtaken_and_holds_back_no_other_key() {
@@ -112,6 +113,35 @@ fn is_asleep_with_lock_on(app: &mut App, table: &str) -> bool {
 /// These tests take several seconds each.
 mod slow {
     use super::*;
+
+    /// All commits that notify queue for one lock of the server. Here a commit keeps it while it waits for a standby.
+    #[test]
+    fn a_commit_that_notifies_waits_for_the_applications_commits() {
+        let config = vec!["synchronous_commit = local".to_owned()];
+        let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+        let mut app =
+            App::on(World::on(server.database_from("outbox", init), Servers::shared().amqp_url()), &[]);
+        assert_eq!(app.outboxd(&["init", "--notify"]).code, Some(0));
+        app.sql("insert into app (body) values ('a')");
+        server.set_synchronous_standby_names("gone");
+        let mut writer = app.database.connect();
+        let writer = std::thread::spawn(move || {
+            writer.batch_execute("set synchronous_commit = on; create table orders (); notify orders")
+        });
+        let writers = "from pg_stat_activity where wait_event = 'SyncRep'";
+        wait_until("the application's commit waits", DEADLINE, || {
+            (app.number(&format!("select count(*) {writers}")) == 1).then_some(())
+        });
+        let relay = app.start(&RUN);
+        wait_until(&format!("the mover's commit has waited for 500 ms:\n{relay}"), DEADLINE, || {
+            let waiting = "select count(*) from pg_stat_activity
+                where wait_event = 'object' and query_start < now() - interval '500 ms'";
+            (app.number(waiting) == 1).then_some(())
+        });
+        app.sql(&format!("select pg_cancel_backend(pid) {writers}"));
+        writer.join().unwrap().unwrap();
+        app.await_published(1, &relay);
+    }
 
     #[test]
     fn a_migration_of_one_source_does_not_hold_up_another() {
