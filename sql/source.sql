@@ -19,14 +19,23 @@
 -- their xmin, but gives the table a new file.
 concat_ws(' ', ctid, tableoid, xmin, pg_relation_filenode(tableoid))
 
+-- part: rows_of
+-- The row versions in the array {column}, in their order, each with its ctid. The ctid is computed here and not where it is
+-- compared, because split_part is not leakproof: under a row-security policy, that comparison would scan the table.
+(
+    select outboxd_row, outboxd_number, split_part(outboxd_row, ' ', 1)::tid as outboxd_ctid
+    from unnest({column}) with ordinality as versions (outboxd_row, outboxd_number)
+    offset 0
+) as outboxd_given
+
 -- part: given_rows
 -- The rows of a batch, in their order.
 -- $rows text[]: row versions
-unnest($rows) with ordinality as outboxd_given (outboxd_row, outboxd_number)
+{rows_of $rows}
 
 -- part: is_given
 -- Finds one of `given_rows`, unless it has changed since it was listed.
-ctid = split_part(outboxd_row, ' ', 1)::tid and {row_version} = outboxd_row
+ctid = outboxd_ctid and {row_version} = outboxd_row
 
 -- part: is_pending
 -- CASE keeps the expression away from rows on which it fails. Without such rows the planner sees the bare expression,
@@ -349,7 +358,10 @@ with recursive {read_rows true}
 select
     case
         when event.fault = 'not_read' then
-            case when exists (select from {source} where {is_given}) then 'locked' else 'changed' end
+            case
+                when exists (select from {rows_of array[event.outboxd_row]} join {source} on {is_given}) then 'locked'
+                else 'changed'
+            end
         when event.fault is not null then event.fault
         when {has_event_ids} then (
             select case
@@ -393,6 +405,20 @@ where event.event_id <> all ($sent_before)
     or not exists (select from {table} as kept where kept.event_id::text = event.event_id collate "default" offset 0)
 order by outboxd_number
 
+-- name: is_on_id
+-- Whether a unique index of the outbox, or of one of its partitions, includes the column id.
+-- $schema text: the index's
+-- $index text: its own name
+-- $outbox text: quoted
+select exists (
+    select
+    from pg_index
+    join pg_attribute on attrelid = indrelid and attnum = any (indkey)
+    where indexrelid = to_regclass(format('%I.%I', $schema, $index))
+        and attname = 'id'
+        and coalesce(pg_partition_root(indrelid), indrelid) = $outbox::regclass
+)
+
 -- part: after_update
 -- The columns that an update returns for each row.
 -- `marked` is the new row version. It takes xmin from the transaction, because RETURNING cannot read xmin from a row that
@@ -428,7 +454,7 @@ select {is_undone $rows}
 -- is ours if its writer is still in progress. pg_xact_status fails for an id from the future, which a frozen row can seem
 -- to have, so it is not asked for ids beyond the snapshot.
 case
-    when exists (select from unnest({column}) as outboxd_row where not exists (select from {source} where {is_given} offset 0))
+    when exists (select from {rows_of {column}} where not exists (select from {source} where {is_given} offset 0))
         then exists (
             select
             from {source}

@@ -7,6 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use postgres::Client;
+use postgres::error::SqlState;
 use serde_json::json;
 
 use super::describe::DescribedTable;
@@ -18,7 +19,7 @@ use crate::error::Error;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, columns, source, values};
-use crate::outbox::table::widen_event_id;
+use crate::outbox::table::{init_command, widen_event_id};
 
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
@@ -103,7 +104,10 @@ impl SourceBatch {
             return Ok(outcomes);
         }
         let shared = values![rows = &rows, sent_before = &sent_before, resent = RESENT];
-        let mut changed = |sql| client.changed(&table.sql(sql), values![].or(&shared));
+        let mut changed = |sql| {
+            let result = client.changed(&table.sql(sql), values![].or(&shared));
+            result.or_else(|error| Err(outbox_fault(client, table, error)?))
+        };
         let revived = if sent_before.is_empty() { 0 } else { changed(source::RESEND)? };
         if revived + changed(source::APPEND)? < rows.len() as u64 {
             return Err(Fault::SomeRow(problem("the outbox skipped its event", "check its triggers")));
@@ -179,6 +183,34 @@ fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutco
         ),
         Some(_) => RowOutcome::Held,
     }
+}
+
+/// Returns the fault for an error in writing the outbox. The rows have been examined by then, so the usual advice to mark
+/// a row as done would lose a good event.
+fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error) -> Tried<Fault> {
+    let outage = |what, remedy| Ok(Fault::Table(problem(what, remedy)));
+    if error.code() == Some(&SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED) {
+        let remedy = "make the column id and the sequence bigint, or raise the sequence's maxvalue";
+        return outage("the outbox's sequence has no ids left", remedy.into());
+    }
+    if let Some(db) = error.as_db_error().filter(|db| *db.code() == SqlState::UNIQUE_VIOLATION) {
+        // The error has aborted the transaction, and the catalog can only be read in another.
+        client.batch_execute("rollback and chain")?;
+        let index =
+            values![schema = db.schema().unwrap_or_default(), index = db.constraint().unwrap_or_default()];
+        if db.constraint().is_some() && client.value(source::IS_ON_ID, index.or(&table.names()))? {
+            let what = "the outbox's sequence is behind its ids, as after logical replication or a copy";
+            return outage(what, format!("run {}", init_command(&table.config.database.table)));
+        }
+    }
+    Ok(match Fault::from(error) {
+        Fault::SomeRow(error) => Fault::SomeRow(
+            error
+                .after("the outbox rejects its event")
+                .with_remedy("fix the outbox, the row or the [[source]]"),
+        ),
+        fault => fault,
+    })
 }
 
 /// Applies `done`, and makes sure that no row is pending afterwards: it would be sent for ever.

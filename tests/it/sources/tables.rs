@@ -135,3 +135,58 @@ fn deleting_is_refused_where_it_would_cascade_to_pending_rows() {
     says(&app.once(&["--batch-rows", "1"], 78).stderr, &["app_parent_fkey", "on delete set null"]);
     assert_eq!(app.pending(), 2);
 }
+
+#[test]
+fn under_a_policy_rows_are_marked_without_a_scan_of_the_table() {
+    let rows_read = "sent = true, extra = pg_stat_get_xact_tuples_returned('app'::regclass)";
+    let mut app = App::new(&[("done", rows_read)]);
+    let role = app.create_role("all");
+    // The stuck row makes the batch go step by step.
+    app.sql(&format!(
+        "insert into app (sent) select true from generate_series(1, 5000);
+         insert into app (body) values (null), ('a'), ('b');
+         create index on app (id) where not sent;
+         analyze app;
+         grant all on app to {};
+         create policy keyless on app using (key is null);
+         alter table app enable row level security",
+        role.name
+    ));
+    app.database.url = role.url;
+    app.once(&[], 75);
+    assert_eq!(app.bodies(), ["a", "b"]);
+    assert!(app.number("select max(extra::int8) from app") < 5000);
+}
+
+#[test]
+fn an_outbox_that_cannot_draw_ids_is_an_outage_and_no_fault_of_a_row() {
+    let mut app = App::new(&[]);
+    app.sql("insert into app (body) select 'old' from generate_series(1, 50)");
+    app.once(&[], 0);
+    app.sql("insert into app (body) values ('new'), ('new')");
+    for (fault, remedy) in [
+        ("alter table event_outbox alter id set maxvalue 50", "maxvalue"),
+        ("alter table event_outbox alter id set no maxvalue restart", "outboxd init"),
+    ] {
+        app.sql(fault);
+        let log = app.once(&[], 78).stderr;
+        says(&log, &["sequence", remedy]);
+        assert!(!log.contains("mark the row as done"), "{log}");
+    }
+    assert_eq!(app.outboxd(&["init"]).code, Some(0));
+    app.once(&[], 0);
+    assert_eq!(app.published(), 52);
+}
+
+#[test]
+fn a_row_whose_event_the_outbox_rejects_is_not_to_be_marked_as_done() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "alter table event_outbox add constraint short check (length(payload) < 5);
+         insert into app (body) values ('too long'), ('b')",
+    );
+    let log = app.once(&[], 75).stderr;
+    says(&log, &["id = '1'", "the outbox rejects its event", "short"]);
+    assert!(!log.contains("mark the row as done"), "{log}");
+    assert_eq!(app.bodies(), ["b"]);
+}
