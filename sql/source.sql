@@ -305,6 +305,20 @@ from (
     limit $rows_max
 ) as listed
 
+-- name: busy_keys
+-- Finds the ordering keys that have many of the outbox's newest unfinished events. Their hashes are as in `key_hash`.
+-- Index: unfinished. Locks: no rows.
+-- $newest int8: how many events to count
+-- $busy_min int8: the events that make a key busy
+select coalesce(array_agg(hash), '{}') as hashes, coalesce(sum(events), 0)::int8 as events
+from (
+    select hashtextextended(ordering_key::text collate "C", 0) as hash, count(*) as events
+    from (select ordering_key from {table} where status in ('WAITING', 'FAILED') order by id desc limit $newest) as newest
+    where ordering_key is not null
+    group by 1
+    having count(*) >= $busy_min
+) as busy
+
 -- name: move_rows
 -- Moves a batch in one round trip, and returns the number of its rows. It stops before the first row that is locked, has
 -- changed or cannot become an event, and takes no row if another relay is moving rows of the table. It fails if the outbox has an id already,

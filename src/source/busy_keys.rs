@@ -41,11 +41,11 @@ impl Default for BusyKeySearch {
 impl BusyKeySearch {
     /// Returns the keys that the next turns should leave out. There are none while the drain has room.
     pub(super) fn find(&mut self, pooled: &mut PooledSession, flow: &Flow) -> Result<BusyKeys> {
-        if flow.unsettled_without_room().is_none() || !self.0.is_due() {
+        if flow.has_room() || !self.0.is_due() {
             return Ok(BusyKeys::default());
         }
         let began = Instant::now();
-        let found = count(pooled, flow.unsettled_without_room().unwrap_or_default().min(COUNTED_MAX));
+        let found = count(pooled, flow.unsettled().min(COUNTED_MAX));
         self.0.ran(began.elapsed());
         // If the outbox is locked, for example, the next turn reports that.
         found.or_else(|fault| fault.outage().map(|_| BusyKeys::default()))

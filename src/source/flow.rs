@@ -44,12 +44,20 @@ pub(crate) struct Flow<'a> {
     is_halted: &'a dyn Fn() -> bool,
     /// How many rows of this call have been added to `unsettled`.
     reported: Cell<usize>,
+    /// How many unsettled events do not count, because the mover leaves out their keys.
+    of_busy_keys: Cell<usize>,
     has_timed_out: Cell<bool>,
 }
 
 impl<'a> Flow<'a> {
     pub(crate) fn new(unsettled: &'a Unsettled, is_halted: &'a dyn Fn() -> bool) -> Self {
-        Self { unsettled, is_halted, reported: Cell::new(0), has_timed_out: Cell::new(false) }
+        Self {
+            unsettled,
+            is_halted,
+            reported: Cell::new(0),
+            of_busy_keys: Cell::new(0),
+            has_timed_out: Cell::new(false),
+        }
     }
 
     pub(super) fn is_halted(&self) -> bool {
@@ -61,11 +69,25 @@ impl<'a> Flow<'a> {
         self.unsettled.0.fetch_add(rows.saturating_sub(self.reported.replace(rows)), Relaxed);
     }
 
+    pub(super) fn unsettled(&self) -> usize {
+        self.unsettled.get()
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.unsettled() < UNSETTLED_MAX + self.of_busy_keys.get()
+    }
+
+    /// Stops counting `events` events of busy keys, until the next call. An earlier timeout says nothing about that room.
+    pub(super) fn leave_out(&self, events: usize) {
+        self.of_busy_keys.set(events);
+        self.has_timed_out.set(self.has_timed_out.get() && events == 0);
+    }
+
     /// Waits until the drain has room for another batch, and returns whether it has. After one timeout it waits no more.
     pub(super) fn wait_for_room(&self) -> bool {
         let until = Instant::now() + PAUSE_MAX;
         while !self.is_halted() && !self.has_timed_out.get() {
-            if self.unsettled.get() < UNSETTLED_MAX {
+            if self.has_room() {
                 return true;
             }
             thread::sleep(WAKE_UP);

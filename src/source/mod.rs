@@ -29,7 +29,8 @@
 //!
 //! - **The table.** `table` fills the operator's SQL into statements, `describe` adds the catalog's facts, and
 //!   `transaction` runs the statements.
-//! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait for the drain.
+//! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait while the
+//!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
 //! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `index` and `tokens`.
@@ -38,6 +39,7 @@
 pub(crate) mod adopt;
 mod batch;
 mod batch_size;
+mod busy_keys;
 mod describe;
 mod done;
 mod expressions;

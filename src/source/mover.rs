@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::batch_size::BatchSize;
+use super::busy_keys::BusyKeySearch;
 use super::describe::describe;
 use super::expressions;
 use super::fault::{Fault, Tried};
@@ -35,6 +36,7 @@ pub(crate) struct Mover {
     tables: BTreeMap<TableId, TableMemory>,
     /// The tables that wait for their turn. The queue is filled again only when it is empty, so no table is left out.
     queue: VecDeque<(TableId, SourceTable)>,
+    busy_keys: BusyKeySearch,
 }
 
 /// All that the mover remembers of a table from one turn to the next.
@@ -67,20 +69,30 @@ impl Mover {
             if self.queue.is_empty() {
                 self.fill_queue(&mut pooled, tables)?;
             }
-            let moved_before = moved.rows;
+            let (moved_before, turns_began) = (moved.rows, Instant::now());
+            let busy = self.busy_keys.find(&mut pooled, flow)?;
+            flow.leave_out(busy.events);
             while let Some((id, table)) = self.queue.pop_front() {
-                let limits = self.limits_of_next_turn(rows_max - moved.rows);
+                let mut limits = self.limits_of_next_turn(rows_max - moved.rows);
                 let memory = self.tables.entry(id).or_default();
-                if memory.state.has_more() && !flow.wait_for_room() {
-                    continue;
+                if memory.state.has_more() {
+                    if !flow.wait_for_room() {
+                        continue;
+                    }
+                    limits.without_keys = &busy.hashes;
                 }
                 memory.take_turn(&mut pooled, &table, limits, &mut moved, flow)?;
                 if !goes_on(&moved) {
                     break;
                 }
             }
+            flow.leave_out(0);
             outbox.pool.idle.push(pooled);
-            if moved.rows == moved_before || !self.has_more() || !goes_on(&moved) {
+            if !busy.hashes.is_empty() {
+                self.busy_keys.went_past(moved.rows - moved_before, turns_began.elapsed());
+            }
+            let found_nothing = moved.rows == moved_before && busy.hashes.is_empty();
+            if found_nothing || !self.has_more() || !goes_on(&moved) {
                 return Ok(moved);
             }
         }
@@ -137,11 +149,12 @@ impl Mover {
     }
 
     /// Shares `rows_left` between the next turn and the tables that are still in the queue.
-    fn limits_of_next_turn(&self, rows_left: usize) -> TurnLimits {
+    fn limits_of_next_turn(&self, rows_left: usize) -> TurnLimits<'static> {
         let rows_left = rows_left.min(LISTED_MAX);
         TurnLimits {
             rows: (rows_left / (self.queue.len() + 1)).max(TURN_ROWS_MIN).min(rows_left),
             time: if self.tables.len() > 1 { TURN_MAX } else { MOVING_MAX },
+            without_keys: &[],
         }
     }
 }
@@ -152,7 +165,7 @@ impl TableMemory {
         &mut self,
         pooled: &mut PooledSession,
         table: &SourceTable,
-        limits: TurnLimits,
+        limits: TurnLimits<'_>,
         moved: &mut Moved,
         flow: &Flow,
     ) -> Result<()> {
@@ -185,7 +198,7 @@ impl TableMemory {
         &mut self,
         pooled: &mut PooledSession,
         table: &SourceTable,
-        limits: TurnLimits,
+        limits: TurnLimits<'_>,
         moved: &mut Moved,
         between_batches: &dyn Fn(usize) -> bool,
     ) -> Tried<TableState> {
@@ -199,11 +212,8 @@ impl TableMemory {
             self.warnings = turn.warnings()?;
         }
         let may_move_held_rows = starts_over && self.held.start_over();
-        Ok(if end == TurnEnd::Limit || may_move_held_rows {
-            TableState::Backlog
-        } else {
-            TableState::CaughtUp
-        })
+        let has_more = end == TurnEnd::Limit || may_move_held_rows || !limits.without_keys.is_empty();
+        Ok(if has_more { TableState::Backlog } else { TableState::CaughtUp })
     }
 
     /// `began` is the start of the statement that failed.

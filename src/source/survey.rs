@@ -161,7 +161,7 @@ impl Survey {
         let (batch_size, moved) = (&mut BatchSize::default(), &mut Moved::default());
         let mut turn =
             Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
-        let limits = TurnLimits { rows: TRIED_ROWS, time: TURN_MAX };
+        let limits = TurnLimits { rows: TRIED_ROWS, time: TURN_MAX, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
         // Rows are counted also while an expression fails, as they pile up then.
         let mut count = |further: &[(&str, &str)]| {

@@ -37,11 +37,14 @@ pub(crate) struct Moved {
     pub(crate) repeated_id: Option<String>,
 }
 
-/// A turn ends when it has moved this many rows, or after this time.
 #[derive(Clone, Copy)]
-pub(super) struct TurnLimits {
+pub(super) struct TurnLimits<'a> {
+    /// The turn ends when it has moved this many rows.
     pub(super) rows: usize,
+    /// The turn ends after this time.
     pub(super) time: Duration,
+    /// The turn does not list rows whose ordering keys have these hashes.
+    pub(super) without_keys: &'a [i64],
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -75,10 +78,10 @@ columns!(Listed: version, key);
 impl Turn<'_> {
     /// Moves rows until the last pending one, or until a limit. After each batch, `goes_on` gets the number of rows that all
     /// turns have moved, and says whether another batch may follow.
-    pub(super) fn run(&mut self, limits: TurnLimits, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
+    pub(super) fn run(&mut self, limits: TurnLimits<'_>, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
         let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
         let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX);
-        let listed = self.list(asked)?;
+        let listed = self.list(asked, limits.without_keys)?;
         if listed.is_empty() {
             // An empty batch shows a renamed column before any row has to wait for it.
             self.run_step_by_step(SourceBatch { rows: Vec::new(), rows_max: 0 })?;
@@ -104,8 +107,8 @@ impl Turn<'_> {
     }
 
     /// Returns the first pending rows that are not held, in the order in which they have to be moved.
-    fn list(&mut self, rows_max: usize) -> Tried<Vec<PendingRow>> {
-        match self.try_list(rows_max) {
+    fn list(&mut self, rows_max: usize, without_keys: &[i64]) -> Tried<Vec<PendingRow>> {
+        match self.try_list(rows_max, without_keys) {
             Err(Fault::SomeRow(_)) => {}
             listed => return listed,
         }
@@ -115,17 +118,17 @@ impl Turn<'_> {
             self.held.hold_stuck(&row, Some(why));
             self.held.unlistable.push(row.version);
         }
-        self.try_list(rows_max)
+        self.try_list(rows_max, without_keys)
     }
 
-    fn try_list(&mut self, rows_max: usize) -> Tried<Vec<PendingRow>> {
+    fn try_list(&mut self, rows_max: usize, without_keys: &[i64]) -> Tried<Vec<PendingRow>> {
         if self.held.is_full() {
             let what = format!("more than {HELD_MAX} rows are locked or cannot be moved");
             return Err(Fault::Table(problem(what, "fix the rows or the [[source]]")));
         }
         let values = values![
             held_rows = self.held.rows.clone(),
-            held_keys = Vec::from_iter(self.held.keys.iter().copied()),
+            held_keys = Vec::from_iter(self.held.keys.iter().chain(without_keys).copied()),
             unlistable = self.held.unlistable.clone(),
             rows_max = bigint(rows_max),
         ];

@@ -54,7 +54,7 @@ mod slow {
     }
 
     #[test]
-    fn a_backlog_that_is_published_slowly_stays_in_its_table_and_delays_no_other_source() {
+    fn a_backlog_of_one_key_stays_in_its_table_and_delays_no_other_source_or_key() {
         let mut app = App::new(&[]);
         app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
         app.sql(&format!(
@@ -65,12 +65,21 @@ mod slow {
         let relay = app.start(&RUN);
         wait_until("many rows are moved", DEADLINE, || (app.pending() <= 18_000).then_some(()));
         app.sql("insert into other (body) values ('urgent')");
-        wait_until(&format!("the other source's event is published:\n{relay}"), DEADLINE, || {
-            let published =
-                "select count(*) from event_outbox where payload = 'urgent' and status = 'PUBLISHED'";
-            (app.number(published) == 1).then_some(())
-        });
+        app.sql("insert into app (key, body) values ('one', 'urgent'), ('two', 'urgent'), (null, 'urgent')");
+        wait_until(
+            &format!("the events of the other source and keys are published:\n{relay}"),
+            DEADLINE,
+            || {
+                let published =
+                    "select count(*) from event_outbox where payload = 'urgent' and status = 'PUBLISHED'";
+                (app.number(published) == 3).then_some(())
+            },
+        );
         assert!(app.pending() > 10_000);
+        assert_eq!(
+            app.number("select count(*) from app where key = 'one' and body = 'urgent' and not sent"),
+            1
+        );
     }
 
     #[test]
