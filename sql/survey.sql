@@ -202,8 +202,13 @@ select concat_ws(
     case pg_typeof((select ({expired_at}) from {source} limit 0)) when 'timestamp'::regtype then 'expired_at' end
 )
 
+-- name: last_row
+-- Returns the version of the last row in `order_by` order, pending or not. {reversed} is that order with each direction
+-- reversed, so that an index can be read backwards.
+select {row_version} as version from {source} order by {reversed} limit 1
+
 -- name: preview
--- The given rows as a claim would fetch them after a move, if they would be due.
+-- The given rows as a claim would fetch them after a move, if they would be due. If {even_if_not_due} is true, it returns all.
 -- A column of the outbox that a source does not fill is found in `unfilled`, and is null.
 with outboxd_moved as (
     select
@@ -215,5 +220,5 @@ with outboxd_moved as (
 select fetched.*
 from (select) as one
 left join {table} as unfilled on false
-cross join lateral (select {fetched}, outboxd_number from outboxd_moved as outbox where {due}) as fetched
+cross join lateral (select {fetched}, outboxd_number from outboxd_moved as outbox where {even_if_not_due} or {due}) as fetched
 order by outboxd_number

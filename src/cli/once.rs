@@ -53,7 +53,7 @@ pub(super) fn flags(command: Command) -> Command {
         .arg(events.help("claim at most N events"))
         .arg(switch("json", "print the summary as JSON"))
         .arg(preview.conflicts_with_all([MAX_DURATION, MAX_EVENTS]))
-        .arg(switch("payload", "with --dry-run: print each whole message").requires("dry-run"))
+        .arg(switch("payload", "with --dry-run: print each whole message, and a sample of each source that has no pending row").requires("dry-run"))
 }
 
 /// What the flags say.

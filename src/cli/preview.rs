@@ -2,6 +2,7 @@
 //! messages may not fit in memory.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
@@ -10,9 +11,9 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::message::Message;
-use crate::message::properties::Properties;
+use crate::message::properties::{Properties, is_json};
 use crate::outbox::Outbox;
-use crate::relay::{Plan, Preview, Previewed, preview_each};
+use crate::relay::{DryRun, Plan, Preview, Previewed, Sample, preview_each, sample};
 use crate::text;
 
 /// Most events that are shown.
@@ -20,35 +21,93 @@ const SHOWN_MAX: usize = 100;
 
 /// Prints what would be done with the first events that are due. `with_messages` adds each whole message.
 pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> Exit {
-    let mut events_json = EventsJson::default();
-    let previewed = preview_each(config, SHOWN_MAX, |event, message| {
+    let (mut events_json, mut not_json) = (EventsJson::default(), NotJson::default());
+    let mut dry_run = preview_each(config, SHOWN_MAX, |event, message| {
+        not_json.count(message);
         let message = message.filter(|_| with_messages);
         if as_json {
             events_json.push(&event_json(event, message));
         } else {
-            print::line(print::one_line(&sentence(event)));
+            print::line(print::one_line(&sentence(action(&event.plan), event)));
             message.into_iter().for_each(print_message);
         }
     });
-    if previewed.is_ok() {
+    let mut samples = Vec::new();
+    if let Ok(dry_run) = &mut dry_run {
         Outbox::with(config).findings().iter().flatten().for_each(Finding::log);
+        samples = if with_messages { read_samples(config, dry_run) } else { Vec::new() };
+        samples.iter().for_each(|it| not_json.count(it.message.as_ref()));
+        dry_run.findings.extend(not_json.finding());
     }
     if as_json {
-        events_json.end(&previewed);
+        events_json.end(&dry_run, &samples);
     }
-    let (seen, findings) = match previewed {
-        Ok(previewed) => previewed,
+    let DryRun { preview, findings, .. } = match dry_run {
+        Ok(dry_run) => dry_run,
         Err(error) => return print::failure(&error),
     };
     if !as_json {
-        print::line(print::one_line(&summary(&seen)));
+        samples.iter().for_each(print_sample);
+        print::line(print::one_line(&summary(&preview)));
     }
     findings.iter().for_each(Finding::log);
     findings.iter().find_map(Finding::to_error).map_or(Exit::Done, |it| it.kind().into())
 }
 
-/// `publish 4711 01JD... order.paid key "order-7" to exchange "orders", routing key "order.paid"`
-fn sentence(event: &Previewed) -> String {
+/// Returns a sample of each source that has no pending row. A table cannot show that its old poller wraps the payload or
+/// adds headers, so the user has to see a message.
+fn read_samples(config: &Settings, dry_run: &mut DryRun) -> Vec<Sample> {
+    let mut samples = Vec::new();
+    for source in &dry_run.idle_sources {
+        let (found, findings) =
+            sample(config, source).unwrap_or_else(|error| (None, vec![Finding::of("source", &error)]));
+        samples.extend(found);
+        dry_run.findings.extend(findings);
+    }
+    samples
+}
+
+fn print_sample(Sample { table, event, message }: &Sample) {
+    let why =
+        format!("{table} has no pending row. Its newest row is shown as a sample, and will not be sent:");
+    print::line(print::one_line(&why));
+    print::line(print::one_line(&sentence("sample", event)));
+    message.iter().for_each(print_message);
+}
+
+/// Counts the messages whose body is not JSON although their content type says so. A key and a payload that were swapped
+/// in SQL look like that.
+#[derive(Default)]
+struct NotJson {
+    messages: usize,
+    first_event_id: Option<String>,
+}
+
+impl NotJson {
+    fn count(&mut self, message: Option<&Message>) {
+        let Some(message) = message else { return };
+        let Properties { content_type, content_encoding, .. } = message.properties();
+        let should_be_json = content_type.is_some_and(is_json) && content_encoding.is_none();
+        if should_be_json && serde_json::from_slice::<IgnoredAny>(&message.body).is_err() {
+            self.messages += 1;
+            self.first_event_id.get_or_insert_with(|| message.message_id.clone());
+        }
+    }
+
+    fn finding(&self) -> Option<Finding> {
+        let (messages, first) = (self.messages, self.first_event_id.as_ref()?);
+        Some(Finding::warning(
+            "events",
+            format!(
+                "the body of {messages} of these messages is not JSON, although the content type says so; the first is event {first}"
+            ),
+            "check what the application writes as the payload, or set content_type in the event's [[route]]",
+        ))
+    }
+}
+
+/// Returns a line such as `publish  4711 01JD... order.paid key "order-7" to exchange "orders", routing key "order.paid"`.
+fn sentence(label: &str, event: &Previewed) -> String {
     let how = match &event.plan {
         Plan::Publish { exchange, routing_key } => {
             format!(" to exchange {exchange:?}, routing key {routing_key:?}")
@@ -56,8 +115,8 @@ fn sentence(event: &Previewed) -> String {
         Plan::Refuse(reason) | Plan::Dead(reason) | Plan::Expire(reason) => format!(": {reason}"),
     };
     let key = event.ordering_key.as_ref().map(|key| format!(" key {key:?}")).unwrap_or_default();
-    let Previewed { id, event_id, event_type, plan, .. } = event;
-    format!("{:<8} {id} {event_id} {event_type}{key}{how}", action(plan))
+    let Previewed { id, event_id, event_type, .. } = event;
+    format!("{label:<8} {id} {event_id} {event_type}{key}{how}")
 }
 
 fn action(plan: &Plan) -> &'static str {
@@ -179,9 +238,11 @@ impl EventsJson {
         self.has_events = true;
     }
 
-    fn end(self, previewed: &Result<(Preview, Vec<Finding>)>) {
-        let (more, due, error) = match previewed {
-            Ok((seen, findings)) => {
+    fn end(self, dry_run: &Result<DryRun>, samples: &[Sample]) {
+        let samples =
+            for_terminals(&samples.iter().map(|it| event_json(&it.event, it.message.as_ref())).collect());
+        let (more, due, error) = match dry_run {
+            Ok(DryRun { preview: seen, findings, .. }) => {
                 let due = if seen.more { seen.due } else { Some(seen.events.len() as u64) };
                 (Some(seen.more), due, findings.iter().find_map(Finding::to_error))
             }
@@ -192,7 +253,7 @@ impl EventsJson {
         let (more, due, error) =
             (json!(more), json!(due), for_terminals(&json!(error.map(|it| it.to_string()))));
         print::line(format_args!(
-            r#"{start}],"more":{more},"due":{due},"error":{error},"exit_code":{exit_code}}}"#
+            r#"{start}],"samples":{samples},"more":{more},"due":{due},"error":{error},"exit_code":{exit_code}}}"#
         ));
     }
 }

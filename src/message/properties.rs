@@ -71,6 +71,12 @@ impl Message {
     }
 }
 
+/// Returns true for `application/json`, `application/cloudevents+json; charset=utf-8` and the like.
+pub(crate) fn is_json(content_type: &str) -> bool {
+    let essence = content_type.split(';').next().unwrap_or_default().trim();
+    essence.rsplit(['/', '+']).next().is_some_and(|it| it.eq_ignore_ascii_case("json"))
+}
+
 /// Refuses a reserved header whose value cannot be sent. `sql/schema/0015_append.sql` has the same rules.
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     for (name, value) in headers.iter().filter(|(name, _)| RESERVED.contains(&name.as_str())) {

@@ -70,7 +70,7 @@ use crate::source::Mover;
 pub use crate::error::finding::{Finding, State};
 pub use crate::event::reason::Reason;
 pub use host::background::{RelayHandle, Status, Stopped};
-pub(crate) use host::preview::preview_each;
+pub(crate) use host::preview::{DryRun, Sample, preview_each, sample};
 pub use host::preview::{Plan, Preview, Previewed, preview, preview_with};
 pub use host::stage1::{Answer, Stage1};
 pub use host::wake::WakeUp;

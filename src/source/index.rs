@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::describe::DescribedTable;
 use super::fault::{Fault, Tried, problem};
 use super::table::SourceTable;
-use super::tokens::{Token, joined, split, tokens, unwrapped};
+use super::tokens::{Token, joined, sort_items, split, tokens, unwrapped};
 use super::transaction::Access;
 use crate::config::TableName;
 use crate::error::Error;
@@ -99,9 +99,7 @@ impl Planner<'_> {
     fn columns(&mut self) -> Tried<String> {
         let (order_by, mut columns) = (self.table.expression("order_by"), Vec::new());
         let order_by = tokens(&order_by);
-        for item in split(unwrapped(&order_by), ",") {
-            let end = item.iter().position(|it| it.is_any(&["asc", "desc", "nulls"])).unwrap_or(item.len());
-            let (expression, direction) = item.split_at(end);
+        for (expression, direction) in sort_items(&order_by) {
             let expression = unwrapped(expression);
             let is_row =
                 split(expression, ",").len() > 1 || expression.first().is_some_and(|it| it.is("row"));

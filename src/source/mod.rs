@@ -59,6 +59,6 @@ mod turn;
 pub(crate) use flow::{Flow, Unsettled};
 pub(crate) use group::grouped;
 pub(crate) use mover::Mover;
-pub(crate) use survey::{Survey, check, preview, survey};
+pub(crate) use survey::{Survey, check, preview, sample, survey};
 pub(crate) use table::tables;
 pub(crate) use turn::Moved;

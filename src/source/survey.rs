@@ -11,13 +11,14 @@ use super::fault::{Fault, Tried, problem};
 use super::group::grouped;
 use super::held::{Held, PendingRow};
 use super::table::{SourceTable, are_idle};
-use super::tokens::{joined, tokens};
+use super::tokens::{joined, sort_items, tokens};
 use super::transaction::Access;
 use super::turn::{Moved, TURN_MAX, Turn, TurnLimits};
 use super::{done, expressions, index};
-use crate::config::Source;
+use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
+use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
@@ -25,6 +26,8 @@ use crate::outbox::sql::{Run, claim_values, inspect, survey, values};
 
 /// A survey tries this many rows of each table. That is enough, because stuck rows gather at the front.
 const TRIED_ROWS: usize = 200;
+
+const SAMPLE_REMEDY: &str = "run this again while a row is pending, or on a copy of the database";
 
 const DENIED: Kind = Kind::Denied(Server::Database);
 
@@ -60,23 +63,70 @@ pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],
     limit: usize,
-    mut each: impl FnMut(crate::event::Row),
+    mut each: impl FnMut(Row),
 ) -> Result<Vec<Survey>> {
-    let (shared, mut left) = (claim_values(&outbox.config), limit);
+    let mut left = limit;
     each_table(outbox, sources, false, |pooled, table, survey| {
         let (table, rows) = survey.fill(pooled, table)?;
-        let too_old = table.sql("{state} = 'over_max_age'");
-        let sql = table.sql_with(survey::PREVIEW, &[("over_max_age", &too_old)]);
         // The rows are read one at a time, because payloads may be large.
         for row in rows.into_iter().take(left) {
-            let (sql, values) = (sql.clone(), values![rows = vec![row.version]].or(&shared));
-            let due =
-                table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
-            due.iter().try_for_each(|row| fetch::reader()(row).map(&mut each))?;
+            as_event(pooled, &table, row.version, false)?.into_iter().for_each(&mut each);
             left -= 1;
         }
         Ok(())
     })
+}
+
+/// Returns the event that the source's newest row would become if it were pending, with the name of that row's table. Of a
+/// source with several tables, it takes the first table that has a row. The findings say why a row could not be read.
+pub(crate) fn sample(
+    outbox: &mut Outbox,
+    source: &Source,
+) -> Result<(Option<(TableName, Row)>, Vec<Finding>)> {
+    let (mut found, mut has_tried) = (None, false);
+    let surveys = each_table(outbox, std::slice::from_ref(source), true, |pooled, table, _| {
+        // Without an index, looking for the newest row reads the whole table. So it is not repeated for each tenant.
+        if std::mem::replace(&mut has_tried, true) {
+            return Ok(());
+        }
+        let table = describe(pooled, table)?;
+        let sql = table.sql_with(survey::LAST_ROW, &[("reversed", &reversed(&table.expression("order_by")))]);
+        let last =
+            table.transact(pooled, Access::Scan, move |client, _| Ok(client.rows(&sql, values![])?.pop()))?;
+        has_tried = last.is_some();
+        if let Some(last) = last {
+            let event = as_event(pooled, &table, last.try_get("version")?, true)?;
+            found = event.map(|event| (table.found.name.clone(), event));
+        }
+        Ok(())
+    })?;
+    let as_warning =
+        |it: Finding| Finding::warning("source", format!("no sample: {}", it.text), SAMPLE_REMEDY);
+    Ok((found, surveys.into_iter().flat_map(|it| it.findings).map(as_warning).collect()))
+}
+
+fn reversed(order_by: &str) -> String {
+    let order_by = tokens(order_by);
+    let items = sort_items(&order_by).into_iter().map(|(expression, direction)| {
+        let is_descending = direction.first().is_some_and(|it| it.is("desc"));
+        format!("{} {}", joined(expression), if is_descending { "asc" } else { "desc" })
+    });
+    Vec::from_iter(items).join(", ")
+}
+
+/// Returns a row as a claim would fetch it after its move. Returns `None` if the row has changed, or would not be due.
+fn as_event(
+    pooled: &mut PooledSession,
+    table: &DescribedTable,
+    version: String,
+    even_if_not_due: bool,
+) -> Tried<Option<Row>> {
+    let too_old = table.sql("{state} = 'over_max_age'");
+    let further = [("over_max_age", &*too_old), ("even_if_not_due", &even_if_not_due.to_string())];
+    let sql = table.sql_with(survey::PREVIEW, &further);
+    let values = values![rows = vec![version]].or(&claim_values(&table.config));
+    let fetched = table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
+    Ok(fetched.first().map(fetch::reader()).transpose()?)
 }
 
 /// Returns everything that would keep rows from being moved, or would make moving slow.

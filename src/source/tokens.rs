@@ -75,6 +75,18 @@ pub(super) fn split<'a>(tokens: &'a [Token<'a>], separator: &str) -> Vec<&'a [To
     tokens.split(separates).collect()
 }
 
+/// Splits the list after ORDER BY. Returns each item's expression, and the words after it, such as `desc nulls last`.
+pub(super) fn sort_items<'a>(order_by: &'a [Token<'a>]) -> Vec<(&'a [Token<'a>], &'a [Token<'a>])> {
+    let parts = |item: &'a [Token<'a>]| {
+        let words = item.iter().rev().take_while(|it| it.is_any(&["asc", "desc", "nulls", "first", "last"]));
+        let tail = item.len() - words.count();
+        // A column may be called `first` or `last`, so the direction begins at one of the other words.
+        let direction = item.iter().skip(tail).position(|it| it.is_any(&["asc", "desc", "nulls"]));
+        item.split_at(direction.map_or(item.len(), |place| tail + place))
+    };
+    split(unwrapped(order_by), ",").into_iter().map(parts).collect()
+}
+
 /// Removes the parentheses that enclose all other tokens.
 pub(super) fn unwrapped<'a>(mut tokens: &'a [Token<'a>]) -> &'a [Token<'a>] {
     while let [first, inner @ .., last] = tokens {

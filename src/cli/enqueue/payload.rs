@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::NewEvent;
-use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE};
+use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, is_json};
 
 pub(super) enum PayloadInput {
     Argument(String),
@@ -74,12 +74,6 @@ impl PayloadInput {
             Self::Binary(bytes) => event.binary_payload(bytes),
         }
     }
-}
-
-/// True for `application/json`, `application/cloudevents+json; charset=utf-8` and the like.
-fn is_json(content_type: &str) -> bool {
-    let essence = content_type.split(';').next().unwrap_or_default().trim();
-    essence.rsplit(['/', '+']).next().is_some_and(|it| it.eq_ignore_ascii_case("json"))
 }
 
 /// A script may have a terminal too. But only an interactive shell gives each command a process group of its own, within

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::Config;
-use crate::config::Settings;
+use crate::config::{Config, Settings, Source, TableName};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::Event;
@@ -94,7 +93,34 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
 /// # Errors
 /// Fails in the same cases as [`preview`].
 pub fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
-    preview_each(config, limit, |_, _| {})
+    preview_each(config, limit, |_, _| {}).map(|dry_run| (dry_run.preview, dry_run.findings))
+}
+
+pub(crate) struct DryRun {
+    pub(crate) preview: Preview,
+    pub(crate) findings: Vec<Finding>,
+    /// The sources that have no pending row, as long as an application's own poller keeps up, for example.
+    pub(crate) idle_sources: Vec<Source>,
+}
+
+/// The message that a source's newest row would become, although that row is not pending.
+pub(crate) struct Sample {
+    pub(crate) table: TableName,
+    pub(crate) event: Previewed,
+    pub(crate) message: Option<Message>,
+}
+
+/// Returns a sample for the source, unless it has no row at all. The findings say why a row could not be read.
+pub(crate) fn sample(config: &Settings, source: &Source) -> Result<(Option<Sample>, Vec<Finding>)> {
+    let (found, findings) = source::sample(&mut Outbox::with(config), source)?;
+    let sample = found.map(|(table, mut row)| {
+        // An old row may have expired since it was sent, and its message is wanted all the same.
+        row.event.over_max_age = false;
+        row.event.expires_in = row.event.expires_in.filter(|left| !left.is_zero());
+        let (event, message) = previewed(row, config);
+        Sample { table, event, message }
+    });
+    Ok((sample, findings))
 }
 
 /// Runs [`preview_with`], and passes each listed event to `show`, with its message if it would be published. The
@@ -103,14 +129,12 @@ pub(crate) fn preview_each(
     config: &Settings,
     limit: usize,
     mut show: impl FnMut(&Previewed, Option<&Message>),
-) -> Result<(Preview, Vec<Finding>)> {
+) -> Result<DryRun> {
     let mut outbox = Outbox::with(config);
     let mut seen = Preview { more: true, ..Preview::default() };
     let mut after = START;
-    let mut list = |events: &mut Vec<Previewed>, mut row: Row| {
-        let (plan, message) = plan(&mut row, config);
-        let Event { id, event_id, event_type, ordering_key, .. } = row.event;
-        let event = Previewed { id, event_id, event_type, ordering_key, plan };
+    let mut list = |events: &mut Vec<Previewed>, row: Row| {
+        let (event, message) = previewed(row, config);
         // Events beyond the limit only prove that more are due.
         if events.len() < limit {
             show(&event, message.as_ref());
@@ -139,7 +163,22 @@ pub(crate) fn preview_each(
         let pending: Option<u64> = sources.iter().map(|it| it.pending).sum();
         seen.due = outbox.backlog().ok().zip(pending).map(|(backlog, pending)| backlog.due + pending);
     }
-    Ok((seen, source::grouped(sources.iter().flat_map(|it| &it.findings))))
+    let idle = config
+        .sources
+        .iter()
+        .zip(&sources)
+        .filter(|(_, it)| it.pending == Some(0) && !it.findings.iter().any(Finding::is_error));
+    Ok(DryRun {
+        preview: seen,
+        findings: source::grouped(sources.iter().flat_map(|it| &it.findings)),
+        idle_sources: idle.map(|(source, _)| source.clone()).collect(),
+    })
+}
+
+fn previewed(mut row: Row, config: &Settings) -> (Previewed, Option<Message>) {
+    let (plan, message) = plan(&mut row, config);
+    let Event { id, event_id, event_type, ordering_key, .. } = row.event;
+    (Previewed { id, event_id, event_type, ordering_key, plan }, message)
 }
 
 /// Returns what the relay would do with the event, and the message if it would publish one.

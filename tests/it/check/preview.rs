@@ -158,7 +158,7 @@ fn a_binary_body_of_a_source_row_is_printed_in_base64() {
 #[test]
 fn the_json_is_one_document_with_many_events_with_none_and_after_an_error() {
     let mut world = World::new();
-    let none = json!({ "events": [], "more": false, "due": 0, "error": null, "exit_code": 0 });
+    let none = json!({ "events": [], "samples": [], "more": false, "due": 0, "error": null, "exit_code": 0 });
     assert_eq!(dry_run_json(&world, &[], 0), none);
     world.insert_many("t", 99);
     world.sql("create table app as select 'x' as body from generate_series(1, 2)");
@@ -169,4 +169,20 @@ fn the_json_is_one_document_with_many_events_with_none_and_after_an_error() {
     assert!(failed["error"].is_string() && failed["exit_code"] == 78, "{failed}");
     world.once(&["--payload"], 64);
     assert_eq!(world.count("WAITING"), 99);
+}
+
+#[test]
+fn a_dry_run_warns_of_payloads_that_are_not_json_although_their_content_type_says_so() {
+    let mut world = World::new();
+    world.configure("[[route]]\nevent_type = \"plain\"\nexchange = \"\"\ncontent_type = \"text/plain\"");
+    world.insert("json", "{}");
+    world.insert("plain", "order-7");
+    let packed = r#"now() - interval '1 hour', '{"x-outboxd-content-encoding": "base64"}'"#;
+    world.insert_with("json", "e30=", "created_at, headers", packed);
+    assert!(!world.once(&["--dry-run"], 0).stderr.contains("JSON"));
+    let wrong = world.insert("json", "order-7");
+    world.insert("json", "order-8");
+    let log = world.once(&["--dry-run"], 0).stderr;
+    assert!(log.contains("not JSON") && log.contains("2 of") && !log.contains("order-7"), "{log}");
+    assert!(log.contains(&world.row(wrong).event_id), "{log}");
 }

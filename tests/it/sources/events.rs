@@ -206,3 +206,20 @@ mod slow {
         assert!(ids[0][0] == ids[1][0] && ids[0][1] != ids[1][1], "{ids:?}");
     }
 }
+
+#[test]
+fn a_dry_run_shows_the_newest_row_as_a_sample_only_while_none_is_pending() {
+    let mut app = App::new(&[("order_by", "extra desc, id"), ("expired_at", "now() - interval '1 day'")]);
+    let messages = ["--dry-run", "--payload"];
+    assert!(!app.once(&messages, 0).stdout.contains("sample"));
+    app.sql("insert into app (extra, body, sent) values ('1', '4710', true), ('1', '4711', true), ('2', '4712', true)");
+    let shown = app.once(&messages, 0).stdout;
+    says(&shown, &["sample ", "will not be sent", " 4711\n", "0 due"]);
+    let json: serde_json::Value =
+        serde_json::from_str(&app.once(&["--dry-run", "--payload", "--json"], 0).stdout).unwrap();
+    assert_eq!((&json["samples"][0]["message"]["body"], &json["due"]), (&"4711".into(), &0.into()));
+    assert_eq!((app.number("select count(*) from event_outbox"), app.bodies().len()), (0, 0));
+
+    app.sql("insert into app (body) values ('pending')");
+    assert!(!app.once(&messages, 0).stdout.contains("sample"));
+}
