@@ -44,6 +44,8 @@ struct Shape {
     broker_ms: u64,
     /// Whether the relay takes the loop's own table as a source.
     is_source: bool,
+    /// With `0s`, the outbox keeps no second history beside that of the source's table.
+    retention: &'static str,
     /// The goals for the ratio of the rates and for the relay's memory. They hold for RabbitMQ 4.
     ratio_min: f64,
     rss_max_mib: f64,
@@ -58,6 +60,7 @@ const NEAR: Shape = Shape {
     database_ms: 0,
     broker_ms: 0,
     is_source: false,
+    retention: "none",
     ratio_min: 1.2,
     rss_max_mib: 32.0,
 };
@@ -72,7 +75,7 @@ const SOURCE: Shape = Shape {
     ..NEAR
 };
 
-const SHAPES: [Shape; 9] = [
+const SHAPES: [Shape; 10] = [
     NEAR,
     QUORUM,
     Shape {
@@ -93,6 +96,7 @@ const SHAPES: [Shape; 9] = [
     Shape { name: "broker 20 ms away", broker_ms: 20, ..QUORUM },
     Shape { name: "broker 80 ms away", broker_ms: 80, ratio_min: 0.85, ..NEAR },
     SOURCE,
+    Shape { name: "that source, `retention = \"0s\"`", retention: "0s", ratio_min: 1.0, ..SOURCE },
     Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.7, ..SOURCE },
 ];
 
@@ -136,7 +140,7 @@ fn drains(world: &World, shape: &Shape, events: &Events, script: &Path) -> [Vec<
     let (database_url, _proxy) = delayed(&world.database.url, shape.database_ms);
     let (amqp_url, _proxy) = delayed(world.servers.amqp_url(), shape.broker_ms);
     let urls = [("DATABASE_URL", database_url.as_str()), ("AMQP_URL", &amqp_url)];
-    let config = write_file("plain.toml", PLAIN_SOURCE);
+    let config = write_file("plain.toml", &format!("retention = '{}'{PLAIN_SOURCE}", shape.retention));
     let relay = match shape.is_source {
         true => (binary(), vec!["once", "--config", config.to_str().unwrap()], "plain_outbox"),
         false => (binary(), vec!["once"], "event_outbox"),
