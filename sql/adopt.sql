@@ -21,6 +21,25 @@ select
     ) as is_unique,
     base.typcategory = 'N' and (attidentity <> '' or preset like 'nextval(%') as is_serial,
     preset !~* '^(null|false)(::.*)?$' as starts_set,
+    coalesce(
+        replace(substring(preset from '^''((?:[^'']|'''')*)''::[^'']+$'), '''''', ''''),
+        substring(preset from '^[0-9]+$')
+    ) as default_value,
+    -- These are the constants that a partial index or a CHECK compares the column with, by `=` or `in`, and an enum's labels.
+    -- The shortest condition comes first, because the index for the poller's query usually names a single value.
+    array(
+        select coalesce(replace(constant[1], '''''', ''''), constant[2])
+        from (
+            select false, pg_get_expr(indpred, indrelid, true) from pg_index where indrelid = attrelid
+            union all
+            select true, pg_get_expr(conbin, conrelid, true) from pg_constraint where conrelid = attrelid or contypid = own.oid
+        ) as conditions (is_check, condition)
+        cross join regexp_split_to_table(condition, ' (AND|OR) ') with ordinality as terms (term, term_number)
+        cross join regexp_matches(substring(term from ' = (.*)'), '''((?:[^'']|'''')*)''|[[:<:]]([0-9]+)[[:>:]]', 'g')
+            with ordinality as constants (constant, constant_number)
+        where split_part(split_part(ltrim(term, '('), ' = ', 1), '::', 1) in (quote_ident(attname), 'VALUE')
+        order by is_check, length(condition), condition, term_number, constant_number
+    ) || array(select enumlabel::text from pg_enum where enumtypid = base.oid order by enumsortorder) as declared_values,
     (
         select min(seqrelid::regclass::text)
         from pg_sequence
@@ -71,12 +90,17 @@ select oid::text as number from pg_largeobject_metadata where oid = any ($number
 
 -- name: counts
 -- The most frequent values of the columns that may mark a row as done. Each row also has the number of all pending rows.
--- Reads the whole table. Locks: none.
-select
-    array[{values}]::text[] as texts,
-    count(*),
-    (sum(count(*) filter (where {pending})) over ())::int8 as pending
-from {table}
-group by 1
-order by 2 desc
-limit 30
+-- The values of the oldest row come first: `column` is one that grows with time. Reads the whole table. Locks: none.
+select texts, count, pending
+from (
+    select
+        array[{values}]::text[] as texts,
+        count(*),
+        (sum(count(*) filter (where {pending})) over ())::int8 as pending,
+        min({column}) as oldest
+    from {table}
+    group by 1
+    order by 2 desc
+    limit 30
+) as frequent
+order by oldest

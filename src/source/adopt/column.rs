@@ -37,6 +37,10 @@ pub(super) struct SourceColumn {
     pub(super) is_serial: bool,
     /// This is true if the column's default is anything but null or false.
     pub(super) starts_set: bool,
+    /// The column's default, if that is a text or a whole number.
+    pub(super) default_value: Option<String>,
+    /// The values that the column's partial indexes, CHECK constraints and enum type name, in that order.
+    pub(super) declared_values: Vec<String>,
     /// The quoted name of the column's sequence, if that sequence has a cache of more than one number.
     pub(super) cached_sequence: Option<String>,
     pub(super) seen: Seen,
@@ -50,6 +54,7 @@ pub(super) struct Seen {
     pub(super) pending: Vec<Option<String>>,
     pub(super) done: Vec<Option<String>>,
     /// These values come from counting the whole table, because the sample of a large table has only old rows.
+    /// The value of the oldest row comes first.
     pub(super) counted: Vec<Option<String>>,
     /// The values that are numbers of existing large objects.
     pub(super) large_objects: BTreeSet<String>,
@@ -128,6 +133,11 @@ impl SourceColumn {
     /// Returns the values of the pending rows. If the poller has left none pending, the done rows stand in for them.
     pub(super) fn expected_values(&self) -> BTreeSet<Option<&str>> {
         if self.seen.pending.is_empty() { self.done_values() } else { self.pending_values() }
+    }
+
+    /// Returns false for an empty table, which says nothing about the column.
+    pub(super) fn is_always_null(&self) -> bool {
+        self.all_values() == BTreeSet::from([None])
     }
 
     pub(super) fn has_zero_time(&self) -> bool {

@@ -8,6 +8,7 @@ mod order;
 mod progress;
 mod roles;
 mod rows;
+mod status;
 #[cfg(test)]
 mod tests;
 
@@ -75,6 +76,8 @@ fn column(row: &Row) -> Queried<SourceColumn> {
         is_unique: row.try_get("is_unique")?,
         is_serial: row.try_get("is_serial")?,
         starts_set: row.try_get("starts_set")?,
+        default_value: row.try_get("default_value")?,
+        declared_values: row.try_get("declared_values")?,
         cached_sequence: row.try_get("cached_sequence")?,
         seen: Seen::default(),
     })

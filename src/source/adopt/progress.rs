@@ -7,9 +7,10 @@
 
 use std::collections::BTreeSet;
 
-use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, is_among, joined, letters};
+use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, joined};
 use super::line::Line;
 use super::roles::{CREATED, DONE, GIVEN_UP, Roles};
+use super::status;
 
 // These words match anywhere in a column's name.
 const ATTEMPTS: &str =
@@ -22,13 +23,6 @@ const TYPE: &str = "type kind operation action";
 
 /// These words also suggest a queue, but only as a column's whole name: `target_id` is no queue.
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
-
-// A status column may hold these values, besides the words of `DONE` and `GIVEN_UP`.
-const NEW: &str =
-    "new pending ready waiting created queued scheduled unsent unpublished unprocessed notpublished 0";
-const UNFINISHED: &str =
-    "processing inprogress sending publishing locked claimed retry retrying error hold held";
-const SUCCEEDED: &str = "success succeeded complete finished confirmed acked";
 
 /// A sign that the poller selects other rows than the marks do.
 struct Doubt {
@@ -108,11 +102,8 @@ enum Filter {
 }
 
 fn filter(column: &SourceColumn) -> Option<Filter> {
-    let is_status = |value: &str| {
-        [NEW, UNFINISHED, DONE, SUCCEEDED, GIVEN_UP].iter().any(|it| is_among(&letters(value), it))
-    };
-    let values = Vec::from_iter(column.all_values().into_iter().flatten());
-    let has_statuses = column.is("text") && !values.is_empty() && values.into_iter().all(is_status);
+    let is_status = |value| status::means_sent(value) || status::means_stopped(value);
+    let has_statuses = column.is("text") && column.all_values().into_iter().any(is_status);
     if column.is("bool") {
         Some(Filter::Flag)
     } else if column.is(TIMES) {
@@ -212,47 +203,58 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         [] => "no column says whether a row was sent".into(),
         states => format!("only the poller knows how it uses {}", joined(states, |it| it.name.clone(), ", ")),
     };
-    let (mut marks, statuses): (Vec<_>, Vec<_>) = roles.states.iter().copied().partition(|it| it.is(MARKS));
+    let mut states = roles.states.clone();
     // A time that is set in every row cannot tell sent rows from pending ones.
-    marks.retain(|it| !it.is(TIMES) || !it.is_not_null || it.has_zero_time());
-    let done_marks = Vec::from_iter(marks.iter().copied().filter(|it| !it.is_named(GIVEN_UP)));
-    let also_set = String::from_iter(
-        done_marks.iter().filter(|it| it.is_named(DONE)).map(|it| format!(", {}", it.set())),
-    );
+    states.retain(|it| !it.is(TIMES) || !it.is_not_null || it.has_zero_time());
+    let (given_up, states): (Vec<_>, Vec<_>) =
+        states.into_iter().partition(|it| it.is(MARKS) && it.is_named(GIVEN_UP));
+    // A flag with any other name gets no candidate, because either of its values may be that of the sent rows.
+    let marks = Vec::from_iter(states.iter().copied().filter(|it| it.is(MARKS) && it.is_named(DONE)));
+    let statuses = Vec::from_iter(states.iter().copied().filter(|it| !it.is(MARKS)));
 
-    let (mut pending, mut done) = (Vec::new(), Vec::new());
-    for status in &statuses {
-        pending
-            .extend(likeliest_values(status, &[NEW], &[DONE, SUCCEEDED]).filter_map(|it| status.equals(it)));
-        let values = likeliest_values(status, &[DONE, SUCCEEDED], &[NEW, UNFINISHED, GIVEN_UP]).flatten();
-        done.extend(values.filter_map(|it| Some(status.equals(Some(it))? + &also_set)));
+    let mut pending = Line::open("pending", why.clone(), []);
+    let mut done = Line::open("done", why, []);
+    let also_set = String::from_iter(marks.iter().map(|it| format!(", {}", it.set())));
+    for column in &statuses {
+        let values = status::candidates(column);
+        pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
+        pending = pending.remarking(remark_on_only_value(column));
+        done = done.offering(values.done.into_iter().filter_map(|it| Some(column.equals(it)? + &also_set)));
     }
-    if !marks.is_empty() {
-        pending.push(all_unset(&marks));
-    }
-    pending.extend(marks.iter().filter(|it| !it.is_named(GIVEN_UP)).map(|it| unset(it)));
     if statuses.is_empty() {
-        done.extend(done_marks.iter().map(|it| it.set()));
+        done = done.offering(marks.iter().map(|it| it.set()));
     }
-    if statuses.is_empty() && done_marks.is_empty() {
-        pending.push("true".into());
-    }
-    [Line::open("pending", why.clone(), pending), Line::open("done", why, done).offering([delete()])]
+    let conditions =
+        if states.is_empty() { all_rows(&given_up) } else { unmarked_rows(marks, &given_up, &states) };
+    [pending.offering(conditions), done.offering([delete()])]
 }
 
-/// Returns a status column's values, the likely ones first. It drops the unlikely ones, and times that are kept as text
-/// or as a number.
-fn likeliest_values<'a>(
-    status: &'a SourceColumn,
-    likely: &[&str],
-    unlikely: &[&str],
-) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
-    let is_in = |value: &Option<&str>, lists: &[&str]| {
-        value.is_some_and(|value| lists.iter().any(|list| is_among(&letters(value), list)))
-    };
-    let is_time = |value: &str| value.chars().take_while(char::is_ascii_digit).count() >= 4;
-    let mut values = Vec::from_iter(status.all_values());
-    values.retain(|it| !is_in(it, unlikely) && !it.is_some_and(is_time));
-    values.sort_by_key(|it| !is_in(it, likely));
-    values.into_iter()
+fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
+    let condition = column.equals(status::only_value(column)?)?;
+    Some(format!("{condition} in every row; if those rows were sent, that condition would send them again"))
+}
+
+/// Returns the conditions for a table that keeps no sent rows.
+fn all_rows(given_up: &[&SourceColumn]) -> Vec<String> {
+    let in_use = Vec::from_iter(given_up.iter().copied().filter(|it| !it.is_always_null()));
+    let not_given_up = (!in_use.is_empty()).then(|| all_unset(&in_use));
+    not_given_up.into_iter().chain(["true".into()]).collect()
+}
+
+/// Returns the conditions that the marks are not set: first all of them together, then each alone.
+fn unmarked_rows<'a>(
+    mut marks: Vec<&'a SourceColumn>,
+    given_up: &[&'a SourceColumn],
+    states: &[&SourceColumn],
+) -> Vec<String> {
+    // If no row has a mark although another column is in use, the poller may never set that mark.
+    let is_in_use = |column: &&SourceColumn| is_ever_set(column, &column.all_values());
+    if states.iter().any(is_in_use) {
+        marks.retain(is_in_use);
+    }
+    if marks.is_empty() {
+        return Vec::new();
+    }
+    let together = all_unset(&[&marks, given_up].concat());
+    [together].into_iter().chain(marks.into_iter().map(unset)).collect()
 }

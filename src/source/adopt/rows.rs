@@ -67,10 +67,20 @@ pub(super) fn count(
         |it: &SourceColumn| if it.is(TIMES) { format!("({})::text", it.is_unset()) } else { it.reading() };
     let readings = joined(&roles.states, reading, ", ");
     let labels = Vec::from_iter(roles.states.iter().map(|it| label(it)));
+    // Without a column for the age of a row, its position in the table is the best evidence.
+    let age = roles.serial.or(roles.created).or(roles.number).map_or("ctid", |it| &it.name).to_owned();
     let mut counts = Counts { tables: tables.len(), states: labels.join(", "), ..Counts::default() };
     for table in tables {
         let read = |row: &Row| Ok((row.try_get("texts")?, row.try_get("count")?, row.try_get("pending")?));
-        let statement = reader.statement(sql::adopt::COUNTS, table, &readings);
+        let statement = filled(
+            sql::adopt::COUNTS,
+            &[
+                ("table", &quoted_table(table)),
+                ("pending", &reader.pending),
+                ("values", &readings),
+                ("column", &age),
+            ],
+        );
         let groups: Vec<(Texts, i64, i64)> =
             reader.rows(&format!("counting the rows of {table}"), statement, values![], read)?;
         counts.pending += groups.first().map_or(0, |(_, _, pending)| *pending);
@@ -106,7 +116,10 @@ impl Reader {
         let (mut pending_left, mut done_left) = (PENDING_MAX, DONE_MAX);
         for table in tables {
             let read = |row: &Row| Ok((row.try_get("is_pending")?, row.try_get("texts")?));
-            let statement = self.statement(sql::adopt::SAMPLE, table, &readings);
+            let statement = filled(
+                sql::adopt::SAMPLE,
+                &[("table", &quoted_table(table)), ("pending", &self.pending), ("values", &readings)],
+            );
             let limits = values![pending_max = bigint(pending_left), done_max = bigint(done_left)];
             let rows: Vec<(bool, Texts)> = self.rows(&format!("reading {table}"), statement, limits, read)?;
             for (is_pending, texts) in rows {
@@ -130,10 +143,6 @@ impl Reader {
         let found = self.rows("looking for large objects", statement, values![numbers], read)?;
         payload.seen.large_objects = BTreeSet::from_iter(found);
         Ok(())
-    }
-
-    fn statement(&self, text: &str, table: &TableName, readings: &str) -> String {
-        filled(text, &[("table", &quoted_table(table)), ("pending", &self.pending), ("values", readings)])
     }
 
     /// Runs one statement within the time that is left.

@@ -5,8 +5,8 @@ use super::guess::guess;
 use super::line::Line;
 use super::roles::Roles;
 
-/// Each column is its name, its kind, and any of `required`, `unique`, `serial`, `cached` and `set`. After ` = ` come
-/// its values in pending rows, and after a `/` those in done rows.
+/// Each column is its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `set` and `default:VALUE`.
+/// After ` = ` come its values in pending rows, the oldest first, and after a `/` those in done rows.
 fn columns(table: &str) -> Vec<SourceColumn> {
     let values = |text: &str| {
         Vec::from_iter(text.split_whitespace().map(|it| (it != "null").then(|| it.replace("''", ""))))
@@ -22,6 +22,8 @@ fn columns(table: &str) -> Vec<SourceColumn> {
             is_unique: words.contains(&"unique"),
             is_serial: words.contains(&"serial"),
             starts_set: words.contains(&"set"),
+            default_value: words.iter().find_map(|it| it.strip_prefix("default:")).map(Into::into),
+            declared_values: Vec::new(),
             cached_sequence: words.contains(&"cached").then(|| "numbers".into()),
             seen: Seen { pending: values(pending), done: values(done), ..Seen::default() },
         }
@@ -157,7 +159,7 @@ fn the_values_of_marks_and_statuses_become_candidates() {
             "# sent = true, sent_at = now()",
         ),
         (
-            "status text = FAILED PENDING SENT, sent_at timestamp",
+            "status text = FAILED SENT PENDING, sent_at timestamp",
             "# status = 'PENDING'",
             "# status = 'SENT', sent_at = now()",
         ),
@@ -169,6 +171,44 @@ fn the_values_of_marks_and_statuses_become_candidates() {
     ] {
         assert_eq!([offer(table, "pending"), offer(table, "done")], [pending, done], "{table}");
     }
+}
+
+fn candidates(table: &str, key: &str) -> Vec<String> {
+    find(table, key, &Coverage::AllPendingRows).unwrap().candidates
+}
+
+#[test]
+fn no_candidate_for_pending_selects_the_old_rows() {
+    for (table, expected) in [
+        ("state number = 2 2 2", &[][..]),
+        ("state number = 2 2 1", &["state = 1"]),
+        ("state number = 3 2 2 1", &["state = 1"]),
+        ("state number default:0 = 0 0 2", &["state = 0"]),
+        ("status text default:ACTIVE = ACTIVE ACTIVE", &[]),
+        ("status text = SHIPPED SHIPPED SENT TODO", &["status = 'TODO'"]),
+        ("status text = SENT TODO TODO", &["status = 'TODO'"]),
+        ("published number = 0 0 1", &["published = 0"]),
+        ("is_new_style bool = true true", &[]),
+        ("status bool = true false", &[]),
+        ("status text = SENT, deleted_at timestamp = null", &[]),
+        ("status text = SENT, sent_at timestamp = null", &[]),
+        ("status text = SENT, sent_at timestamp = past", &["sent_at is null"]),
+        ("failed_at timestamp = null past", &["failed_at is null", "true"]),
+        ("failed_at timestamp = null", &["true"]),
+        (
+            "sent_at timestamp = null, failed_at timestamp = null",
+            &["sent_at is null and failed_at is null", "sent_at is null"],
+        ),
+    ] {
+        assert_eq!(candidates(table, "pending"), expected, "{table}");
+    }
+}
+
+#[test]
+fn done_is_offered_the_value_of_the_old_rows_unless_every_row_has_it() {
+    assert_eq!(candidates("state number = 2 2 1", "done"), ["state = 2", "delete"]);
+    assert_eq!(candidates("status text = TODO TODO", "done"), ["delete"]);
+    assert_eq!(candidates("is_new_style bool = true false", "done"), ["delete"]);
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn a_candidate_keeps_any_value_on_one_line_and_never_shows_a_document() {
     let (world, queue) = application(
         r#"create table outbox (payload text, "sta
 te" text, type text default 'QUEUE');
-        insert into outbox values ('odd', E'it''s "a"\\\n\r\u001b\u007f\u202e; -- $1'), ('other', 'other'),
+        insert into outbox values ('old', 'old'), ('odd', E'it''s "a"\\\n\r\u001b\u007f\u202e; -- $1'),
             ('secret', '{"secret": 1}'), ('secret', repeat('secret', 99))"#,
     );
     let output = adopt(&world, "outbox");
@@ -66,6 +66,38 @@ fn a_status_at_the_end_of_a_long_table_is_offered() {
         &adopt(&world, "outbox").stdout,
         &["# pending = \"status = 'NEW'\"", "# done = \"status = 'SENT'\""],
     );
+}
+
+#[test]
+fn the_pending_status_is_offered_from_the_catalog_and_never_from_the_oldest_rows() {
+    let (world, _) = application(
+        r#"create type step as enum ('TODO', 'OVER'); create domain code as text check (value in ('TODO', 'OVER'));
+        create table preset (status varchar(9) default 'it''s'); create table labels (status step);
+        create table checked (status varchar(9) check (status in ('OVER', 'TODO', 'FAILED')));
+        create table coded (status code); create table indexed (status varchar(9), queue text);
+        create index on indexed (queue) where queue = 'mail' and status = 'TODO';
+        create index on indexed (queue) where status <> 'OTHER';
+        create table numbered ("State" int2 default 0 check ("State" in (0, 1, 2)));
+        insert into preset values ('OVER'); insert into labels values ('OVER'); insert into checked values ('OVER');
+        insert into coded values ('OVER'); insert into indexed values ('OVER'); insert into numbered values (2);
+        create table backlog (id serial, status text);
+        insert into backlog (status) values ('TODO'), ('TODO'), ('TODO');
+        update backlog set status = 'SENT' where id = 1"#,
+    );
+    let todo = &[r#""status = 'TODO'""#][..];
+    for (table, expected) in [
+        ("preset", &[r#""status = 'it''s'""#][..]),
+        ("labels", todo),
+        ("checked", todo),
+        ("coded", todo),
+        ("indexed", todo),
+        ("numbered", &[r#"'"State" = 0'"#, r#"'"State" = 1'"#]),
+        ("backlog", todo),
+    ] {
+        let file = adopt(&world, table).stdout;
+        let offered = Vec::from_iter(file.lines().filter_map(|it| it.strip_prefix("# pending = ")));
+        assert_eq!(offered, expected, "{table}");
+    }
 }
 
 #[test]

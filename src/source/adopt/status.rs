@@ -1,0 +1,88 @@
+//! Sorts the values of a status column into candidates for `pending` and for `done`. Pure.
+//!
+//! A poller that keeps up leaves no pending row to learn from, so the candidates also come from the catalog. A value
+//! that old rows have is no candidate for `pending`, because the relay would send the table's history again.
+
+use std::collections::BTreeMap;
+
+use super::column::{SourceColumn, is_among, letters};
+use super::roles::{DONE, GIVEN_UP};
+
+// As values, these words mean the same as those of `DONE` and of `GIVEN_UP`.
+const SUCCEEDED: &str = "success succeeded complete finished confirmed acked";
+const STOPPED: &str = "error hold held";
+
+type Value<'a> = Option<&'a str>;
+
+/// Each list has the likeliest value first, and may repeat values.
+pub(super) struct Candidates<'a> {
+    pub(super) pending: Vec<Value<'a>>,
+    pub(super) done: Vec<Value<'a>>,
+}
+
+pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
+    let declared = status.default_value.iter().chain(&status.declared_values).map(|it| Some(it.as_str()));
+    let mut values = Vec::from_iter(declared.chain(oldest_first(status).rev()));
+    values.retain(|it| !it.is_some_and(is_time) && !means_stopped(*it));
+
+    let old = old_values(status);
+    // A value that every row has may mean "sent", or the poller may delete the rows that it has sent.
+    let only = only_value(status);
+    let mut done = Vec::from_iter(values.iter().copied().filter(|it| means_sent(*it)));
+    if done.is_empty() && only.is_none() {
+        done.extend(old.iter().filter(|it| it.is_some() && values.contains(it)));
+    }
+    values.retain(|it| !means_sent(*it) && !old.contains(it) && Some(*it) != only);
+    Candidates { pending: values, done }
+}
+
+/// Returns the column's value if all rows have the same one.
+pub(super) fn only_value(status: &SourceColumn) -> Option<Value<'_>> {
+    let values = status.all_values();
+    values.first().copied().filter(|_| values.len() == 1)
+}
+
+pub(super) fn means_sent(value: Value<'_>) -> bool {
+    is_one_of(value, [DONE, SUCCEEDED])
+}
+
+pub(super) fn means_stopped(value: Value<'_>) -> bool {
+    is_one_of(value, [GIVEN_UP, STOPPED])
+}
+
+fn is_one_of(value: Value<'_>, lists: [&str; 2]) -> bool {
+    value.is_some_and(|value| lists.iter().any(|list| is_among(&letters(value), list)))
+}
+
+/// Returns the values that sent rows probably have. One is that of the oldest row. The poller may have given up on that
+/// row, so the most frequent value counts too, unless the rows have a word such as `SENT`.
+fn old_values(status: &SourceColumn) -> Vec<Value<'_>> {
+    let may_be_sent = |value: &Value<'_>| !is_initial(status, *value) && !means_stopped(*value);
+    let mut old = Vec::from_iter(oldest_first(status).find(may_be_sent));
+    if !status.all_values().into_iter().any(means_sent) {
+        let mut counts = BTreeMap::<_, usize>::new();
+        for value in &status.seen.pending {
+            *counts.entry(value.as_deref()).or_default() += 1;
+        }
+        // Of equally frequent values, `max_by_key` returns the last one, which here is the oldest.
+        old.extend(oldest_first(status).filter(may_be_sent).rev().max_by_key(|it| counts.get(it).copied()));
+    }
+    old
+}
+
+/// Returns whether a new row has this value: the column's default, or null or 0 in a column such as `published`.
+fn is_initial(status: &SourceColumn, value: Value<'_>) -> bool {
+    let is_default = value.is_some() && value == status.default_value.as_deref();
+    is_default || status.is_named(DONE) && matches!(value, None | Some("0"))
+}
+
+/// Returns the values that were counted. If the count failed, the sample stands in for it.
+fn oldest_first(status: &SourceColumn) -> impl DoubleEndedIterator<Item = Value<'_>> {
+    let values = if status.seen.counted.is_empty() { &status.seen.pending } else { &status.seen.counted };
+    values.iter().map(Option::as_deref)
+}
+
+/// Returns whether the value is a time that is kept as text or as a number.
+fn is_time(value: &str) -> bool {
+    value.chars().take_while(char::is_ascii_digit).count() >= 4
+}
