@@ -22,6 +22,9 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
             let inner = roles.payload.into_iter().flat_map(|it| members(it, TYPE_KEYS));
             Line::open("event_type", "no column is named like a type".into(), inner).offering(others)
         }
+        Some(column) if column.is_always_null() => {
+            Line::open("event_type", format!("{} is null in every row", column.name), others)
+        }
         Some(column) if is_ever_null(column) || column.expected_values().contains(&Some("")) => {
             let why = format!("{} is null or empty in some rows, which could not be sent", column.name);
             Line::open("event_type", why, [column.name.clone()]).offering(others)
@@ -36,11 +39,15 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
         it.is("json jsonb bytea xml oid")
             || it.is("text") && it.expected_values().into_iter().flatten().any(is_object)
     };
-    let others = roles.rest.iter().filter(|it| is_document(it)).map(|it| it.name.clone());
+    let others =
+        roles.rest.iter().filter(|it| is_document(it) && !it.is_always_null()).map(|it| it.name.clone());
     let Some(column) = roles.payload else {
         return Line::open("payload", "no column is named like a payload".into(), others);
     };
     let name = &column.name;
+    if column.is_always_null() {
+        return Line::open("payload", format!("{name} is null in every row"), others);
+    }
     let open = |why: &str, candidates: &[String]| {
         Line::open("payload", format!("{name} {why}"), candidates.to_vec()).offering([name.clone()])
     };
@@ -98,12 +105,10 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
         Some(own) => own.map(|sql| merged(&trace, sql)),
         None => Line::filled("headers", trace),
     };
-    let values = traceparent.all_values();
-    let is_unused = values.len() == 1 && values.contains(&None);
-    if is_unused && roles.headers.is_some() {
+    if traceparent.is_always_null() && roles.headers.is_some() {
         return roles.headers.map(headers_column);
     }
-    if values.into_iter().flatten().all(is_traceparent) {
+    if traceparent.all_values().into_iter().flatten().all(is_traceparent) {
         return Some(line);
     }
     let why = format!("{} is empty or no W3C trace context in some rows", traceparent.name);

@@ -212,6 +212,13 @@ fn done_is_offered_the_value_of_the_old_rows_unless_every_row_has_it() {
 }
 
 #[test]
+fn a_column_that_is_null_in_every_row_is_neither_payload_nor_type() {
+    let table = "payload jsonb = null, tags jsonb = null, body jsonb = {}, type text = null, label text = a";
+    assert_eq!(candidates(table, "payload"), ["body"]);
+    assert_eq!(candidates(table, "event_type"), ["label"]);
+}
+
+#[test]
 fn pending_is_open_if_unread_rows_could_change_it() {
     let is_open = |table, coverage| find(table, "pending", &coverage).unwrap().sql.is_none();
     assert!(is_open("sent bool", Coverage::Unread("timeout".into())));
