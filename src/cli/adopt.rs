@@ -14,6 +14,9 @@ const HINTS: [(&str, &str); 4] = [
     ("payload", "the column or expression with the message's body"),
 ];
 
+/// This command shows the messages that the relay would send, and sends none.
+const DRY_RUN: &str = "once --dry-run --payload";
+
 /// The table does not show where the poller sends its rows, so the route is only offered.
 const ROUTE: &str = r#"
 # Without a route, an event goes to the queue that is named after its type.
@@ -41,8 +44,24 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     }
     print::line("interval = \"1s\"\nmin_age = \"0s\"\n\n[[source]]");
     print::line(entry("table", &table.to_string()));
-    proposal.guess.lines.iter().for_each(print_line);
+    for line in &proposal.guess.lines {
+        if line.key == "payload" {
+            ask_about_the_message(&proposal.guess.possible_headers);
+        }
+        print_line(line);
+    }
     print::line(ROUTE);
+}
+
+fn ask_about_the_message(possible_headers: &[String]) {
+    print::line("# Does your poller wrap the payload or add headers? The table cannot show that.");
+    if !possible_headers.is_empty() {
+        let names = one_line(&possible_headers.join(", ")).to_string();
+        print::line(format_args!("# These unused columns could be headers: {names}"));
+    }
+    print::line(format_args!(
+        "# Compare your poller's message with: outboxd {DRY_RUN} --config outboxd.toml"
+    ));
 }
 
 fn print_line(line: &Line) {
@@ -117,8 +136,10 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
     note(
         "save this as outboxd.toml, fill in the [[route]] unless your queues are named after event types, and run:",
     );
-    for command in ["init", "check", "once --dry-run"] {
+    for command in ["init", "check", DRY_RUN] {
         note(format_args!("  outboxd {command} --config outboxd.toml"));
     }
-    note("then stop your poller, and start: outboxd run --config outboxd.toml");
+    note(
+        "if that message is the same as your poller's, stop the poller, and start: outboxd run --config outboxd.toml",
+    );
 }

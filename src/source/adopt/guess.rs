@@ -2,7 +2,7 @@
 //!
 //! A name proposes a line. Where the rows contradict the name, the line is left open.
 
-use super::column::{Coverage, FIRST_REAL_TIME, SourceColumn, WORDS};
+use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS};
 use super::line::Line;
 use super::roles::Roles;
 use super::{content, order, progress};
@@ -17,6 +17,8 @@ pub(crate) struct Guess {
     pub(crate) lines: Vec<Line>,
     /// The columns that no filled line reads.
     pub(crate) unused: Vec<String>,
+    /// The unused columns that describe the event rather than its delivery, so that the poller may send them as headers.
+    pub(crate) possible_headers: Vec<String>,
     /// This is true if `order_by` is only a time, which the rows of a transaction may share.
     pub(crate) may_tie: bool,
     /// This is true if the table has no rows, so that the proposal rests on names and types alone.
@@ -56,10 +58,22 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     let is_used =
         |column: &SourceColumn| lines.iter().filter_map(|it| it.sql.as_ref()).any(|sql| reads(sql, column));
     let unused = roles.columns.iter().filter(|it| !is_used(it)).map(|it| it.name.clone()).collect();
+    let possible_headers = (roles.headers.iter().chain(&roles.rest))
+        .filter(|it| {
+            !is_used(it) && !it.is_always_null() && !it.is(MARKS) && !it.mentions(progress::ATTEMPTS)
+        })
+        .map(|it| it.name.clone())
+        .collect();
     let order_by = lines.iter().find(|it| it.key == "order_by").and_then(|it| it.sql.as_ref());
     let may_tie = order_by == roles.created.map(|it| &it.name);
     let has_no_values = roles.columns.iter().all(|it| it.all_values().is_empty());
-    Guess { unused, may_tie, is_empty: has_no_values && !matches!(coverage, Coverage::Unread(_)), lines }
+    Guess {
+        unused,
+        possible_headers,
+        may_tie,
+        is_empty: has_no_values && !matches!(coverage, Coverage::Unread(_)),
+        lines,
+    }
 }
 
 /// Returns whether the SQL has the column's name as a whole word.

@@ -13,7 +13,7 @@ use super::roles::{CREATED, DONE, GIVEN_UP, Roles};
 use super::status;
 
 // These words match anywhere in a column's name.
-const ATTEMPTS: &str =
+pub(super) const ATTEMPTS: &str =
     "retry retries attempt tries trycount fail error deliverycount sendcount timessent requeue";
 const LIMIT: &str = "max limit";
 const ERROR: &str = "error exception fail";

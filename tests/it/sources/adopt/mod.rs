@@ -95,6 +95,22 @@ fn given_up_scheduled_and_tied_rows_are_pointed_out() {
     says(&adopt(&world, "outbox").stderr, &["fill in pending", "not due yet", "the same time"]);
 }
 
+#[test]
+fn the_file_asks_about_the_message_and_names_possible_headers() {
+    let (world, _) = application(
+        r#"create table outbox (type text, payload text, "org
+id" int, meta json, retries int, urgent bool, sent bool, note text);
+        insert into outbox values ('a', 'x', 1, '{}', 0, true, true)"#,
+    );
+    let output = adopt(&world, "outbox");
+    let command = "outboxd once --dry-run --payload --config outboxd.toml\n";
+    let comment = ["wrap the payload or add headers?", "could be headers: \"org", "id\", meta\n"];
+    says(&output.stdout, &comment);
+    says(&output.stdout, &[&format!("{command}payload = ")]);
+    says(&output.stderr, &[command]);
+    assert!(!output.stdout.contains("\nid"), "{output:?}");
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
