@@ -17,6 +17,11 @@ const HINTS: [(&str, &str); 4] = [
 /// This command shows the messages that the relay would send, and sends none.
 const DRY_RUN: &str = "once --dry-run --payload";
 
+/// TOML has no way back to the top level after a table, so the comment says where the line belongs in a longer file.
+const RETENTION: &str = r#"# If your table keeps its sent rows, the relay is faster without a second history in its own outbox.
+# The price: audit and replay do not work. The setting applies to the whole outbox, so keep it above every source and route.
+# retention = "0s""#;
+
 /// The table does not show where the poller sends its rows, so the route is only offered.
 const ROUTE: &str = r#"
 # Without a route, an event goes to the queue that is named after its type.
@@ -42,7 +47,11 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     if proposal.outbox.to_string() != shell::DEFAULT_TABLE {
         print::line(entry("table", &proposal.outbox.to_string()));
     }
-    print::line("interval = \"1s\"\nmin_age = \"0s\"\n\n[[source]]");
+    print::line("interval = \"1s\"\nmin_age = \"0s\"");
+    if proposal.guess.may_keep_history() {
+        print::line(RETENTION);
+    }
+    print::line("\n[[source]]");
     print::line(entry("table", &table.to_string()));
     for line in &proposal.guess.lines {
         if line.key == "payload" {

@@ -29,6 +29,11 @@ impl Guess {
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.lines.iter().find(|it| it.key == key)?.sql.as_deref()
     }
+
+    /// Returns whether sent rows may stay in the application's table.
+    pub(crate) fn may_keep_history(&self) -> bool {
+        self.lines.iter().any(|it| it.key == "done" && progress::may_keep_rows(it))
+    }
 }
 
 pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -> Guess {

@@ -59,6 +59,11 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     [pending.offering([unset]), done]
 }
 
+/// Returns whether `done` marks a row, or has a candidate that does.
+pub(super) fn may_keep_rows(done: &Line) -> bool {
+    done.sql.iter().chain(&done.candidates).any(|it| *it != delete())
+}
+
 fn all_unset(marks: &[&SourceColumn]) -> String {
     joined(marks, unset, " and ")
 }

@@ -111,6 +111,19 @@ id" int, meta json, retries int, urgent bool, sent bool, note text);
     assert!(!output.stdout.contains("\nid"), "{output:?}");
 }
 
+#[test]
+fn a_table_that_keeps_its_history_is_offered_an_outbox_without_one() {
+    let (mut world, queue) = application(
+        "create table emptied (type text, payload text);
+        create table outbox as select 'QUEUE' as type, 'x' as payload, false as sent",
+    );
+    assert!(!adopt(&world, "emptied").stdout.contains("retention"));
+    let file = adopt(&world, "outbox").stdout;
+    says(&file, &["audit and replay do not work"]);
+    assert_eq!(relayed(&world, &queue, &file.replace("# retention = ", "retention = ")), ["x"]);
+    assert!(world.client.query("table event_outbox", &[]).unwrap().is_empty());
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
