@@ -26,12 +26,12 @@ pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
     values.retain(|it| !it.is_some_and(is_time) && !means_stopped(*it));
 
     let old = old_values(status);
-    // A value that every row has may mean "sent", or the poller may delete the rows that it has sent.
-    let only = only_value(status);
     let mut done = Vec::from_iter(values.iter().copied().filter(|it| means_sent(*it)));
-    if done.is_empty() && only.is_none() {
+    if done.is_empty() {
         done.extend(old.iter().filter(|it| it.is_some() && values.contains(it)));
     }
+    // Even the default is left out if every row has it, because the poller may never change this column.
+    let only = only_value(status);
     values.retain(|it| !means_sent(*it) && !old.contains(it) && Some(*it) != only);
     Candidates { pending: values, done }
 }

@@ -205,9 +205,10 @@ fn no_candidate_for_pending_selects_the_old_rows() {
 }
 
 #[test]
-fn done_is_offered_the_value_of_the_old_rows_unless_every_row_has_it() {
+fn done_is_offered_the_value_of_the_old_rows() {
     assert_eq!(candidates("state number = 2 2 1", "done"), ["state = 2", "delete"]);
-    assert_eq!(candidates("status text = TODO TODO", "done"), ["delete"]);
+    assert_eq!(candidates("state number = 2 2", "done"), ["state = 2", "delete"]);
+    assert_eq!(candidates("status text default:TODO = TODO TODO", "done"), ["delete"]);
     assert_eq!(candidates("is_new_style bool = true false", "done"), ["delete"]);
 }
 

@@ -82,7 +82,7 @@ fn the_pending_status_is_offered_from_the_catalog_and_never_from_the_oldest_rows
         insert into coded values ('OVER'); insert into indexed values ('OVER'); insert into numbered values (2);
         create table backlog (id serial, status text);
         insert into backlog (status) values ('TODO'), ('TODO'), ('TODO');
-        update backlog set status = 'SENT' where id = 1"#,
+        update backlog set status = 'OVER' where id = 1"#,
     );
     let todo = &[r#""status = 'TODO'""#][..];
     for (table, expected) in [
@@ -92,7 +92,8 @@ fn the_pending_status_is_offered_from_the_catalog_and_never_from_the_oldest_rows
         ("coded", todo),
         ("indexed", todo),
         ("numbered", &[r#"'"State" = 0'"#, r#"'"State" = 1'"#]),
-        ("backlog", todo),
+        // The oldest row is neither the first on disk nor has the most frequent status.
+        ("backlog", &["\"\"    # fill this in"]),
     ] {
         let file = adopt(&world, table).stdout;
         let offered = Vec::from_iter(file.lines().filter_map(|it| it.strip_prefix("# pending = ")));
