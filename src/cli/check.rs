@@ -15,7 +15,7 @@ use crate::error::finding::{Finding, State};
 /// Its command line.
 pub(super) fn command() -> Command {
     settings(Command::new("check"), &all())
-        .about("Check settings, servers, privileges and routes, and suggest fixes; send nothing")
+        .about("Check settings, servers, privileges and routes, and suggest fixes; publish only a probe")
         .arg(switch("json", "print JSON"))
         .after_help(examples("outboxd check", "outboxd check --json --config /etc/outboxd.toml"))
 }

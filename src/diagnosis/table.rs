@@ -150,7 +150,7 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     for (item, text) in [
         ("status", "takes every status"),
         ("append", "the functions are there, and the table takes what they write"),
-        ("indexes", "all four are there and usable"),
+        ("indexes", "all are there and usable"),
     ] {
         if !findings.iter().any(|it| it.item == item) {
             findings.push(Finding::ok(item, text));

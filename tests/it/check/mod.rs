@@ -97,7 +97,7 @@ fn everything_in_order_is_ok_and_ends_with_0() {
         ("grants", "role postgres may select, update the table"),
         ("table", "event_outbox is complete, its payload is text"),
         ("status", "every status"),
-        ("indexes", "all four"),
+        ("indexes", "all are there"),
         ("settle", "no trigger, rule or policy"),
         ("plan", "goes along the index event_outbox_unfinished"),
         ("broker", "accepts the login as guest, without TLS"),

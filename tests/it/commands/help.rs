@@ -14,6 +14,7 @@ fn every_command_has_its_help() {
         assert!(help.stdout.contains("Examples:"), "{help:?}");
         assert_eq!(help.stderr, "");
     }
+    assert!(ends(0, &["check", "--help"], &[]).stdout.contains("publish only a probe"));
     let help = ends(0, &["run", "--help"], &[]);
     for setting in SETTINGS {
         assert!(help.stdout.contains(&setting.flag()), "{}: {help:?}", setting.name);
