@@ -18,6 +18,32 @@ pub(crate) fn age(time: Duration) -> String {
     duration(Duration::from_secs(time.as_secs()))
 }
 
+/// A time in one unit that is spelled out: `6 minutes`, `36 hours`, `about 182 days`.
+pub(crate) fn in_words(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let units = [(24 * 60 * 60, "day"), (60 * 60, "hour"), (60, "minute")];
+    let fitting = units.into_iter().find(|(length, _)| seconds == *length || seconds >= 2 * length);
+    let (length, unit) = fitting.unwrap_or((1, "second"));
+    let count = seconds / length;
+    let about = if Duration::from_secs(count * length) == time { "" } else { "about " };
+    format!("{about}{count} {unit}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The remedy for a value that [`holds_variable`].
+pub(crate) const NOT_EXPANDED: &str =
+    "environment variables are not expanded in a value; write the value itself";
+
+/// Whether a text seems to name an environment variable: it holds `${NAME}`, or is `$NAME`.
+pub(crate) fn holds_variable(text: &str) -> bool {
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| c.is_ascii_uppercase())
+            && name.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
+    };
+    // A default may follow the name, as in `${NAME:-default}`.
+    let mut braced = text.split("${").skip(1).filter_map(|rest| rest.split_once(['}', ':', '-']));
+    braced.any(|(name, _)| is_name(name)) || text.strip_prefix('$').is_some_and(is_name)
+}
+
 /// The first `chars_max` characters, and `...` if there are more.
 pub(crate) fn cut(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max).and_then(|(end, _)| text.get(..end)) {
@@ -97,6 +123,12 @@ mod tests {
             assert_eq!(duration(Duration::from_micros(us)), expected);
         }
         assert_eq!(age(Duration::from_millis(4200)), "4s");
+    }
+
+    #[test]
+    fn a_time_in_words_has_one_unit() {
+        let words = [0, 60, 360, 36 * 3600, 15_780_096].map(|it| in_words(Duration::from_secs(it)));
+        assert_eq!(words, ["0 seconds", "1 minute", "6 minutes", "36 hours", "about 182 days"]);
     }
 
     #[test]

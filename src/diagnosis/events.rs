@@ -43,6 +43,13 @@ pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
     [counted, strays(table, &mut outbox)].into_iter().flat_map(|it| it.unwrap_or_else(failed)).collect()
 }
 
+/// Spells out a retention of less than a day, because `6m` may have been meant as months.
+pub(super) fn short_retention(settings: &Settings) -> Option<Finding> {
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+    let age = text::in_words(settings.retention.filter(|it| *it < DAY)?);
+    Some(Finding::ok("retention", format!("finished events are deleted after {age}")))
+}
+
 /// A warning, with the command that tells more.
 pub(crate) fn see(text: String, arguments: &str, table: &TableName) -> Finding {
     Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(arguments, table)))

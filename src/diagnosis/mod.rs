@@ -63,6 +63,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     let mut findings = routing.map(routing::unreachable).unwrap_or_default();
     findings.extend(routing.map(routing::dropping).unwrap_or_default());
     findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
+    findings.extend(events::short_retention(settings));
     let mut kinds = None;
     if *has_database {
         let mut inspector = Inspector::with(settings);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chrono::{DateTime, SecondsFormat};
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
@@ -11,6 +12,7 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::examples;
 use crate::error::{Error, Kind};
 use crate::outbox::{self, Listed, Outbox, PURGEABLE};
+use crate::text;
 
 pub(super) fn command() -> Command {
     let command = filter::command("purge", &["retention"]).about(
@@ -35,12 +37,20 @@ pub(super) fn purge(
         Error::new(Kind::Invalid, "purge: say how old, with --older-than TIME or the setting retention");
     let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
+    let cutoff = cutoff(outbox.now()?, finished_before);
     let verb = ("purge", "purged");
     let limit = filter::limit(asked);
     let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, dry_run, go_on| {
         outbox.purge(&outbox::Purge { filter, finished_before, limit, after: None, dry_run }, go_on)
     })?;
-    Ok(purged.report(why_left, &[], Value::Null))
+    Ok(purged.report(why_left, &[cutoff], Value::Null))
+}
+
+/// Spells the age out, because `6m` may have been meant as months. `now` is in seconds since 1970.
+fn cutoff(now: f64, age: Duration) -> String {
+    let moment = DateTime::from_timestamp((now - age.as_secs_f64()) as i64, 0);
+    let moment = moment.map(|it| format!(", at {}", it.to_rfc3339_opts(SecondsFormat::Secs, true)));
+    format!("the cutoff was {} ago{}", text::in_words(age), moment.unwrap_or_default())
 }
 
 fn why_left(event: &Listed) -> String {

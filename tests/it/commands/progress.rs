@@ -119,6 +119,6 @@ mod slow {
         let output = world.once(&[], 0);
         assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("claimed 10: published 10\n", ""));
         let output = world.outboxd(&["purge", "--older-than", "0s"]);
-        assert_eq!((output.stdout.as_str(), output.stderr.as_str()), ("purged 10 events\n", ""));
+        assert_eq!((output.stdout.lines().next(), output.stderr.as_str()), (Some("purged 10 events"), ""));
     }
 }

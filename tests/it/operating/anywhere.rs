@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{json, listed, says};
+use super::{json, listed, purges, says};
 use crate::harness::Servers;
 use crate::world::World;
 
@@ -26,8 +26,8 @@ fn work_on(world: &World, table: &[&str], dead: i64, published: i64, waiting: i6
     assert_eq!(json(world, &on(table, &["retry", "--id", &dead.to_string()]))["changed"], 1);
     assert_eq!(json(world, &on(table, &["retry", "--status", "dead"]))["changed"], 0);
     assert_eq!(says(world, &on(table, &["skip", "--id", &waiting.to_string()])), "skipped 1 event\n");
-    assert_eq!(says(world, &on(table, &["purge", "--older-than", "49h"])), "purged 0 events\n");
-    assert_eq!(says(world, &on(table, &["purge", "--older-than", "47h"])), "purged 1 event\n");
+    assert_eq!(purges(world, &on(table, &["purge", "--older-than", "49h"])), "purged 0 events\n");
+    assert_eq!(purges(world, &on(table, &["purge", "--older-than", "47h"])), "purged 1 event\n");
     let statuses = |document: &Value| -> Vec<String> {
         let events = document["events"].as_array().unwrap();
         events.iter().map(|it| it["status"].as_str().unwrap().to_owned()).collect()

@@ -45,8 +45,19 @@ pub fn json(world: &World, arguments: &[&str]) -> Value {
 
 /// The ids of the events that `list` finds.
 fn listed(world: &World, arguments: &[&str]) -> Vec<i64> {
-    let document = json(world, &[&["list"], arguments].concat());
-    document["events"].as_array().unwrap().iter().map(|event| event["id"].as_i64().unwrap()).collect()
+    let output = world.outboxd(&[&["list", "--json"], arguments].concat());
+    assert_eq!(output.code, Some(0), "{arguments:?}: {output:?}");
+    let document: Value = serde_json::from_str(&output.stdout).unwrap();
+    let events = document["events"].as_array().unwrap();
+    // Only an empty list may be explained.
+    assert!(events.is_empty() || output.stderr.is_empty(), "{arguments:?}: {output:?}");
+    events.iter().map(|event| event["id"].as_i64().unwrap()).collect()
+}
+
+/// What a purge prints before its cutoff.
+fn purges(world: &World, arguments: &[&str]) -> String {
+    let text = says(world, arguments);
+    text.split_once("the cutoff was ").unwrap_or_else(|| panic!("{text}")).0.into()
 }
 
 /// Everything that the table holds, as text.

@@ -6,8 +6,8 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::{
-    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, holds, json, says, sending,
-    write,
+    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, holds, json, purges, says,
+    sending, write,
 };
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World, outboxd_on};
@@ -25,16 +25,21 @@ fn finished_events_go_and_no_others() {
     }
     let before = contents(&mut world);
     let text = says(&world, &["purge", "--older-than", "30m", "--dry-run"]);
-    assert!(text.starts_with("would have purged 3 events\n"), "{text}");
+    let cutoff = text.strip_prefix("would have purged 3 events\nthe cutoff was 30 minutes ago, at ");
+    let cutoff = cutoff.and_then(|rest| rest.lines().next()).unwrap_or_else(|| panic!("{text}"));
+    assert!(
+        holds(&mut world, 1, &format!("now() - '{cutoff}'::timestamptz between '30 min' and '40 min'")),
+        "{text}"
+    );
     assert_eq!(json(&world, &["purge", "--older-than", "30m", "--dry-run"])["matched"], 3);
-    assert_eq!(says(&world, &["purge", "--older-than", "3h"]), "purged 0 events\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "3h"]), "purged 0 events\n");
     assert_eq!(contents(&mut world), before);
 
     let document = json(&world, &["purge", "--older-than", "30m"]);
     assert_eq!((&document["changed"], &document["matched"]), (&json!(3), &json!(3)));
     assert_eq!(statuses(&mut world), ["WAITING", "FAILED", "WAITING", "DEAD"]);
-    assert_eq!(says(&world, &["purge", "--older-than", "55m", "--status", "dead"]), "purged 0 events\n");
-    assert_eq!(says(&world, &["purge", "--older-than", "45m", "--status", "dead"]), "purged 1 event\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "55m", "--status", "dead"]), "purged 0 events\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "45m", "--status", "dead"]), "purged 1 event\n");
     assert_eq!(statuses(&mut world), ["WAITING", "FAILED", "WAITING"]);
 }
 
@@ -84,7 +89,7 @@ fn what_is_given_up_or_expires_late_is_kept_for_its_time() {
     says(&world, &["skip", "--id", &skipped.to_string()]);
     world.once(&[], 0);
     assert_eq!(world.row(expired).status, "EXPIRED");
-    assert_eq!(says(&world, &["purge", "--older-than", "30d"]), "purged 0 events\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "30d"]), "purged 0 events\n");
     assert_eq!(statuses(&mut world), ["SKIPPED", "EXPIRED"]);
 }
 
@@ -96,15 +101,15 @@ fn a_purge_takes_filters_a_limit_and_the_setting() {
     let sql = "update event_outbox set status = 'PUBLISHED', published_at = now() - interval '2 days'";
     world.client.execute(sql, &[]).unwrap();
     let left = |world: &mut World| world.published();
-    assert_eq!(says(&world, &["purge", "--older-than", "1d", "--limit", "1200"]), "purged 1200 events\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "1d", "--limit", "1200"]), "purged 1200 events\n");
     assert_eq!(left(&mut world), 2_310);
-    assert_eq!(says(&world, &["purge", "--retention", "1d", "--type", "a.*"]), "purged 2300 events\n");
+    assert_eq!(purges(&world, &["purge", "--retention", "1d", "--type", "a.*"]), "purged 2300 events\n");
     assert_eq!(left(&mut world), 10);
     world.configure("retention = \"3d\"");
     let config = world.config_path().to_owned();
-    assert_eq!(says(&world, &["purge", "--config", &config]), "purged 0 events\n");
+    assert_eq!(purges(&world, &["purge", "--config", &config]), "purged 0 events\n");
     world.configure("retention = \"1d\"");
-    assert_eq!(says(&world, &["purge", "--config", &config]), "purged 10 events\n");
+    assert_eq!(purges(&world, &["purge", "--config", &config]), "purged 10 events\n");
 }
 
 #[test]
@@ -122,7 +127,7 @@ fn a_walk_passes_young_rows_and_ends_behind_a_page_of_them() {
         published_at = case event_type when 'old' then now() - interval '2 days' else now() end,
         created_at = case event_type when 'old' then now() - interval '2 days' else now() end";
     world.client.execute(sql, &[]).unwrap();
-    assert_eq!(says(&world, &["purge", "--older-than", "1d"]), "purged 3000 events\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "1d"]), "purged 3000 events\n");
     assert_eq!(world.published(), 12_000);
 }
 
