@@ -46,7 +46,8 @@ fn configuration(gathered: &Gathered) -> Vec<Finding> {
         count => format!(", and {count} routes"),
     };
     let origins = origins(&gathered.input.given).join(", ");
-    vec![Finding::ok("configuration", format!("valid; given by {origins}{routes}"))]
+    let valid = Finding::ok("configuration", format!("valid; given by {origins}{routes}"));
+    [vec![valid], gathered.input.unexpanded_variables()].concat()
 }
 
 fn print(report: &Report) {

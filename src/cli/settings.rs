@@ -120,7 +120,11 @@ pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathere
 impl Gathered {
     /// Has `build` read the given values. If a required one is missing, warns of an ignored file that may hold it.
     pub(super) fn read<T>(&self, build: impl FnOnce(&Input) -> Result<T, Problems>) -> Result<T, Problems> {
-        self.finish(build(&self.input)).inspect_err(|problems| {
+        let result = self.finish(build(&self.input));
+        if result.is_ok() {
+            self.input.unexpanded_variables().iter().for_each(Finding::log);
+        }
+        result.inspect_err(|problems| {
             if problems.0.iter().any(Problem::is_missing) {
                 self.ignored_file.iter().for_each(Finding::log);
             }

@@ -11,8 +11,10 @@ use crate::config::Source;
 use crate::config::settings::given::{Given, GivenRoute, Origin, Problem, Problems};
 use crate::config::settings::stray_chars::lookalike;
 use crate::config::settings::{RouteKey, Setting};
+use crate::text::{NOT_EXPANDED, holds_variable};
 
 const MOVE_ABOVE_ROUTES: &str = "put settings above the first [[route]]";
+const NOT_TOML: &str = "the file must be TOML, not YAML or JSON: write name = \"value\"";
 const ONE_PATTERN: &str =
     "expected one pattern, not a list; write a [[route]] for each type, or match several with *";
 
@@ -87,8 +89,18 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
             let advice = duplicate_advice(text.get(span).unwrap_or_default(), before);
             Problem::new(subject, format!("{}{advice}", error.message()))
         }
+        None if is_yaml_or_json(in_line) => Problem::new(subject, format!("{}; {NOT_TOML}", error.message())),
+        None if in_line.split_once('=').is_some_and(|(_, value)| holds_variable(value.trim())) => {
+            Problem::new(subject, format!("{}; {NOT_EXPANDED}", error.message()))
+        }
         None => Problem::new(subject, error.message()),
     }
+}
+
+/// Returns whether a line begins as no line of TOML does: with `name:`, `---`, a list's `- ` or a brace.
+fn is_yaml_or_json(line: &str) -> bool {
+    let name = line.split('=').next().unwrap_or_default().trim_start();
+    name.contains(':') || ["---", "- ", "{"].iter().any(|start| name.starts_with(start))
 }
 
 /// Returns the words that follow "duplicate key" for this `key`. `before` is the text of the file up to the key.

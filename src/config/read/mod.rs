@@ -24,9 +24,10 @@ use crate::config::settings::{Lookup, RouteKey, Setting};
 use crate::config::settings::{Settings, part, read_rows};
 use crate::config::url::database::DatabaseAddress;
 use crate::config::url::may_be_secret;
-use crate::config::{Fallback, Secret};
+use crate::config::{Fallback, SETTINGS, Secret};
+use crate::error::finding::Finding;
 use crate::route::{ExchangeType, RouteEntry};
-use crate::text::cut;
+use crate::text::{NOT_EXPANDED, cut, holds_variable};
 
 pub use builder::Builder;
 pub use file::parse_toml;
@@ -67,6 +68,21 @@ impl Input {
 
     pub(crate) fn has(&self, name: &str) -> bool {
         effective(&self.given, name).is_some()
+    }
+
+    /// Returns a warning for each setting that seems to name an environment variable. Secrets are left out, because a
+    /// password may hold any text and a password command runs in a shell. Routes have their own warnings.
+    pub(crate) fn unexpanded_variables(&self) -> Vec<Finding> {
+        let warning = |setting: &Setting| {
+            let given = effective(&self.given, setting.name).filter(|it| holds_variable(&it.value))?;
+            let text = format!("{} is {}", given.origin.place(&given.name), display_value(&given.value));
+            Some(Finding::warning("configuration", text, NOT_EXPANDED))
+        };
+        SETTINGS
+            .iter()
+            .filter(|it| !it.secret && RouteKey::named(it.name).is_none())
+            .filter_map(warning)
+            .collect()
     }
 
     /// Returns the settings for a relay, or the problems if any setting is invalid.
@@ -147,7 +163,9 @@ impl Lookup for Reader<'_> {
         let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
         parse(text, &self.fallbacks)
             .and_then(|value| if setting.secret { Ok(value) } else { reject_password(text, value) })
-            .map_err(|why| self.problems.push((name, malformed(self.describe(setting), why, setting.form))))
+            .map_err(|why| {
+                self.problems.push((name, malformed(self.describe(setting), text, why, setting.form)))
+            })
             .ok()
     }
 }
@@ -289,7 +307,9 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
     let parsed =
         parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| reject_password(it, value)));
     parsed
-        .map_err(|why| problems.push(malformed(format!("{place} {}", display_value(text)), why, key.form)))
+        .map_err(|why| {
+            problems.push(malformed(format!("{place} {}", display_value(text)), text, why, key.form))
+        })
         .ok()
 }
 
@@ -328,10 +348,11 @@ fn unknown_name(given: &Given) -> Option<Problem> {
     Some(Problem::new(given.origin.place(&given.name), unknown::setting(given)))
 }
 
-fn malformed(subject: String, why: Option<String>, form: &str) -> Problem {
+fn malformed(subject: String, value: &str, why: Option<String>, form: &str) -> Problem {
+    let hint = if holds_variable(value) { format!("; {NOT_EXPANDED}") } else { String::new() };
     match why {
-        Some(why) => Problem::new(subject, format!("{why} (accepted: {form})")),
-        None => Problem::new(subject, format!("expected {form}")),
+        Some(why) => Problem::new(subject, format!("{why} (accepted: {form}){hint}")),
+        None => Problem::new(subject, format!("expected {form}{hint}")),
     }
 }
 

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Kind, Result, Server};
+use crate::text::{NOT_EXPANDED, holds_variable};
 
 use super::Secret;
 use super::command::expiry;
@@ -94,6 +95,11 @@ impl Login {
         let mut what = renamed(error.what());
         if let Some(why) = &self.read_error {
             what = format!("{what}; this used the last URL of {name}, which cannot be read now ({why})");
+        }
+        // A password may really hold `${NAME}`, so it is suspected only if the login was denied.
+        let password = password_in(&self.url).filter(|_| !matches!(error.kind(), Kind::Denied(_)));
+        if holds_variable(&self.url.replacen(password.unwrap_or_default(), "", 1)) {
+            what = format!("{what}; {name} seems to name a variable ({NOT_EXPANDED})");
         }
         error.remedy().map(renamed).into_iter().fold(Error::new(error.kind(), what), Error::with_remedy)
     }

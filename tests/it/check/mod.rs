@@ -107,11 +107,32 @@ fn everything_in_order_is_ok_and_ends_with_0() {
     ] {
         told.is(item, "ok", &[words]);
     }
-    for item in ["command_line", "claim_max_idle", "routes", "trigger", "notify", "exchange", "route"] {
+    for item in
+        ["command_line", "claim_max_idle", "routes", "trigger", "notify", "exchange", "route", "retention"]
+    {
         told.lacks(item);
     }
     assert_eq!((&told.document["errors"], &told.document["warnings"]), (&0.into(), &0.into()));
     assert_eq!(told.document["routes"], serde_json::json!([]));
+}
+
+#[test]
+fn a_short_retention_is_spelled_out() {
+    Told::of(&World::new(), &["--retention", "6m"]).ends(0).is("retention", "ok", &["after 6 minutes"]);
+}
+
+#[test]
+fn a_variable_in_the_file_is_a_warning_unless_it_is_in_a_password() {
+    let world = World::new();
+    let url = world.database.url.replace("postgres@", &format!("postgres:${{A}}{PASSWORD}@"));
+    world.configure(&format!("database_url = '{url}'\nmetrics_file = '${{DIR}}/outboxd.prom'"));
+    let told = Told::by(&["--config", world.config_path()], &[("AMQP_URL", &world.amqp_url)]);
+    told.ends(0).is("database", "ok", &[]);
+    assert_eq!(told.document["warnings"], 1, "{:?}", told.output);
+    let (_, text, remedy) = told.about("configuration").remove(1);
+    assert!(text.contains("metrics_file") && remedy.contains("not expanded"), "{text}: {remedy}");
+    let logged = run(&["list", "--config", world.config_path()], &[]).stderr;
+    assert_eq!(logged.matches("not expanded").count(), 1, "{logged}");
 }
 
 #[test]

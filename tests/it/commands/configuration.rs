@@ -170,3 +170,32 @@ mod slow {
         }
     }
 }
+
+#[test]
+fn yaml_and_variables_in_the_file_are_named() {
+    for (text, hint) in [
+        ("routes:\n  - event_type: a", "must be TOML"),
+        ("---\nworkers: 2", "must be TOML"),
+        ("{\"workers\": 2}", "must be TOML"),
+        ("workers = ${WORKERS}", "not expanded"),
+        ("workers = '${WORKERS:-2}'", "not expanded"),
+        ("listen_url = '$LISTEN_URL'", "not expanded"),
+        ("[[route]]\nevent_type = 'a'\nexchange = ''\nrouting_key = '${KEY}'", "not expanded"),
+    ] {
+        let problems = problems_of(text, &[], &[]);
+        assert!(problems[0].contains(hint), "{text}: {problems:?}");
+    }
+}
+
+#[test]
+fn a_failed_login_names_a_variable_in_its_url_but_an_outage_does_not_blame_the_password() {
+    let world = World::new();
+    let folder = Folder::new();
+    let denied = world.amqp_url.replace(":guest@", &format!(":${{A}}{PASSWORD}@"));
+    let down = no_broker().replace(PASSWORD, &format!("${{A}}{PASSWORD}"));
+    for (url, code, is_named) in [(denied, 77, true), (down, 69, false)] {
+        let file = folder.write("o.toml", &format!("amqp_url = '{url}'"));
+        let said = ends(code, &["check", "--config", &file], &[("DATABASE_URL", &world.database.url)]).stdout;
+        assert_eq!(said.contains("not expanded"), is_named, "{said}");
+    }
+}
