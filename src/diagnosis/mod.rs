@@ -17,6 +17,7 @@ use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::outbox::Inspector;
+use crate::route;
 
 pub use routing::{Routed, Seen};
 pub use server_state::ServerState;
@@ -60,7 +61,8 @@ pub struct Report {
 pub(crate) fn check(subject: &Subject) -> Report {
     let Subject { settings, has_database, has_broker, .. } = subject;
     let routing = subject.has_routing.then_some(&settings.routing);
-    let mut findings = routing.map(routing::unreachable).unwrap_or_default();
+    let mut findings = routing.map(route::mistakes).unwrap_or_default();
+    findings.extend(routing.map(routing::unreachable).unwrap_or_default());
     findings.extend(routing.map(routing::dropping).unwrap_or_default());
     findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
     findings.extend(events::short_retention(settings));

@@ -6,7 +6,7 @@ use crate::event::{Event, Payload};
 use crate::message::Message;
 use crate::outbox::EventKind;
 use crate::route::Unroutable;
-use crate::route::{RouteEntry, RouteTable, false_wildcards};
+use crate::route::{RouteEntry, RouteTable};
 
 use super::{Finding, State};
 
@@ -237,11 +237,9 @@ pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {
     routing.routes.iter().zip(1..).filter(|(route, _)| drops(route)).map(warning).collect()
 }
 
-/// Warns of routes that never match: they take `#` for a wildcard, or an earlier route matches all their types.
+/// Warns of routes that never match, because an earlier route matches all their types.
 pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
-    let mut findings: Vec<_> = false_wildcards(&routing.routes)
-        .map(|(what, remedy)| Finding::warning("routes", what, remedy))
-        .collect();
+    let mut findings = Vec::new();
     for (at, route) in routing.routes.iter().enumerate() {
         let pattern = route.event_type.to_string();
         // A pattern that matches this one as a text matches every type that this one does.

@@ -49,9 +49,7 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
 impl Engine {
     /// Creates an engine for the real servers, without connecting to them.
     pub(super) fn new(config: Settings) -> Self {
-        for (what, remedy) in crate::route::false_wildcards(&config.routing.routes) {
-            log::warn!("{what}: {remedy}");
-        }
+        crate::route::mistakes(&config.routing).iter().for_each(|it| it.log());
         Self::on(Outbox::with(&config), RabbitMq, config)
     }
 

@@ -3,10 +3,12 @@
 //! Pure. A route is valid by construction; a route with `headers`, a `body` or `declare` is given to a
 //! [`Builder`](crate::config::Builder).
 
+mod mistakes;
 pub(crate) mod placeholders;
 mod table;
 
-pub(crate) use table::{ExchangeType, RouteEntry, RouteTable, false_wildcards};
+pub(crate) use mistakes::mistakes;
+pub(crate) use table::{ExchangeType, RouteEntry, RouteTable};
 
 use std::fmt;
 

@@ -103,18 +103,3 @@ impl Default for RouteEntry {
         }
     }
 }
-
-/// A warning and its remedy for each route that uses `#` as a RabbitMQ binding would. Here it is an ordinary character.
-pub(crate) fn false_wildcards(routes: &[RouteEntry]) -> impl Iterator<Item = (String, String)> {
-    routes.iter().zip(1..).filter_map(|(route, number)| {
-        let pattern = route.event_type.to_string();
-        let words: Vec<_> = pattern.split('.').map(|word| if word == "#" { "*" } else { word }).collect();
-        let meant = words.join(".");
-        (meant != pattern).then(|| {
-            (
-                format!("route {number}, {pattern}, matches only event types with a literal #"),
-                format!("write {meant}; the wildcard of routes is *, and it matches dots too"),
-            )
-        })
-    })
-}

@@ -141,6 +141,14 @@ fn a_hash_that_is_meant_as_a_wildcard_is_accepted_with_a_warning() {
 }
 
 #[test]
+fn a_dollar_sign_before_a_placeholder_is_accepted_with_a_warning() {
+    let world = World::new();
+    world.configure("exchange = 'amq.topic'\nrouting_key = '${event_type}'");
+    Told::of(&world, &[]).ends(0).is("routes", "warning", &["default route", "write {event_type}"]);
+    assert_eq!(world.once(&[], 0).stderr.matches("write {event_type}").count(), 1);
+}
+
+#[test]
 fn a_missing_queue_that_a_row_names_is_an_error_although_its_route_accepts_unroutable_events() {
     let mut world = World::new();
     let missing = unique("missing");

@@ -1,0 +1,152 @@
+//! Finds routes that are valid, but can hardly mean what was typed. Pure.
+//!
+//! These are only warnings, because a type, an exchange and a routing key may hold any character.
+
+use super::placeholders;
+use super::table::{ExchangeType, RouteEntry, RouteTable};
+use crate::error::finding::Finding;
+use crate::text::{NOT_EXPANDED, holds_variable};
+
+/// What is wrong with a route, and the remedy.
+type Mistake = (String, String);
+
+/// Parts of regular expressions. A backslash or a `$` alone is not among them, since class names of PHP and Java hold those.
+const REGEX_MARKS: [&str; 9] = [r"\.", "|", ".+", "]+", "]*", r"\w+", r"\w*", r"\d+", "*$"];
+
+/// The broker's own exchanges that ignore the routing key.
+const KEYLESS_EXCHANGES: [&str; 3] = ["amq.fanout", "amq.headers", "amq.match"];
+
+/// Returns a warning for each mistake in the routes, and in the settings for events without a route.
+pub(crate) fn mistakes(routing: &RouteTable) -> Vec<Finding> {
+    let numbered = routing.routes.iter().zip(1..);
+    let named = numbered.map(|(route, number)| (format!("route {number}, {},", route.event_type), route));
+    let mut findings = Vec::new();
+    for (name, route) in named.chain([("the default route".into(), &routing.fallback)]) {
+        let found = [in_type(route), in_exchange(route), in_routing_key(route), dollar_sign(route)];
+        for (what, remedy) in found.into_iter().flatten() {
+            findings.push(Finding::warning("routes", format!("{name} {what}"), remedy));
+        }
+    }
+    findings
+}
+
+fn in_type(route: &RouteEntry) -> Option<Mistake> {
+    let pattern = route.event_type.0.as_str();
+    let words = Vec::from_iter(pattern.split('.').map(|word| if word == "#" { "*" } else { word }));
+    let meant = words.join(".");
+    let (what, remedy) = if is_list(pattern) {
+        ("a literal comma", "write a [[route]] for each type, or match several with *".into())
+    } else if is_regex(pattern) {
+        ("these very characters", "event_type is no regular expression; its only wildcard is *".into())
+    } else if holds_variable(pattern) {
+        ("a literal $", NOT_EXPANDED.into())
+    } else if meant != pattern {
+        ("a literal #", format!("write {meant}; the wildcard of routes is *, and it matches dots too"))
+    } else {
+        return None;
+    };
+    Some((format!("matches only event types with {what}"), remedy))
+}
+
+/// Whether a pattern lists several types. .NET writes a comma between one type and its assembly, as in
+/// `Shop.Orders.Paid, Shop`.
+fn is_list(pattern: &str) -> bool {
+    let mut dots = pattern.split(',').map(|part| part.matches('.').count());
+    let (Some(first), Some(second)) = (dots.next(), dots.next()) else { return false };
+    let names_assembly = pattern.starts_with(char::is_uppercase) && first > second;
+    !names_assembly
+}
+
+fn is_regex(pattern: &str) -> bool {
+    // The class name of a Scala object ends with `$` too, but it has a capital letter.
+    let is_anchored =
+        pattern.starts_with('^') || (pattern.ends_with('$') && !pattern.contains(char::is_uppercase));
+    is_anchored || pattern.starts_with(".*") || REGEX_MARKS.iter().any(|mark| pattern.contains(mark))
+}
+
+fn in_exchange(route: &RouteEntry) -> Option<Mistake> {
+    let exchange = &route.exchange;
+    let remedy = if holds_variable(exchange) {
+        NOT_EXPANDED
+    } else if placeholders::expand(exchange, Err).is_err() {
+        "an exchange takes no placeholder; write a [[route]] for each exchange, or set the row's exchange"
+    } else {
+        return None;
+    };
+    Some((format!("publishes to an exchange with the literal name {exchange:?}"), remedy.into()))
+}
+
+fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
+    let key = &route.routing_key.0;
+    let is_ignored = matches!(route.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))
+        || KEYLESS_EXCHANGES.contains(&route.exchange.as_str());
+    let remedy = if holds_variable(key) {
+        NOT_EXPANDED
+    } else if !is_ignored && key.split('.').any(|word| matches!(word, "*" | "#")) {
+        "* and # are wildcards only in a queue's binding; write {event_type} to send each event's type"
+    } else {
+        return None;
+    };
+    Some((format!("publishes with the literal routing key {key:?}"), remedy.into()))
+}
+
+/// Finds a placeholder that is written as a shell's variable.
+fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
+    let headers = serde_json::Value::from(route.headers.clone()).to_string();
+    let body = route.body.as_deref().unwrap_or_default();
+    for (key, text) in [("routing_key", route.routing_key.0.as_str()), ("headers", &headers), ("body", body)]
+    {
+        for name in ["event_type", "ordering_key", "event_id"] {
+            let spellings = [format!("${{{name}}}"), format!("${name}")];
+            if let Some(typed) = spellings.iter().find(|it| text.contains(*it)) {
+                let what = format!("has {typed} in its {key}, and sends the $ as it is");
+                return Some((what, format!("write {{{name}}}")));
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::{Pattern, Template};
+
+    #[test]
+    fn mistakes_are_told_from_unusual_names() {
+        // The columns are the type, the exchange, the routing key, and a part of the only warning.
+        for (event_type, exchange, key, expected) in [
+            ("order.paid, order.created", "x", "k", Some("literal comma")),
+            ("OrderPaid,OrderCreated", "x", "k", Some("literal comma")),
+            (r"^order\..*", "x", "k", Some("no regular expression")),
+            ("order.(paid|created)", "x", "k", Some("no regular expression")),
+            (".*", "x", "k", Some("no regular expression")),
+            ("order.#", "x", "k", Some("write order.*")),
+            ("${PREFIX}.*", "x", "k", Some("not expanded")),
+            ("a", "{event_type}", "k", Some("takes no placeholder")),
+            ("a", "${event_type}", "k", Some("takes no placeholder")),
+            ("a", "${EXCHANGE}", "k", Some("not expanded")),
+            ("a", "x", "order.*", Some("binding")),
+            ("a", "x", "#", Some("binding")),
+            ("a", "x", "${event_type}", Some("write {event_type}")),
+            ("a", "x", "eu.$ordering_key", Some("write {ordering_key}")),
+            ("order.*", "", "{event_type}", None),
+            (r"App\Events\OrderPaid", "x", "k", None),
+            ("shop.Order$Paid", "x", "$SYS.a#b", None),
+            ("shop.Closed$", "x", "k", None),
+            ("Shop.Orders.Paid, Shop.Contracts, Version=1.0.0.0", "Shop.Orders:Paid", "k", None),
+            ("a", "amq.fanout", "#", None),
+        ] {
+            let route = RouteEntry {
+                event_type: Pattern::parse(event_type).unwrap(),
+                exchange: exchange.into(),
+                routing_key: Template::parse(key).unwrap(),
+                ..RouteEntry::default()
+            };
+            let routing = RouteTable { routes: vec![route], fallback: RouteEntry::default(), payload_max: 1 };
+            let found = Vec::from_iter(mistakes(&routing).iter().map(Finding::to_string));
+            assert_eq!(found.len(), expected.iter().count(), "{event_type} {exchange} {key}: {found:?}");
+            assert!(expected.is_none_or(|part| found[0].contains(part)), "{found:?}");
+        }
+    }
+}
