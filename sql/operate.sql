@@ -11,7 +11,7 @@
 -- $newer_than float8
 -- $published_since float8: in seconds since 1970
 -- $published_until float8
--- $error text: a part of last_error
+-- $error text: a part of last_error, or the word of a reason
 -- $after int8: a row id
 -- $page_rows int8
 -- $matches_max int8
@@ -43,7 +43,7 @@ matched as materialized (
         and ($newer_than is null or created_at >= statement_timestamp() - make_interval(secs => $newer_than))
         and ($published_since is null or published_at >= to_timestamp($published_since))
         and ($published_until is null or published_at <= to_timestamp($published_until))
-        and ($error is null or strpos(last_error collate "C", $error) > 0)
+        and ($error is null or {has_error})
         and {applies}
     order by id {direction}
     limit $matches_max
@@ -55,6 +55,27 @@ select
     array(select id from matched order by id {direction}) as matched,
     array(select id from matched where overdue) as overdue
 from page
+
+-- part: has_error
+-- Whether last_error matches an operator's search text, as `last_error::matches` decides it.
+-- $error text
+-- $error_reason text: the reason that $error names, or null
+-- $marks text[]: parts of stored texts. The first one that last_error contains gives its reason
+-- $mark_reasons text[]: the reason of each mark
+case
+    when last_error is null then false
+    when $error_reason is null then strpos(lower(last_error collate "C"), lower($error collate "C")) > 0
+    else strpos(last_error collate "C", $error) > 0 or $error_reason = coalesce(
+        (
+            select known.reason
+            from unnest($marks, $mark_reasons) with ordinality as known (mark, reason, place)
+            where strpos(last_error collate "C", known.mark) > 0
+            order by known.place
+            limit 1
+        ),
+        'other'
+    )
+end
 
 -- name: named
 -- The rows of these events, each with the place of its event among those asked for, from 1 on.

@@ -95,7 +95,7 @@ impl Doubt {
 }
 
 /// Parts of stored texts, and the reason that each stands for. The first match counts.
-const MARKS: [(&str, Reason); 17] = [
+pub(crate) const MARKS: [(&str, Reason); 18] = [
     ("payload_max is ", Reason::TooLarge),
     ("message size ", Reason::TooLarge),
     ("NO_ROUTE", Reason::Unroutable),
@@ -109,6 +109,7 @@ const MARKS: [(&str, Reason); 17] = [
     ("connection was lost", Reason::Connection),
     ("its channel was closed", Reason::Connection),
     ("asking for its exchange", Reason::Connection),
+    ("its row cannot be read", Reason::Invalid),
     ("payload is null", Reason::Invalid),
     ("header", Reason::Invalid),
     ("is empty", Reason::Invalid),
@@ -200,6 +201,21 @@ pub(crate) fn reason(text: &str) -> Reason {
     MARKS.iter().find(|(mark, _)| text.contains(mark)).map_or(Reason::Other, |(_, reason)| *reason)
 }
 
+/// Returns the reason that an operator's search text names, in the word of the metrics.
+pub(crate) fn reason_named(wanted: &str) -> Option<Reason> {
+    Reason::ALL.into_iter().find(|reason| reason.as_str().eq_ignore_ascii_case(wanted))
+}
+
+/// Whether an operator's search text matches a stored text. `sql::operate::PAGE` decides in the same way.
+///
+/// The word of a reason is compared in its own letter case, or `route` would match every `NO_ROUTE`.
+pub(crate) fn matches(text: &str, wanted: &str) -> bool {
+    match reason_named(wanted) {
+        Some(named) => reason(text) == named || text.contains(wanted),
+        None => text.to_ascii_lowercase().contains(&wanted.to_ascii_lowercase()),
+    }
+}
+
 /// Returns the part of a stored text that events with the same cause share. It leaves out our marks, the advice after a
 /// semicolon, and the values that differ from event to event: a routing key, a size, a number of attempts.
 pub(crate) fn cause(text: &str) -> &str {
@@ -240,6 +256,19 @@ mod tests {
             ("set by hand".into(), "set by hand"),
         ] {
             assert_eq!(cause(&text), expected);
+        }
+    }
+
+    #[test]
+    fn a_search_text_is_a_part_in_any_letter_case_or_a_reason() {
+        for (text, wanted, expected) in [
+            ("NO_ROUTE (312)", "no_route", true),
+            ("NO_ROUTE (312)", "Unroutable", true),
+            ("NO_ROUTE (312)", "route", false),
+            ("its row cannot be read: the stored value is damaged", "invalid", true),
+            ("invalid expiration (406)", "invalid", true),
+        ] {
+            assert_eq!(matches(text, wanted), expected, "{wanted} in {text}");
         }
     }
 

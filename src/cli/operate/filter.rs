@@ -34,7 +34,8 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
         moment("filter_since", "since")
             .help("published then or later: an age such as 2h, or 2026-01-31T12:00:00Z"),
         moment("filter_until", "until").help("published then or earlier"),
-        flag("filter_error", "error", "TEXT").help("whose last error contains this text"),
+        flag("filter_error", "error", "TEXT")
+            .help("with this text in the last error (any case), or this reason: unroutable"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
             .help("at most N events"),

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::event::last_error::{MARKS, reason_named};
 use crate::route::Pattern;
 
 use crate::outbox::sql::{Values, seconds, values};
@@ -116,7 +117,8 @@ pub struct Filter {
     pub published_since: Option<When>,
     /// It was published then or earlier.
     pub published_until: Option<When>,
-    /// Its `last_error` contains this text. Case matters.
+    /// Its `last_error` contains this text, in which the case of ASCII letters is ignored; or it has the
+    /// [`Reason`](crate::event::Reason) that this text names, such as `unroutable`.
     pub error: Option<String>,
 }
 
@@ -160,7 +162,10 @@ impl Filter {
             newer_than = self.newer_than.map(seconds),
             published_since = self.published_since.map(|when| when.epoch(now)),
             published_until = self.published_until.map(|when| when.epoch(now)),
-            error = self.error.clone()
+            error = self.error.clone(),
+            error_reason = self.error.as_deref().and_then(reason_named).map(|reason| reason.as_str()),
+            marks = MARKS.map(|(mark, _)| mark).to_vec(),
+            mark_reasons = MARKS.map(|(_, reason)| reason.as_str()).to_vec()
         ]
     }
 }

@@ -180,7 +180,10 @@ impl GroupFilter {
             Ok(pattern) => row.event_type.as_deref().is_some_and(|stored| pattern.matches(stored)),
             Err(_) => true,
         };
-        let has_cause = || row.last_error.as_deref().unwrap_or_default().contains(&self.cause);
+        let has_cause = || match &row.last_error {
+            Some(text) => last_error::matches(text, &self.cause),
+            None => self.cause.is_empty(),
+        };
         self.is_dead == row.is_dead && has_type() && has_cause()
     }
 }
