@@ -69,7 +69,8 @@ pub(crate) use claim::lease::Lease;
 pub(crate) use operate::backlog::{BacklogSample, are_many_scheduled, backoff_end, sample_backlog};
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{
-    SnapshotHolder, checkpoint, list::statuses, listed, published, purge, with_new_causes,
+    RETRY_STATUSES, SnapshotHolder, checkpoint, list::statuses, listed, newest_match, published, purge,
+    with_new_causes,
 };
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};

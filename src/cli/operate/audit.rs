@@ -9,6 +9,7 @@ use clap::{ArgAction, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::filter;
+use super::no_match::{self, Flag};
 use super::report::{events, fields, merged};
 use crate::cli::document;
 use crate::cli::environment::Environment;
@@ -118,6 +119,10 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     });
     document::finished();
     warn(audit, &audited);
+    // An audit runs unattended, and a quiet hour is no mistake. Its types were checked above, regardless of the time.
+    if audited.checked() + audited.other == 0 && audit.after.is_none() {
+        no_match::warn_of_published(outbox, &audit.filter, &[Flag::Key]);
+    }
     Ok(audited)
 }
 

@@ -7,6 +7,7 @@ use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter::{self, Resolved};
+use super::no_match::{self, Flag};
 use super::report::{self, events};
 use crate::cli::exit::Exit;
 use crate::cli::flags::switch;
@@ -30,6 +31,8 @@ pub(super) struct Performed<'a> {
     /// Events that `--id` named and the command did not apply to.
     pub(super) left: Vec<Listed>,
     names: Resolved,
+    /// If no event matched, these sentences say which filters are the cause.
+    hints: Vec<String>,
 }
 
 /// Adds the flags that all three commands have.
@@ -55,7 +58,7 @@ pub(super) fn perform<'a>(
         progress = start_progress(done, |go_on| change(outbox, filter.clone(), true, go_on));
     }
     let mut changed = 0;
-    let result = change(outbox, filter, dry_run, &mut |so_far| {
+    let result = change(outbox, filter.clone(), dry_run, &mut |so_far| {
         changed = so_far.changed;
         progress.iter().for_each(|it| it.count().set(changed));
         log::debug!("{command}: {changed} events so far, {} matched", so_far.matched);
@@ -69,7 +72,14 @@ pub(super) fn perform<'a>(
     // Which events were left is known only if the examples hold all that matched.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
-    Ok(Performed { command, done, asked, changes, left, names })
+    let mut hints = Vec::new();
+    if changes.matched == 0 {
+        hints = no_match::hints(&filter, &Flag::ALL, |wider, until| {
+            let go_on = &mut |so_far: &Changes| so_far.examples.is_empty() && Instant::now() < until;
+            Ok(change(outbox, wider, true, go_on)?.examples.into_iter().next())
+        });
+    }
+    Ok(Performed { command, done, asked, changes, left, names, hints })
 }
 
 /// Starts the progress line, with a total from a short dry run.
@@ -105,6 +115,7 @@ impl Performed<'_> {
     ) -> Exit {
         if self.asked.get_flag("json") {
             print::line(report::merged(self.json(why_left), fields));
+            self.hints.iter().for_each(print::error);
         } else {
             self.print(why_left, sentences);
         }
@@ -145,7 +156,7 @@ impl Performed<'_> {
         for event in &self.left {
             print::line(format_args!("left event {}: {}", event.id, print::one_line(&why_left(event))));
         }
-        sentences.iter().for_each(print::line);
+        sentences.iter().chain(&self.hints).for_each(print::line);
         if dry_run && !changes.examples.is_empty() {
             print::line("");
             report::table(&changes.examples);

@@ -1,9 +1,10 @@
 //! The flags that say which events are meant, the same for every command.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
+use super::no_match::SEARCH_MAX;
 use super::report::refuse_if;
 use crate::cli::flags::{settings, switch, valued};
 use crate::cli::print;
@@ -88,9 +89,10 @@ pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error:
     // The names stay: they tell rows with one id apart, and a filter without events would match every event.
     filter.events.extend(rows.concat().into_iter().map(Reference::Row));
     let mut resolved = Resolved { missing: Vec::new(), numeric_event_ids: Vec::new() };
+    let until = Instant::now() + SEARCH_MAX;
     for (name, rows) in names.iter().zip(rows) {
         match (rows.first(), name.parse::<i64>()) {
-            (None, _) => resolved.missing.push(super::report::missing(outbox, name)),
+            (None, _) => resolved.missing.push(super::report::missing(outbox, name, until)),
             (Some(row), Ok(number)) if !rows.contains(&number) => {
                 resolved.numeric_event_ids.push(format!("took {name} as an event id: it is in row {row}"));
             }

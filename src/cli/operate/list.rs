@@ -3,12 +3,13 @@
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::no_match::{self, Flag};
 use super::{filter, report};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::print;
 use crate::error::Error;
-use crate::outbox::{self, Outbox};
+use crate::outbox::{self, Outbox, newest_match};
 
 /// How many events are listed when nothing else is said.
 const LIMIT: u64 = 100;
@@ -27,9 +28,19 @@ pub(super) fn command() -> Command {
 
 pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
     let mut filter = filter::read(asked);
-    filter::resolve(outbox, &mut filter)?;
+    filter::resolve(outbox, &mut filter)?.missing.iter().for_each(print::error);
     let (limit, after) = (filter::limit(asked).unwrap_or(LIMIT), filter::one(asked, "after"));
-    let listing = outbox.list(&outbox::List { filter, limit, newest: asked.get_flag("newest"), after })?;
+    let listing = outbox.list(&outbox::List {
+        filter: filter.clone(),
+        limit,
+        newest: asked.get_flag("newest"),
+        after,
+    })?;
+    // An empty last page is no mistake. Neither is an empty `list --status dead`, which is good news.
+    if listing.events.is_empty() && after.is_none() && !Flag::Status.removed_from(&filter).is_empty() {
+        let hints = no_match::hints(&filter, &Flag::ALL, |wider, until| newest_match(outbox, wider, until));
+        hints.iter().for_each(print::error);
+    }
     if asked.get_flag("json") {
         let events: Vec<_> = listing.events.iter().map(report::event).collect();
         print::line(json!({ "events": events, "next_after": listing.next_after }));

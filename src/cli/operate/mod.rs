@@ -4,6 +4,7 @@ mod audit;
 mod change;
 mod filter;
 mod list;
+mod no_match;
 mod purge;
 mod replay;
 mod report;

@@ -11,6 +11,7 @@ use clap::{ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::filter;
+use super::no_match::{self, Flag};
 use super::report::{self, events, fields};
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
@@ -89,6 +90,12 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
         print::line(report::merged(as_json(&replay, &replayed), more));
     } else {
         summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
+    }
+    let Replayed { sent, expired, refused, .. } = replayed;
+    let has_read_all = replay.rows.is_none() && replayed.resumed.is_none() && stopped.is_none();
+    if sent + expired + refused == 0 && has_read_all {
+        let flags = [Flag::Type, Flag::Key, Flag::Published];
+        no_match::warn_of_published(&mut Outbox::with(config), &replay.filter, &flags);
     }
     warn_of_drops(&replay.queue, &replayed);
     stopped.iter().for_each(|it| print::error(&it.1));

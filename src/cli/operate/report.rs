@@ -1,11 +1,14 @@
 //! Events as text and as JSON.
 
+use std::time::Instant;
+
 use serde_json::{Value, json};
 
 use crate::cli::print;
 use crate::config::settings::given::holds_password;
 use crate::error::{Error, Kind, Result};
-use crate::outbox::{Listed, Outbox, Status};
+use crate::outbox::{Filter, Listed, Outbox, SKIPPABLE, Status, newest_match};
+use crate::shell;
 use crate::text::{self, cut};
 
 /// A JSON object with these fields of a struct, under their own names.
@@ -19,11 +22,16 @@ pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
     if is_wrong { Err(Error::new(Kind::Invalid, why)) } else { Ok(()) }
 }
 
-/// Says that no event has this name, and what else the user may have meant by it.
-pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
+/// Says that no event has this name, and what else the user may have meant by it. The search for an ordering key of that
+/// name is given up at `until`.
+pub(super) fn missing(outbox: &mut Outbox, name: &str, until: Instant) -> String {
     let hint = match Status::parse(name) {
         Some(status) => format!("; events of that status are --status {}", status.name().to_lowercase()),
         None if name == "all" => "; retry and skip take --all".into(),
+        None if !holds_password(name) && is_key(outbox, name, until) => {
+            let list = shell::outboxd(&format!("list --key {}", shell::word(name)), outbox.table());
+            format!("; it is an ordering key, see: {}", print::one_line(&list))
+        }
         None if name.contains(',') => "; give each id by itself".into(),
         None if outbox.config.deletes_confirmed() => "; retention 0s keeps no published event".into(),
         None => String::new(),
@@ -31,6 +39,17 @@ pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
     // A URL that was typed without its flag ends up here.
     let name = if holds_password(name) { "(hidden)".into() } else { print::one_line(name) };
     format!("there is no event {name} in {}{hint}", outbox.table())
+}
+
+/// Whether an event has this ordering key. The unfinished events come first, because an index finds them.
+fn is_key(outbox: &mut Outbox, name: &str, until: Instant) -> bool {
+    if Instant::now() >= until {
+        return false;
+    }
+    [SKIPPABLE.to_vec(), Vec::new()].into_iter().any(|statuses| {
+        let filter = Filter { ordering_key: Some(name.into()), statuses, ..Filter::default() };
+        matches!(newest_match(outbox, filter, until), Ok(Some(_)))
+    })
 }
 
 /// One JSON object with the fields of both.

@@ -19,6 +19,10 @@ const EXAMPLES: usize = 10;
 /// The statuses that a retry takes.
 pub const RETRYABLE: [Status; 4] = [Status::Dead, Status::Failed, Status::Expired, Status::Published];
 
+/// All statuses that a retry takes.
+pub(crate) const RETRY_STATUSES: [Status; 5] =
+    [Status::Dead, Status::Failed, Status::Expired, Status::Published, Status::Skipped];
+
 /// What becomes of an event's deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deadline {

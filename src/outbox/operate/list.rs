@@ -1,7 +1,7 @@
 //! Listing events, without their payloads. Reads only.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::filter::{Filter, Status};
 use super::query::{Fields, Query, read_rows};
@@ -75,6 +75,28 @@ pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
         events.extend(listed(outbox, &rows)?);
     }
     Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
+}
+
+/// Returns the matching event with the highest id. Reads one page of the table at least, and begins none after `until`.
+pub(crate) fn newest_match(outbox: &mut Outbox, filter: Filter, until: Instant) -> Result<Option<Listed>> {
+    let selection = Selection {
+        what: "looking for events",
+        filter,
+        limit: Some(1),
+        newest: true,
+        ..Selection::default()
+    };
+    let now = outbox.now()?;
+    let mut cursor = FilterCursor::open(outbox, selection, now)?;
+    while let Some(rows) = cursor.next(outbox)? {
+        if !rows.is_empty() {
+            return Ok(listed(outbox, &rows)?.pop());
+        }
+        if Instant::now() >= until {
+            break;
+        }
+    }
+    Ok(None)
 }
 
 /// Reads these rows, in this order.

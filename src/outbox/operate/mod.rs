@@ -31,4 +31,7 @@ pub(crate) use snapshots::SnapshotHolder;
 pub(super) use snapshots::read_holders;
 pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 pub use standing::{Moment, Standing};
-pub(crate) use {change::purge, list::listed};
+pub(crate) use {
+    change::{RETRY_STATUSES, purge},
+    list::{listed, newest_match},
+};

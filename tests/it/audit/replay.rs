@@ -175,6 +175,7 @@ fn slips_on_the_command_line_are_named() {
     for command in [AUDIT, REPLAY] {
         let line = format!("{command} --key none --type 'order.#' --type 'order.*'");
         assert!(!shop.says(0, &line, &["#\" matches no event", "no wildcard"]).contains("*\" matches"));
+        shop.says(0, &format!("{command} --key 'none*'"), &["--key excludes all", "exact key"]);
         shop.says(64, &format!("{command} --since 1h --until 2h"), &["later than --until"]);
     }
     shop.says(74, &format!("{AUDIT} --key none --metrics-file /dev/null/a"), &["/dev/null/a"]);

@@ -61,6 +61,45 @@ fn each_filter_finds_its_events() {
 }
 
 #[test]
+fn a_filter_that_excludes_every_event_is_named_with_a_remedy() {
+    let mut world = World::new();
+    write_keyed(&mut world, "order-1", DEAD);
+    let before = contents(&mut world);
+    for (line, flag, remedy) in [
+        ("retry --status dead --since 1h --until 1s", "--since or --until", "use --newer-than"),
+        ("retry --status dead --key order-*", "--key", "exact key"),
+        ("retry --status failed --json", "--status", "has the status \"DEAD\""),
+        ("skip --type some.# --key order-1", "--type", "has the type \"some.type\""),
+        ("purge --older-than 1s --status dead --error NO*", "--error", "312 NO_ROUTE"),
+        ("list --status dead --newer-than 1m --json", "--newer-than", "creation time"),
+    ] {
+        let output = world.outboxd(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.code, Some(0), "{line}: {output:?}");
+        let said = if line.ends_with("--json") { &output.stderr } else { &output.stdout };
+        assert!(
+            said.contains(&format!("{flag} excludes all")) && said.contains(remedy),
+            "{line}: {output:?}"
+        );
+        assert_eq!(said.matches("excludes all").count(), 1, "{line}: {output:?}");
+    }
+    assert_eq!(contents(&mut world), before);
+    // The key is not the cause here: without it, no event would be purged either.
+    assert!(!says(&world, &["purge", "--older-than", "1s", "--key", "other"]).contains("excludes"));
+}
+
+#[test]
+fn a_key_in_place_of_an_id_is_pointed_to_its_flag() {
+    let mut world = World::new();
+    write_keyed(&mut world, "order-1", DEAD);
+    write_keyed(&mut world, "order-2", PUBLISHED);
+    for (command, key) in [("show", "order-1"), ("show", "order-2"), ("retry", "order-1")] {
+        let said = ends(&world, 66, &[command, key]).stderr;
+        assert!(said.contains(&format!("outboxd list --key {key}")), "{said}");
+    }
+    assert!(!ends(&world, 66, &["show", "order-3"]).stderr.contains("--key"));
+}
+
+#[test]
 fn a_long_list_goes_on_after_the_last_event() {
     let mut world = World::new();
     world.insert_many("x", 250);
@@ -152,7 +191,8 @@ fn a_named_event_that_is_left_says_why_and_what_to_add() {
         let line = [arguments, &[*id][..]].concat();
         let text = says(&world, &line);
         assert!(text.contains(&format!("\nleft event {id}: {reason}")), "{line:?}: {text}");
-        let left = json(&world, &line)["left"].clone();
+        let output = world.outboxd(&[&line[..], &["--json"]].concat());
+        let left = serde_json::from_str::<Value>(&output.stdout).unwrap()["left"].clone();
         assert_eq!(left[0]["id"].to_string(), **id, "{left}");
         assert!(left[0]["reason"].as_str().unwrap().starts_with(reason), "{left}");
     }

@@ -1,0 +1,116 @@
+//! Explains a command that has found no event: which filter excludes all events, and what the user may have meant.
+
+use std::time::{Duration, Instant};
+
+use crate::cli::print;
+use crate::error::Result;
+use crate::event::Reason;
+use crate::outbox::{Filter, Listed, Outbox, Status, newest_match};
+use crate::text::cut;
+
+/// A search that only explains begins no further page of the table after this time.
+pub(super) const SEARCH_MAX: Duration = Duration::from_secs(1);
+
+/// A hint quotes at most this many characters of an event's value.
+const QUOTED_MAX: usize = 80;
+
+/// A flag that narrows a [`Filter`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flag {
+    Type,
+    Key,
+    Status,
+    OlderThan,
+    NewerThan,
+    /// `--since` and `--until` count as one, because an event that was never published fails both.
+    Published,
+    Error,
+}
+
+/// Returns a sentence for each of `flags` without which the command would match. `search` returns an event that the
+/// command takes with a given filter, and gives up at the given time.
+pub(super) fn hints(
+    filter: &Filter,
+    flags: &[Flag],
+    mut search: impl FnMut(Filter, Instant) -> Result<Option<Listed>>,
+) -> Vec<String> {
+    let hint = |flag: &Flag| {
+        let wider = Some(flag.removed_from(filter)).filter(|wider| wider != filter)?;
+        // The command has done its work, so a failed search does not fail it.
+        let event = search(wider, Instant::now() + SEARCH_MAX).ok()??;
+        let (name, remedy) = (flag.name(), flag.remedy(&event));
+        Some(print::one_line(&format!("{name} excludes all events that would match without it: {remedy}")))
+    };
+    flags.iter().filter_map(hint).collect()
+}
+
+/// Prints the hints of a command that takes only PUBLISHED events.
+pub(super) fn warn_of_published(outbox: &mut Outbox, filter: &Filter, flags: &[Flag]) {
+    let filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
+    hints(&filter, flags, |wider, until| newest_match(outbox, wider, until)).iter().for_each(print::error);
+}
+
+impl Flag {
+    pub(super) const ALL: [Self; 7] =
+        [Self::Type, Self::Key, Self::Status, Self::OlderThan, Self::NewerThan, Self::Published, Self::Error];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Type => "--type",
+            Self::Key => "--key",
+            Self::Status => "--status",
+            Self::OlderThan => "--older-than",
+            Self::NewerThan => "--newer-than",
+            Self::Published => "--since or --until",
+            Self::Error => "--error",
+        }
+    }
+
+    pub(super) fn removed_from(self, filter: &Filter) -> Filter {
+        let mut wider = filter.clone();
+        match self {
+            Self::Type => wider.event_types.clear(),
+            Self::Key => wider.ordering_key = None,
+            Self::Status => wider.statuses.clear(),
+            Self::OlderThan => wider.older_than = None,
+            Self::NewerThan => wider.newer_than = None,
+            Self::Published => (wider.published_since, wider.published_until) = (None, None),
+            Self::Error => wider.error = None,
+        }
+        wider
+    }
+
+    /// Says how the flag is read, and what `event`, which matches without it, has instead.
+    fn remedy(self, event: &Listed) -> String {
+        let has = |what: &str, value: Option<&str>| match value {
+            Some(value) => format!("event {} has the {what} {:?}", event.id, cut(value, QUOTED_MAX)),
+            None => format!("event {} has no {what}", event.id),
+        };
+        match self {
+            Self::Type => format!(
+                "it takes one type, in which letter case matters and * is the only wildcard; {}",
+                has("type", Some(&event.event_type))
+            ),
+            Self::Key => {
+                format!(
+                    "it takes the exact key, without wildcards; {}",
+                    has("key", event.ordering_key.as_deref())
+                )
+            }
+            Self::Status => has("status", Some(&event.status)),
+            Self::OlderThan | Self::NewerThan => has("creation time", event.created_at.as_deref()),
+            Self::Published if event.status == Status::Published.name() => {
+                format!("event {} was published at another time; times are in UTC", event.id)
+            }
+            Self::Published => format!(
+                "event {} is {}, and has no time of publication; use --newer-than or --older-than",
+                event.id, event.status
+            ),
+            Self::Error => format!(
+                "it takes a part of the last error, without wildcards, or a reason such as {}; {}",
+                Reason::Unroutable.as_str(),
+                has("last error", event.last_error.as_deref())
+            ),
+        }
+    }
+}
