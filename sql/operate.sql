@@ -113,6 +113,7 @@ order by id
 -- Makes events due again. They become FAILED, because min_age and max_age concern only WAITING ones.
 -- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
 -- Due times grow with the id, so no event of a key is due before its predecessor.
+-- A SKIPPED event counts as possibly delivered, because a skip replaces the last_error that would tell.
 -- $ids int8[]
 -- $statuses text[]: those that the rows must still have
 -- $reads_last_error bool: whether last_error can be read
@@ -156,7 +157,7 @@ changed as (
             select {fitted whole}
             from concat(
                 case
-                    when outbox.status = 'PUBLISHED' or not $reads_last_error then $resent
+                    when outbox.status::text in ('PUBLISHED', 'SKIPPED') or not $reads_last_error then $resent
                     when (outbox.last_error::text collate "C") ^@ any($doubts) then $resent
                     else $retried
                 end,

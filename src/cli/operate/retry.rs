@@ -12,9 +12,14 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::config::TableName;
 use crate::error::Error;
-use crate::outbox::{self, Deadline, Filter, Listed, Outbox, RETRYABLE, Status, When};
+use crate::outbox::{self, Deadline, Filter, Listed, Outbox, RETRY_STATUSES, Status, When};
 use crate::shell;
 use crate::text;
+
+const ABOUT_SKIPPED: &str = "\
+    A skipped event is retried only by its id, or with --status skipped. It is due at once, even if\n\
+    it was scheduled, and is sent as a possible duplicate. It arrives out of order if later events\n\
+    of its key were published meanwhile.";
 
 pub(super) fn command() -> Command {
     let command = filter::command("retry", &[])
@@ -29,10 +34,11 @@ pub(super) fn command() -> Command {
                 .help("their new deadline, from when they are due"),
         )
         .arg(switch("no-deadline", "remove their deadline").conflicts_with("retry_expires_in"));
-    change::flags(command).after_help(examples(
+    let examples = examples(
         "outboxd retry --status dead --type 'order.*' --dry-run",
         "outboxd retry --status published --since 2026-01-31T10:00:00Z --until 2026-01-31T12:00:00Z",
-    ))
+    );
+    change::flags(command).after_help(format!("{ABOUT_SKIPPED}\n\n{examples}"))
 }
 
 pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
@@ -82,7 +88,6 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
         Some(Status::Expired) if unnamed(Status::Expired) => {
             "it expired: add --status expired, with --expires-in TIME or --no-deadline".into()
         }
-        Some(Status::Skipped) => "a SKIPPED event cannot be retried".into(),
         Some(Status::Waiting) => {
             format!("it is WAITING, and was not refused; see: {show}")
         }
@@ -100,7 +105,7 @@ fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
         is_unfiltered,
         "retry: say which events, or --all for every dead one and every one that backs off",
     )?;
-    filter::refuse(filter, &RETRYABLE, "such events cannot be retried")?;
+    filter::refuse(filter, &RETRY_STATUSES, "such events cannot be retried")?;
     let has = |status| filter.statuses.contains(&status);
     let is_futile = has(Status::Expired) && deadline == Deadline::Keep;
     refuse_if(

@@ -13,7 +13,7 @@ use crate::outbox::{self, Changes, Listed, Outbox, SKIPPABLE};
 
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])
-        .about("Mark unfinished events SKIPPED, so that they are never published");
+        .about("Mark unfinished events SKIPPED, so that they are not published; retry undoes it");
     let command = filter::flags_except(command, &["since", "until"])
         .arg(filter::ids())
         .arg(filter::all())

@@ -75,8 +75,8 @@ impl Outbox {
         change::retry(self, retry, go_on)
     }
 
-    /// Makes unfinished events SKIPPED: they are never sent, and hold no others back. The time of it goes into
-    /// `available_at`.
+    /// Makes unfinished events SKIPPED: they are not sent unless they are retried, and hold no others back. The
+    /// time of it goes into `available_at`.
     ///
     /// A second call changes nothing. After each batch, `go_on` is told what was done so far, and may end it.
     ///

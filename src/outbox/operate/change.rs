@@ -16,7 +16,7 @@ use crate::outbox::sql::{self, bigint, seconds, values};
 /// Most examples that a report holds.
 const EXAMPLES: usize = 10;
 
-/// The statuses that a retry takes.
+/// The statuses that a retry takes, apart from SKIPPED. The array's length is released, and cannot grow.
 pub const RETRYABLE: [Status; 4] = [Status::Dead, Status::Failed, Status::Expired, Status::Published];
 
 /// All statuses that a retry takes.
@@ -37,8 +37,8 @@ pub enum Deadline {
 /// Which events to make due again, and how.
 #[derive(Debug, Clone)]
 pub struct Retry {
-    /// Without a status it takes DEAD events, and FAILED ones that back off. A FAILED event that is already due must be
-    /// named by id or status, the rest of [`RETRYABLE`] by status. Other statuses are ignored.
+    /// Without a status it takes DEAD events, and FAILED ones that back off. A SKIPPED event, or a FAILED one that is
+    /// already due, must be named by id or status; an EXPIRED or PUBLISHED one by status. WAITING is ignored.
     pub filter: Filter,
     /// What becomes of their deadlines.
     pub deadline: Deadline,
@@ -132,9 +132,13 @@ pub(super) fn retry(
         Deadline::Within(life) => Some(seconds(life)),
         Deadline::Keep | Deadline::Drop => None,
     };
+    let usual: &[Status] = match retry.filter.events.is_empty() {
+        true => &[Status::Dead, Status::Failed],
+        false => &[Status::Dead, Status::Failed, Status::Skipped],
+    };
     let selection = Selection {
         what: "making events due again",
-        filter: retry.filter.within(&RETRYABLE, &[Status::Dead, Status::Failed]),
+        filter: retry.filter.within(&RETRY_STATUSES, usual),
         limit: retry.limit,
         applies: Some("{retryable}"),
         leaves_overdue: retry.deadline == Deadline::Keep,

@@ -42,6 +42,23 @@ fn dead_events_and_those_that_back_off_are_due_again_once() {
 }
 
 #[test]
+fn a_skip_is_undone_only_by_id_or_by_status() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let [named, other] = [(); 2].map(|()| world.insert_with(&queue, "{}", DEAD.0, DEAD.1));
+    says(&world, &["skip", "--all", "--reason", "a mistake"]);
+    for filter in [&["--all"][..], &["--type", &queue], &["--error", "a mistake"]] {
+        assert_eq!(says(&world, &[&["retry"], filter].concat()), "retried 0 events\n");
+    }
+    assert_eq!(says(&world, &["retry", &named.to_string()]), "retried 1 event\n");
+    assert_eq!(world.row(named).last_error.unwrap(), "re-sent by hand; was SKIPPED: a mistake");
+    assert_eq!(world.row(other).status, "SKIPPED");
+    assert_eq!(says(&world, &["retry", "--status", "skipped"]), "retried 1 event\n");
+    world.once(&[], 0);
+    assert_eq!(world.arrivals(&queue).len(), 2);
+}
+
+#[test]
 fn a_dry_run_changes_nothing_and_says_what_it_would_do() {
     let mut world = World::new();
     let ids: Vec<i64> = (0..12).map(|_| write(&mut world, DEAD)).collect();
