@@ -67,7 +67,7 @@ fn a_row_overrides_its_route() {
     };
     let message = encoded(&event).unwrap();
     assert_eq!((message.exchange.as_str(), message.routing_key.as_str()), ("own", "key"));
-    assert!(!message.mandatory, "what unroutable means stays the route's");
+    assert!(!message.mandatory, "the route's unroutable setting still applies");
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn each_outcome_has_its_settlement() {
     let cases = [
         ("first refusal", 0, Outcome::Refused(why()), failed(1, 30)),
         ("second refusal doubles", 1, Outcome::Refused(why()), failed(2, 60)),
-        ("the last refusal kills", 2, Outcome::Refused(why()), dead(3)),
+        ("the last refusal makes the event DEAD", 2, Outcome::Refused(why()), dead(3)),
         ("beyond the limit", 7, Outcome::Refused(why()), dead(8)),
         ("a nack backs off, uncounted", 0, Outcome::Busy(why()), failed(0, 30)),
         ("a nack after refusals", 2, Outcome::Busy(why()), failed(2, 60)),
@@ -198,14 +198,18 @@ fn last_error_keeps_the_duplicate_mark_until_a_confirm() {
         let (Settlement::Failed { reason: note, .. } | Settlement::Unconfirmed { reason: note, .. }) =
             settlement(&event, first, &RETRY)
         else {
-            panic!("neither")
+            panic!("the settlement is neither Failed nor Unconfirmed")
         };
         for outcome in [Outcome::Refused(why()), Outcome::Busy(why()), Outcome::Invalid(why())] {
             event.last_error = Some(note.clone());
             let note = reason(settlement(&event, outcome, &RETRY));
             assert_eq!(note, in_doubt("why"));
             event.last_error = Some(note.clone());
-            assert_eq!(reason(settlement(&event, Outcome::Refused(why()), &RETRY)), note, "said once");
+            assert_eq!(
+                reason(settlement(&event, Outcome::Refused(why()), &RETRY)),
+                note,
+                "the mark is not repeated"
+            );
         }
         event.expires_in = Some(Duration::ZERO);
         assert!(may_be_duplicate(Some(&reason(end(&event, &RETRY).unwrap()))));

@@ -37,7 +37,7 @@ fn in_type(route: &RouteEntry) -> Option<Mistake> {
     let (what, remedy) = if is_list(pattern) {
         ("a literal comma", "write a [[route]] for each type, or match several with *".into())
     } else if is_regex(pattern) {
-        ("these very characters", "event_type is no regular expression; its only wildcard is *".into())
+        ("exactly these characters", "event_type is not a regular expression; its only wildcard is *".into())
     } else if holds_variable(pattern) {
         ("a literal $", NOT_EXPANDED.into())
     } else if meant != pattern {
@@ -99,7 +99,7 @@ fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
         for name in ["event_type", "ordering_key", "event_id"] {
             let spellings = [format!("${{{name}}}"), format!("${name}")];
             if let Some(typed) = spellings.iter().find(|it| text.contains(*it)) {
-                let what = format!("has {typed} in its {key}, and sends the $ as it is");
+                let what = format!("has {typed} in its {key}, so a literal $ is sent");
                 return Some((what, format!("write {{{name}}}")));
             }
         }
@@ -118,9 +118,9 @@ mod tests {
         for (event_type, exchange, key, expected) in [
             ("order.paid, order.created", "x", "k", Some("literal comma")),
             ("OrderPaid,OrderCreated", "x", "k", Some("literal comma")),
-            (r"^order\..*", "x", "k", Some("no regular expression")),
-            ("order.(paid|created)", "x", "k", Some("no regular expression")),
-            (".*", "x", "k", Some("no regular expression")),
+            (r"^order\..*", "x", "k", Some("not a regular expression")),
+            ("order.(paid|created)", "x", "k", Some("not a regular expression")),
+            (".*", "x", "k", Some("not a regular expression")),
             ("order.#", "x", "k", Some("write order.*")),
             ("${PREFIX}.*", "x", "k", Some("not expanded")),
             ("a", "{event_type}", "k", Some("takes no placeholder")),

@@ -82,7 +82,7 @@ impl Pattern {
     /// What is wrong, when it is empty.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
-            return Err("expected an event type, where * stands for any run of characters".into());
+            return Err("expected an event type, in which * matches any characters".into());
         }
         Ok(Self(text.into()))
     }
@@ -114,9 +114,9 @@ impl Template {
     pub fn parse(text: &str) -> Result<Self, String> {
         let fixed = placeholders::sample(text, &["event_type", "ordering_key", "event_id"], |_| "")?;
         match (fixed.contains('{'), fixed.contains('}')) {
-            (true, true) => Err("braces that hold no placeholder".into()),
-            (true, false) => Err("a { without its }".into()),
-            (false, true) => Err("a } without its {".into()),
+            (true, true) => Err("a pair of braces contains no placeholder".into()),
+            (true, false) => Err("a { has no closing }".into()),
+            (false, true) => Err("a } has no opening {".into()),
             (false, false) => Ok(Self(text.into())),
         }
     }

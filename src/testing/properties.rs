@@ -20,7 +20,7 @@ use crate::route::{Pattern, Template};
 pub const SECRET: &str = "hunter2";
 
 fn shows_no_secret(what: &str) {
-    assert!(!what.contains(SECRET), "{what} tells the secret");
+    assert!(!what.contains(SECRET), "{what} reveals the secret");
 }
 
 /// No configuration file makes a password appear in a message.

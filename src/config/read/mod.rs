@@ -322,7 +322,9 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
             None if Setting::named(name).is_some() => "put settings above the first [[source]]",
             None => return Some(Problem::new(place(name, origin), unknown::source_key(name))),
             Some("table") if source.table().is_none() => "expected [schema.]table, with * only in the schema",
-            _ if value.trim().is_empty() || value.contains('\0') => "expected SQL over the table's row",
+            _ if value.trim().is_empty() || value.contains('\0') => {
+                "expected SQL that refers to the columns of the source table"
+            }
             _ => return None,
         };
         Some(Problem::new(place(name, origin), why))
@@ -335,7 +337,9 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
 /// Rejects a URL with a password in a setting that is not secret, because the values of such settings appear in logs.
 fn reject_password<T>(text: &str, value: T) -> Parsed<T> {
     if holds_password(text) {
-        return Err(Some("an address with a password belongs in database_url or amqp_url".into()));
+        return Err(Some(
+            "looks like a URL with a password, which belongs in database_url or amqp_url".into(),
+        ));
     }
     Ok(value)
 }

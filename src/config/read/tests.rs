@@ -132,14 +132,18 @@ fn the_highest_ranking_origin_wins_and_only_its_value_is_parsed() {
 #[test]
 fn problems_name_the_place_the_value_and_the_form() {
     let rows = "expected a whole number from 1 to 10000";
-    let template =
-        "(accepted: text in which {event_type}, {ordering_key} and {event_id} stand for the event's own)";
+    let template = "(accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced by the event's values)";
     let cases = [
         (Origin::Flag, "--batch-rows", "0", format!("--batch-rows \"0\": {rows}")),
         (Origin::Environment, "OUTBOXD_BATCH_ROWS", "", format!("OUTBOXD_BATCH_ROWS \"\": {rows}")),
         (file(7), "batch_rows", "a\nb", format!("batch_rows in o.toml line 7 \"a\\nb\": {rows}")),
         (Origin::Code, "batch_rows", MQ, format!("batch_rows (hidden): {rows}")),
-        (Origin::Flag, "--routing-key", "{", format!("--routing-key \"{{\": a {{ without its }} {template}")),
+        (
+            Origin::Flag,
+            "--routing-key",
+            "{",
+            format!("--routing-key \"{{\": a {{ has no closing }} {template}"),
+        ),
         // `max_failures` is in both `Claim` and `Retry`, but its problem is reported only once.
         (
             Origin::Flag,
@@ -172,8 +176,8 @@ fn all_problems_are_reported_at_once() {
         (file(4), "tabel", "x"),
     ];
     let expected = "tabel in o.toml line 4: unknown; did you mean table?\n\
-                    table in o.toml line 3 \"a.b.c\": expected [schema.]table, each 1 to 63 bytes, in double quotes where \
-                    it holds a dot or a quote\n\
+                    table in o.toml line 3 \"a.b.c\": expected [schema.]table, each part 1 to 63 bytes long, and in double \
+                    quotes if it contains a dot or a quote\n\
                     --workers \"33\": expected a whole number from 1 to 32\n\
                     OUTBOXD_WINDOW \"none\": expected a whole number from 1 to 10000";
     assert_eq!(problems(&many), expected);
@@ -330,14 +334,14 @@ fn problems_of_routes_name_the_route() {
     let (_, routes) = parse_toml(text, "o.toml").unwrap();
     let problems = Config::from_given(&with(&[]), &routes).unwrap_err();
     let expected = "event_typ of route 2 in o.toml line 9: unknown; did you mean event_type?\n\
-        event_type of route 2 in o.toml line 5 \"\": expected an event type, where * stands for any run of characters\n\
+        event_type of route 2 in o.toml line 5 \"\": expected an event type, in which * matches any characters\n\
         exchange of route 2 in o.toml line 4: missing; expected the name of an exchange, at most 200 bytes, \
         or \"\" for the default exchange\n\
         routing_key of route 2 in o.toml line 6 \"{key}\": unknown placeholder {key}: expected one of {event_type}, \
-        {ordering_key}, {event_id} (accepted: text in which {event_type}, {ordering_key} and {event_id} stand for the event's own)\n\
+        {ordering_key}, {event_id} (accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced by the event's values)\n\
         unroutable of route 2 in o.toml line 8 \"true\": expected fail or accept\n\
         declare of route 2 in o.toml line 7 \"queue\": expected none, topic, direct, fanout or headers\n\
-        event_type of route 3 in o.toml line 10: missing; expected an event type, where * stands for any run of characters\n\
+        event_type of route 3 in o.toml line 10: missing; expected an event type, in which * matches any characters\n\
         exchange of route 3 in o.toml line 10: missing; expected the name of an exchange, at most 200 bytes, \
         or \"\" for the default exchange";
     assert_eq!(problems.to_string(), expected);

@@ -50,13 +50,13 @@ pub(super) fn setting(given: &Given) -> String {
     } else if let Some(headers) = headers_of(&name) {
         Some(format!("in the configuration file, this key belongs below {headers}"))
     } else if is_section && !HEADERS.contains(&name.as_str()) {
-        Some("settings stand at the top of the file without a header; the only headers are [[route]] and [[source]]".into())
+        Some("write settings at the top of the file, without a header; the only headers are [[route]] and [[source]]".into())
     } else if is_among(&name, QUEUE) {
         Some("to send to one queue, set routing_key to its name, and set no exchange".into())
     } else if is_among(&name, "url host port user username password vhost") {
         Some("each server has one URL, which holds its address and login: database_url and amqp_url".into())
     } else if is_among(&name, "log log_level") {
-        Some("the log's level is set with -v or RUST_LOG".into())
+        Some("set the log level with -v or RUST_LOG".into())
     } else {
         let similar = || most_similar(&name, SETTINGS.iter().map(|setting| setting.name));
         synonym(&name, &SETTING_SYNONYMS).or_else(similar).and_then(did_you_mean)

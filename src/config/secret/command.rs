@@ -86,11 +86,12 @@ impl PasswordCommand {
             redacted_stderr(&String::from_utf8_lossy(&output.stderr), &secrets)
         };
         let unusable = |why: &str| {
-            self.error(Kind::Denied(server), why).with_remedy("its first line must be the password alone")
+            self.error(Kind::Denied(server), why)
+                .with_remedy("make the command print only the password on its first line")
         };
         let failed = |why: &str| {
             self.error(Kind::Unavailable(server), &format!("{why}{}", stderr()))
-                .with_remedy("try it by hand, as the relay's user")
+                .with_remedy("run the command by hand as the relay's user to see why")
         };
         match output.end {
             CommandEnd::TimedOut => Err(self.timed_out(server, &stderr())),
@@ -114,7 +115,7 @@ impl PasswordCommand {
 
     fn timed_out(&self, server: Server, stderr: &str) -> Error {
         self.error(Kind::Unavailable(server), &format!("did not end within open_timeout{stderr}"))
-            .with_remedy("it cannot ask for input; if it is only slow, raise open_timeout")
+            .with_remedy("the command cannot ask for input; if it is only slow, raise open_timeout")
     }
 
     fn error(&self, kind: Kind, why: &str) -> Error {

@@ -83,7 +83,7 @@ impl Login {
         let bytes = self.password.as_deref().or(password_in(&self.url)).map_or(0, str::len);
         if self.server == Server::Broker && bytes > LONG_TOKEN_BYTES {
             login = format!(
-                "{login}; a token of {bytes} bytes may be too long for it (its log: frame_too_large)"
+                "{login}; a token of {bytes} bytes may be too long for the broker (look for frame_too_large in its log)"
             );
         }
         let renamed = |text: &str| {
@@ -94,7 +94,9 @@ impl Login {
         };
         let mut what = renamed(error.what());
         if let Some(why) = &self.read_error {
-            what = format!("{what}; this used the last URL of {name}, which cannot be read now ({why})");
+            what = format!(
+                "{what}; the login used the URL last read from {name}, which cannot be read now ({why})"
+            );
         }
         // A password may really hold `${NAME}`, so it is suspected only if the login was denied.
         let password = password_in(&self.url).filter(|_| !matches!(error.kind(), Kind::Denied(_)));

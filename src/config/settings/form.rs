@@ -110,7 +110,7 @@ pub(crate) const COMMAND: Form<Option<Secret>> = Form {
 
 pub(crate) const TABLE: Form<TableName> = Form::new(
     "TABLE",
-    "[schema.]table, each 1 to 63 bytes, in double quotes where it holds a dot or a quote",
+    "[schema.]table, each part 1 to 63 bytes long, and in double quotes if it contains a dot or a quote",
     |text, _| match TableName::parse(text) {
         // Double quotes around a table's name are SQL quoting, and not stray characters.
         Some(table) if text.starts_with('"') => Ok(table),
@@ -156,7 +156,7 @@ pub(crate) const EXCHANGE: Form<String> =
 
 pub(crate) const ROUTING_KEY: Form<Template> = Form::new(
     "KEY",
-    "text in which {event_type}, {ordering_key} and {event_id} stand for the event's own",
+    "text in which {event_type}, {ordering_key} and {event_id} are replaced by the event's values",
     |text, _| routing_key(text),
 );
 
@@ -171,7 +171,7 @@ pub(crate) const BODY: Form<Option<String>> =
     });
 
 pub(crate) const PATTERN: Form<Pattern> =
-    Form::new("TYPE", "an event type, where * stands for any run of characters", |text, _| {
+    Form::new("TYPE", "an event type, in which * matches any characters", |text, _| {
         parse_bare(text, |text| Pattern::parse(text).ok())
     });
 
@@ -301,7 +301,7 @@ fn routing_key(text: &str) -> Parsed<Template> {
     let template = Template::parse(text)?;
     match template.fill_all("", Some(""), Some("")) {
         Ok(fixed) if fixed.len() > SHORT_STRING_MAX => {
-            Err(Some(format!("more than {SHORT_STRING_MAX} bytes before anything is filled in")))
+            Err(Some(format!("is longer than {SHORT_STRING_MAX} bytes even without its placeholders")))
         }
         _ => parse_bare(text, |_| Some(template)),
     }

@@ -18,7 +18,7 @@ pub(crate) fn describe_ends(text: &str) -> Option<String> {
         (None, Some(ends)) => format!("ends with {ends}"),
         (None, None) => return None,
     };
-    Some(format!("{what}: leave that out"))
+    Some(format!("{what}: remove the stray characters"))
 }
 
 /// Parses a value, and rejects it if quotes or white space surround it. Such characters would otherwise silently become
@@ -89,7 +89,11 @@ mod tests {
             ("x\u{200b}", Some("ends with a character that cannot be seen")),
             ("<x>", Some("begins and ends with an angle bracket")),
         ] {
-            assert_eq!(describe_ends(text), expected.map(|it| format!("{it}: leave that out")), "{text:?}");
+            assert_eq!(
+                describe_ends(text),
+                expected.map(|it| format!("{it}: remove the stray characters")),
+                "{text:?}"
+            );
         }
     }
 

@@ -42,27 +42,27 @@ settings! {
         is_window_given: bool = false,
     ]
     Servers {
-        database_url, "PostgreSQL, where the outbox is",
+        database_url, "URL of the PostgreSQL database with the outbox table",
             DATABASE_URL => database.url;
-        amqp_url: Secret, "RabbitMQ, where the messages go",
+        amqp_url: Secret, "URL of the RabbitMQ broker to publish to",
             AMQP_URL;
-        table = "event_outbox", "the outbox, as [schema.]table",
+        table = "event_outbox", "name of the outbox table, as [schema.]table",
             TABLE => database.table;
-        time_zone = "none", "zone of timestamps without time zone",
+        time_zone = "none", "time zone of columns of type timestamp without time zone",
             TIME_ZONE => database.time_zone;
         open_timeout: Duration = "10s", "timeout for connecting and logging in",
             duration!("1s" to "5m", like "10s") => database.open_timeout;
-        database_password_command: Option<Secret> = "none", "prints the password for each database session",
+        database_password_command: Option<Secret> = "none", "shell command that prints the database password",
             COMMAND;
-        database_password_lifetime: Option<Duration> = "none", "its validity; reused for half of that",
+        database_password_lifetime: Option<Duration> = "none", "how long a database password is valid; it is reused for half that time",
             duration!(none or "1s" to "30d", like "15m");
-        amqp_password_command: Option<Secret> = "none", "prints the password for each broker connection",
+        amqp_password_command: Option<Secret> = "none", "shell command that prints the broker password",
             COMMAND;
-        amqp_password_lifetime: Option<Duration> = "none", "its validity; the relay reconnects in time",
+        amqp_password_lifetime: Option<Duration> = "none", "how long a broker password is valid; the relay reconnects before it expires",
             duration!(none or "1s" to "30d", like "1h");
     }
     Pace {
-        interval: Duration = "30s", "poll interval",
+        interval: Duration = "30s", "time between polls of the outbox table",
             duration!("10ms" to "24h", like "30s, 500ms or 3m");
         min_age: Duration = "30s", "age at which a WAITING event is due",
             duration!("0s" to "30d", like "30s");
@@ -70,11 +70,11 @@ settings! {
             duration!(none or "1s" to "3650d", like "3m or 1d");
         grace: Duration = "10s", "shutdown timeout after SIGTERM",
             duration!("1s" to "10m", like "10s");
-        listen: bool = "off", "a commit wakes the relay; min_age is 0s then",
+        listen: bool = "off", "wake the relay on each commit; min_age then defaults to 0s",
             SWITCH;
-        listen_url: Option<Secret> = "none", "URL for LISTEN, if not database_url",
+        listen_url: Option<Secret> = "none", "URL for the LISTEN session, if not database_url",
             LISTEN_URL;
-        listen_password_command: Option<Secret> = "none", "prints the password for listen_url",
+        listen_password_command: Option<Secret> = "none", "shell command that prints the password for listen_url",
             COMMAND;
     }
     Claim {
@@ -86,41 +86,41 @@ settings! {
             duration!("5s" to "1h", like "60s") => database.claim_max_idle;
     }
     Publish {
-        workers: usize = "2", "publishing threads, a channel each",
+        workers: usize = "2", "number of publishing threads, each with its own channel",
             count!(usize, "1" to "32");
-        window: usize = "256", "max. unconfirmed per channel; grows if unset",
+        window: usize = "256", "max. unconfirmed messages per channel; grows unless set",
             count!(usize, "1" to "10000");
         window_bytes: usize = "4MiB", "max. unconfirmed bytes per channel",
             size!("1KiB" to "64MiB", like "4MiB");
         publish_timeout: Duration = "15s", "timeout for a publisher confirm",
             duration!("1s" to "10m", like "15s");
-        payload_max: usize = "16MiB", "largest payload that is sent",
+        payload_max: usize = "16MiB", "max. size of a payload; a larger event fails",
             size!("1KiB" to "512MiB", like "16MiB") => routing.payload_max;
         exchange = "", "exchange for events that match no route",
             EXCHANGE => routing.fallback.exchange;
-        routing_key = "{event_type}", "their routing key",
+        routing_key = "{event_type}", "routing key for events that match no route",
             ROUTING_KEY => routing.fallback.routing_key;
     }
     Failures {
         max_failures: u32 = "3", "failed attempts until an event is DEAD",
             count!(u32, "1" to "1000");
-        on_dead: OnDead = "block", "what a DEAD event does to its ordering key",
+        on_dead: OnDead = "block", "whether a DEAD event blocks later events with its ordering key: block or skip",
             ON_DEAD;
-        backoff_base: Duration = "30s", "first retry delay, at most; doubles",
+        backoff_base: Duration = "30s", "max. delay before the first retry; doubles with each failure",
             duration!("1ms" to "24h", like "30s");
-        backoff_max: Duration = "10m", "maximum retry delay",
+        backoff_max: Duration = "10m", "max. delay before any retry",
             duration!("1ms" to "24h", like "10m");
         retention: Option<Duration> = "none", "age at which finished events are purged",
             duration!(none or "0s" to "3650d", like "30d");
     }
     Log {
-        log_format: LogFormat = "text", "log format",
+        log_format: LogFormat = "text", "log format: text or json",
             LOG_FORMAT;
     }
     Watching {
-        metrics_addr: Option<SocketAddr> = "none", "metrics, health and a status page",
+        metrics_addr: Option<SocketAddr> = "none", "IP:PORT that serves metrics, health checks and a status page",
             SOCKET;
-        metrics_file: Option<PathBuf> = "none", "metrics for the textfile collector",
+        metrics_file: Option<PathBuf> = "none", "file to write metrics to, for the textfile collector",
             FILE;
     }
 }

@@ -118,7 +118,9 @@ impl BrokerAddress {
             "amqp" | "pyamqp" | "rabbitmq" => None,
             "amqps" | "rabbitmqs" if cfg!(feature = "tls") => Some(TlsFiles::default()),
             "amqps" | "rabbitmqs" => {
-                return Err("asks for TLS, and this build has none: build it with the feature tls".into());
+                return Err(
+                    "asks for TLS, but outboxd was built without TLS: build it with the feature tls".into()
+                );
             }
             _ => return Err(format!("{FORM}, or amqps://")),
         };
@@ -162,11 +164,14 @@ impl BrokerAddress {
                     return Err("server_name_indication: write the name in the broker's certificate instead of disable".into());
                 }
                 "verify" if tls.is_none() => {
-                    return Err("verify needs amqps://: write that, or remove it".into());
+                    return Err(
+                        "the parameter verify needs amqps://: change the scheme, or remove the parameter"
+                            .into(),
+                    );
                 }
                 "verify" if value == "verify_peer" => {}
                 "verify" => {
-                    return Err("verify: write verify_peer, and name your own CA with cacertfile".into());
+                    return Err("verify: write verify_peer, the only supported value, and name your own CA with cacertfile".into());
                 }
                 name => {
                     let files = tls.as_mut();
@@ -193,7 +198,7 @@ impl BrokerAddress {
             }
         }
         if tls.as_ref().is_some_and(|it| it.certificate.is_some() != it.key.is_some()) {
-            return Err("certfile and keyfile go together".into());
+            return Err("certfile and keyfile go together: give both or neither".into());
         }
         if external && tls.as_ref().is_none_or(|it| it.certificate.is_none()) {
             return Err("auth_mechanism=external needs certfile and keyfile".into());

@@ -111,7 +111,7 @@ pub(super) fn resolve_ssl(found: &mut Parameters, is_jdbc: bool) -> Result<(), S
         ("true", None) if is_jdbc => "verify-full",
         ("disable", None) if is_jdbc => "prefer",
         ("true" | "1", None) | (_, Some(_)) => {
-            return Err("ssl has several meanings: instead write sslmode=verify-full, or sslmode=require not to verify".into());
+            return Err("the parameter ssl means different things in different drivers: instead write sslmode=verify-full, or sslmode=require to encrypt without verifying the server".into());
         }
         (mode, None) => mode,
     };

@@ -160,7 +160,7 @@ impl DatabaseAddress {
         let password = parameters.remove("password");
         let password_file = parameters.remove("passfile").map(PathBuf::from);
         if parameters.remove("load_balance_hosts").is_some_and(|it| it != "disable") {
-            return Err("load_balance_hosts: hosts are tried in their order; expected disable".into());
+            return Err("load_balance_hosts: expected disable, because outboxd always tries the hosts in the listed order".into());
         }
         let target =
             SessionAttrs::parse(parameters.remove("target_session_attrs").as_deref(), servers.len())?;
@@ -237,13 +237,17 @@ fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<Database
     // in logs.
     let is_no_name = |it: &String| it.contains(['@', '=', ';', ' ']) || it.matches(':').count() == 1;
     if hosts.iter().any(|it| !it.starts_with('/') && is_no_name(it)) {
-        return Err("host: write only a name, an IP address or a socket's folder".into());
+        return Err("host: expected only a host name, an IP address or the directory of a Unix socket".into());
     }
     if !(addresses.is_empty() || hosts.is_empty() || addresses.len() == hosts.len()) {
-        return Err("host and hostaddr name different numbers of servers".into());
+        return Err(
+            "host and hostaddr have different numbers of entries; give one address for each host".into()
+        );
     }
     if ports.len() > 1 && ports.len() != count {
-        return Err("host and port name different numbers of servers".into());
+        return Err(
+            "host and port have different numbers of entries; give one port, or one for each host".into()
+        );
     }
     (0..count)
         .map(|n| {

@@ -183,7 +183,8 @@ fn insert(found: &mut Parameters, name: &'static str, value: &str) -> Result<(),
 }
 
 fn decoded(text: &str) -> Result<String, String> {
-    let decoded = percent_decode_str(text).decode_utf8().map_err(|_| "is not UTF-8 once it is decoded")?;
+    let decoded =
+        percent_decode_str(text).decode_utf8().map_err(|_| "is not valid UTF-8 after percent-decoding")?;
     Ok(decoded.into_owned())
 }
 

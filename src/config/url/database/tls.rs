@@ -62,11 +62,11 @@ impl TlsOptions {
         let mode = match (asked, root.as_deref()) {
             (None | Some(TlsMode::VerifyFull), Some("system")) => TlsMode::VerifyFull,
             (Some(_), Some("system")) => {
-                return Err("sslrootcert=system goes with sslmode=verify-full only".into());
+                return Err("sslrootcert=system needs sslmode=verify-full".into());
             }
             (None | Some(TlsMode::Prefer), Some(_)) => {
                 return Err(
-                    "sslrootcert asks for a verified server: add sslmode=verify-full or verify-ca".into()
+                    "sslrootcert needs an sslmode that verifies the server: add sslmode=verify-full or verify-ca".into()
                 );
             }
             // As in libpq, `require` with a root certificate verifies the server's certificate.
@@ -85,7 +85,7 @@ impl TlsOptions {
             (None, None) => None,
             _ => {
                 return Err(
-                    "sslcert and sslkey go together; for the server's CA write sslrootcert instead".into()
+                    "sslcert and sslkey go together: give both or neither; to name the server's CA, write sslrootcert instead".into()
                 );
             }
         };
@@ -95,7 +95,9 @@ impl TlsOptions {
             Some(_) => return Err("sslsni: expected 0 or 1".into()),
         };
         if cfg!(not(feature = "tls")) && mode > TlsMode::Prefer {
-            return Err("asks for TLS, and this build has none: build it with the feature tls".into());
+            return Err(
+                "asks for TLS, but outboxd was built without TLS: build it with the feature tls".into()
+            );
         }
         Ok(Self { mode, root, identity, sni })
     }
