@@ -11,7 +11,7 @@
 //! | [`NewEvent`], [`append`], [`append_all`] | write events in the application's own transaction |
 //! | [`Writer`] | writes events to a table of another name |
 //! | [`Config`] | holds the URLs and the common options |
-//! | [`Settings`] | holds every option; [`Config::builder`] makes it, and the functions named `with` or `*_with` take it |
+//! | [`Settings`] | holds every option; build it with [`Config::builder`] for the functions named `with` or `*_with` |
 //! | [`Relay`] | publishes the committed events |
 //! | [`Stage1`] | publishes an event right after its commit; optional |
 //! | [`Outbox`] | lists, retries, skips, purges and audits events |
@@ -39,17 +39,17 @@
 //! let event_id = outboxd::append(&mut tx, &event)?;
 //! tx.commit()?;
 //!
-//! // Stage 1 publishes right after the commit. The relay sends whatever it leaves.
+//! // Stage 1 publishes right after the commit. The relay sends any event that stage 1 could not.
 //! let answers = stage1.publish_now(&[&event_id], Duration::from_secs(2));
 //! println!("{answers:?}");
 //!
-//! // On shutdown. The relay claims nothing more: an event that is still unsent waits for the next relay.
+//! // Stop the relay on shutdown. It claims no more events; an unsent event waits for the next relay.
 //! let stopped = relay.stop(Duration::from_secs(10));
 //! println!("{stopped:?}");
 //! # Ok(())
 //! # }
 //! ```
-//! Both claim rows by their row locks, so any number of each may run, in one process or many. Keep
+//! A relay and stage 1 both claim rows with row locks, so any number of each may run, in one process or many. Keep
 //! [`min_age`](config::Claim::min_age) above the time that stage 1 takes, or set it to zero without stage 1.
 //!
 //! | to | use |
@@ -72,10 +72,10 @@
 //! * **Keep `panic = "unwind"`**, and set no panic hook that ends the process. The broker client's thread can panic when
 //!   a connection closes; unwinding ends only that connection.
 //! * **Watch [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked does not restart itself.
-//! * **Install a `log` backend, and silence the target `amiquip`.** Its lines can hold passwords and payloads; ours never
-//!   do. Each record has a full text, and its parts as `kv`.
+//! * **Install a `log` backend, and silence the target `amiquip`.** That AMQP client's lines can hold passwords and
+//!   payloads; outboxd's never do. Each record has a complete message, and repeats its values as `kv` fields.
 //! * **Stop the relay on shutdown**, allowing it [`grace`](Config::grace). Dropping the handle waits two seconds
-//!   at most. Neither that nor a kill loses events, but unconfirmed ones are sent again.
+//!   at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!
 //! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
 //! state is the generator that keeps event ids rising.
@@ -88,7 +88,7 @@
 //   message/mod.rs         turns an event into a message
 //   publisher/session.rs   hands messages to the channel workers, and returns their outcomes
 //   publisher/worker.rs    publishes on one channel, and receives acks, nacks and returns
-//   confirm.rs             makes a receipt from an ack, and from nothing else
+//   confirm.rs             turns an ack into a receipt; nothing else can create a receipt
 //   policy/mod.rs          decides from an outcome what is written to the row
 //   outbox/settle/mod.rs   updates the rows and commits, with sql/settle.sql
 //
@@ -101,7 +101,7 @@
 //
 // `docs/development.md` says how to add a setting, a statement or a column.
 //
-// Hidden modules are public only for programs that use them already.
+// The modules marked `doc(hidden)` are public only because existing programs use them.
 
 mod audit;
 #[doc(hidden)]
@@ -145,7 +145,7 @@ pub use {
     relay::{Relay, Stage1},
 };
 
-/// Has the manual's examples compiled.
+/// This item makes `cargo test --doc` compile the examples in the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/rust.md")]
 struct Manual;

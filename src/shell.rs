@@ -1,4 +1,4 @@
-//! Commands for messages, quoted so that they can be pasted into a shell.
+//! Builds the `outboxd` commands that messages suggest, quoted so that they can be pasted into a shell.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -7,39 +7,43 @@ use crate::config::TableName;
 
 pub use crate::text::shell_word as word;
 
-/// The table that needs no `--table`.
+/// The name of the default table, for which a command needs no `--table`.
 pub(crate) const DEFAULT_TABLE: &str = "event_outbox";
 
-/// The flags that lead another command to this process's outbox, each with a space in front.
+/// The flags that a suggested command needs in order to use the same outbox as this process. Each flag begins with a
+/// space.
 pub(crate) struct Invocation {
     pub(crate) table: String,
-    /// The others, by the command that takes them.
+    /// The flags other than `--table`. The map's key is the name of the command that takes them.
     pub(crate) flags: HashMap<String, String>,
 }
 
-/// Global, because a process has one command line and every layer suggests commands. Only the program sets it.
+/// The flags of this process. They are global because a process has one command line and every layer suggests commands.
+/// Only the `outboxd` program sets them.
 pub(crate) static INVOCATION: OnceLock<Invocation> = OnceLock::new();
 
-/// `outboxd` with these arguments, on this table.
+/// Returns the command line that runs `outboxd` with these arguments on this table.
 pub fn outboxd(arguments: &str, table: &TableName) -> String {
     command(arguments, Some(table))
 }
 
-/// Like [`outboxd`]. Without a table it is for the one that the program was given.
+/// Returns a command line as [`outboxd`] does. If `table` is `None`, the command uses the table that this process was
+/// given.
 pub(crate) fn command(arguments: &str, table: Option<&TableName>) -> String {
     format!("outboxd {arguments}{}", flags(arguments.split(' ').next().unwrap_or_default(), table))
 }
 
-/// What follows this command's own arguments.
+/// Returns the flags to append to a suggested command, so that it uses `table` and this process's configuration.
 pub(crate) fn flags(command: &str, table: Option<&TableName>) -> String {
     let table = table.map(at).unwrap_or_default();
     let Some(given) = INVOCATION.get() else { return table };
-    // The default table is named too, if that overrides the file.
+    // If this process was given `--table`, repeat the flag even for the default table, because it may override another
+    // table in the configuration file.
     let table = if table.is_empty() { given.table.clone() } else { table };
     table + given.flags.get(command).map_or("", String::as_str)
 }
 
-/// ` --table NAME`, or nothing for the default table.
+/// Returns ` --table NAME`, or an empty string for the default table.
 pub fn at(table: &TableName) -> String {
     match table {
         TableName { schema: None, name } if name == DEFAULT_TABLE => String::new(),

@@ -1,9 +1,9 @@
-//! Texts for and from people: durations, long texts, quotes. Pure.
+//! Formats durations, and shortens, escapes, quotes and unquotes texts. This file does no I/O.
 
 use std::fmt::Display;
 use std::time::Duration;
 
-/// A measured time in at most two units: `300us`, `350ms`, `4s 200ms`, `35s`, `3h 20m`.
+/// Formats a measured duration in at most two units: `300us`, `350ms`, `4s 200ms`, `35s`, `3h 20m`.
 pub(crate) fn duration(time: Duration) -> String {
     let (time, units) = match time.as_secs() {
         0 => (time, 1),
@@ -13,12 +13,12 @@ pub(crate) fn duration(time: Duration) -> String {
     humantime::format_duration(time).to_string().split(' ').take(units).collect::<Vec<_>>().join(" ")
 }
 
-/// [`duration`] in whole seconds.
+/// Formats a duration as [`duration`] does, but rounded down to whole seconds.
 pub(crate) fn age(time: Duration) -> String {
     duration(Duration::from_secs(time.as_secs()))
 }
 
-/// A time in one unit that is spelled out: `6 minutes`, `36 hours`, `about 182 days`.
+/// Formats a duration in one unit that is spelled out: `6 minutes`, `36 hours`, `about 182 days`.
 pub(crate) fn in_words(time: Duration) -> String {
     let seconds = time.as_secs();
     let units = [(24 * 60 * 60, "day"), (60 * 60, "hour"), (60, "minute")];
@@ -29,11 +29,11 @@ pub(crate) fn in_words(time: Duration) -> String {
     format!("{about}{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The remedy for a value that [`holds_variable`].
+/// The advice for a value that seems to name an environment variable; see [`holds_variable`].
 pub(crate) const NOT_EXPANDED: &str =
     "environment variables are not expanded in a value; write the value itself";
 
-/// Whether a text seems to name an environment variable: it holds `${NAME}`, or is `$NAME`.
+/// Returns whether a text seems to name an environment variable: it contains `${NAME}`, or is `$NAME`.
 pub(crate) fn holds_variable(text: &str) -> bool {
     let is_name = |name: &str| {
         name.starts_with(|c: char| c.is_ascii_uppercase())
@@ -44,7 +44,7 @@ pub(crate) fn holds_variable(text: &str) -> bool {
     braced.any(|(name, _)| is_name(name)) || text.strip_prefix('$').is_some_and(is_name)
 }
 
-/// The first `chars_max` characters, and `...` if there are more.
+/// Returns the first `chars_max` characters of the text, followed by `...` if the text is longer.
 pub(crate) fn cut(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max).and_then(|(end, _)| text.get(..end)) {
         Some(beginning) => format!("{beginning}..."),
@@ -52,7 +52,7 @@ pub(crate) fn cut(text: &str, chars_max: usize) -> String {
     }
 }
 
-/// The text with `escape` in place of each character that `is_special`.
+/// Returns the text with every character for which `is_special` is true replaced by the result of `escape`.
 pub(crate) fn escaped<E: Display>(text: &str, is_special: fn(char) -> bool, escape: fn(char) -> E) -> String {
     let mut all = String::with_capacity(text.len());
     for c in text.chars() {
@@ -61,13 +61,15 @@ pub(crate) fn escaped<E: Display>(text: &str, is_special: fn(char) -> bool, esca
     all
 }
 
-/// Whether a character controls the terminal, ends a line or changes the direction of writing. All are below U+10000.
+/// Returns whether a character controls the terminal, ends a line or changes the direction of writing. All such
+/// characters are below U+10000.
 pub(crate) fn is_hidden(c: char) -> bool {
     let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
 }
 
-/// The text up to its first unescaped end, and the rest from that end on. A backslash escapes the next character.
+/// Splits the text before the first unescaped character for which `is_end` is true. A backslash escapes the next
+/// character. Returns the first part without the escaping backslashes, and the remaining text.
 pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {
     let (mut value, mut chars) = (String::new(), text.char_indices());
     while let Some((at, c)) = chars.next() {
@@ -80,7 +82,8 @@ pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) 
     (value, "")
 }
 
-/// The text within quotes, in which a quote is doubled, and what follows it. `None` without the closing quote.
+/// Parses the quoted value at the start of `text`, in which a doubled quote stands for one quote. Returns the value and
+/// the remaining text, or `None` if the closing quote is missing.
 pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
     let (mut pieces, mut rest) = (Vec::new(), text);
     while let Some(inside) = rest.strip_prefix(quote) {

@@ -1,4 +1,5 @@
-//! The clock that claims and drains go by: the machine's own, and in tests what a simulation says that it is.
+//! Provides the clock that claims and drains use. It is the machine's monotonic clock, unless a test has set a
+//! simulated time.
 
 mod throttle;
 
@@ -6,7 +7,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use throttle::Throttle;
 
-/// Now.
+/// Returns the current time.
 pub(crate) fn now() -> Instant {
     #[cfg(test)]
     if let Some(now) = crate::testing::simulated::now() {
@@ -15,15 +16,15 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// How long ago that was.
+/// Returns the time that has passed since `moment`, or zero if `moment` is in the future.
 pub(crate) fn since(moment: Instant) -> Duration {
     now().saturating_duration_since(moment)
 }
 
-/// As good as never, and within what the clock can hold.
+/// The longest wait, 100 years. It is endless in practice, but adding it to an `Instant` does not overflow.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// The moment at which `time` is over, however long someone is willing to wait.
+/// Returns the deadline that is `time` from now. A very long `time` is capped, so that the sum cannot overflow.
 pub(crate) fn after(time: Duration) -> Instant {
     now() + time.min(NEVER)
 }

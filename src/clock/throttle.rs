@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-/// After each run of a task, the next run waits a multiple of the time that this run took.
+/// A throttle makes a task pause after each run, for a multiple of the time that the run took.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Throttle {
     factor: u32,
     pause_min: Duration,
-    /// This is `None` until the task has run once.
+    /// The earliest time of the next run. This is `None` until the task has run once.
     next_run: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! The released way to what `outboxd check` finds.
+//! Provides the released API for running the checks of `outboxd check`.
 
 use crate::config::Parts;
 use crate::config::Settings;
@@ -7,7 +7,7 @@ pub use crate::diagnosis::{Report, Routed, Seen};
 use crate::error::Result;
 pub use crate::error::finding::{Finding, State};
 
-/// Checks the parts that are there.
+/// Checks the parts of the configuration that are present in `parts`, and skips the others.
 pub fn check(parts: &Parts) -> Report {
     let settings = parts.claim.iter().fold(Settings::defaults(), |settings, it| it.over(settings));
     let settings = parts.broker.iter().fold(settings, |settings, it| it.over(settings));
@@ -29,15 +29,15 @@ pub fn check(parts: &Parts) -> Report {
     })
 }
 
-/// One thing that might be better.
+/// One suggested improvement to the outbox table.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suggestion {
-    /// The item of `check`, such as `time_zone`, `status` or `indexes`.
+    /// The name under which `outboxd check` lists the finding, such as `time_zone`, `status` or `indexes`.
     pub about: &'static str,
-    /// What is found.
+    /// A description of the problem.
     pub what: String,
-    /// What to do.
+    /// The action that the operator should take.
     pub remedy: String,
 }
 
@@ -48,10 +48,11 @@ impl std::fmt::Display for Suggestion {
 }
 
 impl crate::outbox::Inspector {
-    /// As [`advice`](crate::outbox::advice), in parts.
+    /// Returns the problems of the outbox table, like [`advice`](crate::outbox::advice), but with the description and
+    /// the remedy in separate fields.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// The database cannot be reached, or rejects a query.
     pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
         let findings = self.flaws()?.into_iter();
         Ok(findings

@@ -1,4 +1,5 @@
-//! Claiming, deciding and settling in their released form, on [`Event`]. The relay itself works on [`Row`].
+//! Provides the released API for claiming events, deciding their settlements and writing them. This API uses [`Event`];
+//! the relay itself uses [`Row`].
 
 use std::time::{Duration, Instant};
 
@@ -16,90 +17,93 @@ use crate::outbox::{
 };
 use crate::policy::{self, Settlement};
 
-/// Where a claim looks for due events.
+/// The part of the table in which a claim looks for due events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
-    /// Along the table in id order.
+    /// The claim scans the table in id order.
     Walk {
-        /// After this row. `i64::MIN` means from the first row on.
+        /// The scan begins after the row with this id. With `i64::MIN` it begins at the first row.
         after: i64,
-        /// Whether this is a walk's first claim.
+        /// This is true for the first claim of a scan.
         fresh: bool,
-        /// Keys to leave out.
+        /// The ordering keys whose events the claim leaves out.
         barred: Vec<String>,
     },
-    /// The next events of these keys.
+    /// The claim takes the next events of these ordering keys.
     Keys(Vec<String>),
-    /// These events, by their event ids.
+    /// The claim takes the events with these event ids.
     Events(Vec<String>),
 }
 
-/// What a claim saw.
+/// The result of a claim: the events that it took, and those that it had to leave.
 #[derive(Debug)]
 pub struct Look<C = Claim> {
-    /// What it took, if anything.
+    /// The claimed events, or `None` if the claim took no event.
     pub claimed: Option<Claimed<C>>,
-    /// Keys that the claim has met, and whose first event is locked elsewhere, not due, or DEAD.
+    /// The ordering keys that the claim found blocked, because their first event is locked by another claim, not yet
+    /// due, or DEAD.
     pub barred: Vec<String>,
-    /// Keys or event ids of the scope for which the bounds left no room.
+    /// The requested keys or event ids that did not fit into the claim's limits on rows and bytes.
     pub unasked: Vec<String>,
-    /// Event ids of the scope that were not taken, and why.
+    /// The requested event ids that the claim did not take, each with the reason.
     pub left: Vec<(String, Left)>,
-    /// The last row that was looked at, if a bound stopped the claim before the table's end.
+    /// The id of the last row that the claim looked at, if a limit stopped the claim before the end of the table.
     pub more_after: Option<i64>,
 }
 
-/// What a claim took.
+/// An open claim with the events that it has locked.
 #[derive(Debug)]
 pub struct Claimed<C = Claim> {
-    /// The claim to settle.
+    /// The open claim, which the caller must settle.
     pub claim: C,
-    /// Its events in `id` order. One that cannot be read has [`Payload::Missing`].
+    /// The claimed events in `id` order. An event whose row cannot be read has [`Payload::Missing`].
     pub events: Vec<(Event, Payload)>,
-    /// The events that have a key. Those of one key are to be sent one after the other.
+    /// The claimed events that have an ordering key, grouped by key. The events of one key must be sent one at a time.
     pub chains: Vec<Chain>,
-    /// The first row that is locked but may not be sent. Its key cannot go on until this claim ends.
+    /// The first row that the claim has locked but may not send. No claim can send that row until this claim ends.
     pub withheld: Option<i64>,
 }
 
-/// A confirm that is not in the table yet.
+/// A confirm from the broker that has not yet been written to the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Confirmed {
-    /// The event's row.
+    /// The id of the event's row.
     pub row: i64,
-    /// The confirm.
+    /// The proof that the broker confirmed the message.
     pub receipt: Receipt,
-    /// The row's `last_error` at the claim, if it showed an operator's retry.
+    /// The row's `last_error` at the time of the claim, if that text recorded an operator's retry.
     pub retried: Option<String>,
-    /// When the event was last known to be ours.
+    /// The last time at which the claim was known to hold the event.
     pub since: Instant,
 }
 
-/// A claim whose settle failed. Its rows are unchanged, and others may send them.
+/// A claim whose settlements could not be written. Its rows are unchanged, and other relays may send them.
 #[derive(Debug)]
 pub struct LostClaim {
-    /// Why.
+    /// The error that ended the claim.
     pub error: Error,
-    /// The confirms that are not written yet. They are for `settle_late`.
+    /// The confirms that have not been written yet. Pass them to `settle_late`.
     pub confirmed: Vec<(i64, Receipt)>,
 }
 
-/// What an outcome makes of its event.
+/// Decides what is written to the event's row after an attempt with this outcome.
 pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
     policy::decide(&Row::from(event.clone()), Attempt::new(outcome, None), &retry.over(Settings::defaults()))
 }
 
-/// Whether the event's last attempt ended without a confirm. A host that makes its own jobs sends such an event alone.
+/// Returns whether the event's last attempt ended without a confirm. An application that builds its own publishing jobs
+/// should send such an event alone.
 pub fn goes_alone(event: &Event) -> bool {
     last_error::unconfirmed_in_a_row(event.last_error.as_deref()) > 0
 }
 
-/// Whether an event may have ended the connection that it was last sent on. A slow confirm is no sign of that.
+/// Returns whether the event's message may have broken the connection that it was last sent on. This is false if the
+/// last attempt merely timed out.
 pub fn is_risky(event: &Event) -> bool {
     goes_alone(event) && !last_error::timed_out(event.last_error.as_deref())
 }
 
-/// The settlement of an event that must not be sent.
+/// Returns the settlement for an event that has expired or has no attempts left, or `None` if the event may be sent.
 pub fn end(event: &Event, retry: &Retry) -> Option<Settlement> {
     policy::end_unsent(&Row::from(event.clone()), &retry.over(Settings::defaults()))
 }
@@ -109,7 +113,7 @@ impl Outbox {
     /// Events that were tried within the last `drain_age` are left for the next drain.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// The database cannot be reached or rejects the query, or the table does not exist.
     #[doc(hidden)]
     pub fn claim(&mut self, scope: &Scope, drain_age: Duration) -> Result<Look> {
         let began = Instant::now().checked_sub(drain_age).unwrap_or_else(Instant::now);
@@ -135,10 +139,11 @@ impl Outbox {
         Ok(Look { claimed, barred: blocked_keys, unasked: overflow, left, more_after })
     }
 
-    /// Writes confirms by row id alone. The caller must know that these rows still hold the events that were confirmed.
+    /// Writes confirms to the table, and identifies each row only by its id. The caller must know that these rows still
+    /// hold the events that were confirmed.
     ///
     /// # Errors
-    /// The database cannot be reached, or takes no update. Nothing is written then.
+    /// The database cannot be reached, or rejects every update. Nothing is written in that case.
     #[doc(hidden)]
     pub fn settle_late(&mut self, confirmed: &[Confirmed]) -> Result<Late> {
         let late = |Confirmed { row, receipt, retried, since }| LateConfirm {
@@ -150,10 +155,12 @@ impl Outbox {
         outbox::write_confirms(self, &Vec::from_iter(confirmed.iter().cloned().map(late)))
     }
 
-    /// Writes the settlements and commits. Rows that the table refuses do not keep the others from being written.
+    /// Writes the settlements and commits. If the table rejects the update of some rows, the other rows are still
+    /// written.
     ///
     /// # Errors
-    /// The claim is lost. Its confirms are handed back: they may be forgotten only after a commit that holds them.
+    /// The claim is lost. The error holds the claim's confirms, which the caller must keep until they have been
+    /// committed.
     #[doc(hidden)]
     pub fn settle(
         &mut self,
@@ -162,7 +169,7 @@ impl Outbox {
     ) -> std::result::Result<Settled, LostClaim> {
         let confirmed = outbox::confirms(&settlements);
         let mut settling = Self::begin_settle(claim, settlements);
-        // The session's own deadline ends this.
+        // This loop is bounded, because the database session has its own deadline.
         loop {
             if let Some(result) = self.settled(&mut settling, Instant::now() + Duration::from_secs(1)) {
                 return result.map(|(settled, _)| settled).map_err(|error| LostClaim { error, confirmed });

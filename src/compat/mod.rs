@@ -1,4 +1,4 @@
-//! The released types that cannot grow, and their conversion to the private ones that can.
+//! Holds released types that must not gain fields, and converts them to and from the internal types.
 
 pub mod check;
 pub(crate) mod config;

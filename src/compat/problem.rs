@@ -1,4 +1,5 @@
-//! The released form of what `diagnosis` finds about the servers and the backlog. The program does not use it.
+//! Provides the released types for problems with the servers and the backlog. The `outboxd` program uses `diagnosis`
+//! instead.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::outbox::Backlog;
 use crate::publisher::Alarms;
 
 impl Condition {
-    /// From the result of a probe on an open session.
+    /// Returns the broker's condition, given the result of a probe on an open connection.
     pub fn of_broker(probe: &Result<Alarms>) -> Self {
         probe.as_ref().map_or_else(|error| Self::Blocked(error.to_string()), |_| Self::Usable)
     }
@@ -23,59 +24,61 @@ impl Condition {
     }
 }
 
-/// What is known of the servers and the table. What is left at its default is no problem.
+/// The known state of the servers and the table. A field that keeps its default value reports no problem.
 #[derive(Debug, Default)]
 pub struct Observed<'a> {
-    /// RabbitMQ.
+    /// The condition of RabbitMQ.
     pub broker: Condition,
-    /// PostgreSQL.
+    /// The condition of PostgreSQL.
     pub database: Condition,
-    /// Why the relay's last tick failed.
+    /// The error of the relay's last tick, if that tick failed.
     pub tick_error: Option<&'a str>,
-    /// What the unfinished events wait for.
+    /// The counts and ages of the unfinished events.
     pub backlog: Option<&'a Backlog>,
-    /// Confirmed events that the table refuses to mark.
+    /// The number of confirmed events whose update to PUBLISHED the table rejects.
     pub unmarked: u64,
-    /// DEAD events.
+    /// The number of DEAD events.
     pub dead: u64,
-    /// Keys that their first event blocks.
+    /// The number of ordering keys that are blocked by their first event.
     pub blocked_keys: u64,
-    /// The relay's interval, from a caller that does not know whether a relay runs.
+    /// The poll interval. Set it only if you do not know whether a relay is running; it enables
+    /// [`Problem::Unattended`].
     pub interval: Option<Duration>,
 }
 
-/// Something that an operator should look at.
+/// A problem that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Problem {
-    /// The broker takes no messages, for this reason.
+    /// The broker accepts no messages, for the given reason.
     Blocked(String),
-    /// A server cannot be used, for this reason.
+    /// The server cannot be used, for the given reason.
     Unusable(Server, String),
     /// The last tick failed although both servers can be used.
     TickFailed(String),
     /// The oldest due event has been due for this long.
     Overdue(Duration),
-    /// Refused events are tried again, and the oldest has this age. A full queue shows only here: nothing stays due.
+    /// Failed events are being retried, and the oldest has this age. A full queue causes only this problem and not
+    /// `Overdue`, because its events back off instead of staying due.
     Refused(Duration),
-    /// The table refuses to mark so many confirmed events.
+    /// The table rejects the update to PUBLISHED for this number of confirmed events.
     Unmarked(u64),
-    /// So many events are DEAD.
+    /// This number of events are DEAD.
     Dead(u64),
-    /// So many events back off.
+    /// This number of events are waiting for their retry delay to end.
     BackingOff(u64),
-    /// So many keys are blocked.
+    /// This number of ordering keys are blocked.
     BlockedKeys(u64),
-    /// Events stay due although both servers can be used: no relay seems to run.
+    /// Events stay due although both servers can be used, so probably no relay is running.
     Unattended {
-        /// How many.
+        /// The number of due events.
         due: u64,
-        /// How long the oldest has been due.
+        /// The time for which the oldest event has been due.
         oldest: Duration,
     },
 }
 
 impl Observed<'_> {
-    /// All problems, in the order in which to look at them.
+    /// Returns all problems, in the order in which an operator should address them.
     pub fn problems(&self) -> Vec<Problem> {
         let broker = self.broker.problem(Server::Broker);
         let database = self.database.problem(Server::Database);
@@ -103,7 +106,8 @@ impl Observed<'_> {
 }
 
 impl Problem {
-    /// Whether events do not get through. Other problems need a person, but not at once.
+    /// Returns whether the problem keeps events from being published. Other problems need an operator too, but not at
+    /// once.
     pub fn is_urgent(&self) -> bool {
         match self {
             Self::Refused(age) => *age > AGE_MAX,
@@ -112,7 +116,7 @@ impl Problem {
         }
     }
 
-    /// The arguments of the `outboxd` command to run next.
+    /// Returns the arguments of the `outboxd` command that the operator should run next.
     pub fn command(&self) -> &'static str {
         match self {
             Self::Dead(_) => "list --status dead",

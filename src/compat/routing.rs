@@ -1,4 +1,5 @@
-//! The released routes to the private ones, and back without the options that they have no field for.
+//! Converts the released route types to the internal ones, and back. Converting back drops the options that the
+//! released types have no field for.
 
 use crate::config;
 use crate::event::{Event, Outcome, Payload};
@@ -29,11 +30,11 @@ impl From<RouteTable> for config::Routing {
     }
 }
 
-/// The message for an event.
+/// Builds the message for an event.
 ///
 /// # Errors
-/// The event's outcome, when it cannot be sent: [`Outcome::Invalid`] when it never can, [`Outcome::Refused`] when
-/// the configuration decides so.
+/// If the event cannot be sent, the error is its outcome: [`Outcome::Invalid`] if it can never be sent, or
+/// [`Outcome::Refused`] if the cause is the configuration, such as `payload_max` or a route.
 pub fn encode(event: &Event, payload: Payload, routing: &config::Routing) -> Result<Message, Outcome> {
     Message::of(&event.clone().into(), payload, &routing.clone().into()).map_err(|attempt| attempt.outcome)
 }

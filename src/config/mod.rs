@@ -94,7 +94,8 @@ pub struct Claim {
     pub batch_rows: usize,
     /// The maximum number of payload bytes in one claim. An event that is larger than this is claimed alone.
     pub batch_bytes: usize,
-    /// A WAITING event is due at this age.
+    /// The age at which a WAITING event becomes due for the relay. The delay gives stage 1 time to publish the event
+    /// first.
     pub min_age: Duration,
     /// A WAITING event older than this expires. The age of a scheduled event counts from its due time. The value must
     /// be greater than `min_age`.

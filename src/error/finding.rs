@@ -1,77 +1,78 @@
-//! What is wrong, how bad it is, and what to do. Like an error, a finding is a value that every layer may return.
+//! Defines a finding, which says what was checked, how serious the result is, and what to do. Every layer may return
+//! findings, as it may return errors.
 
 use std::fmt;
 
 use crate::error::{Error, Kind};
 
-/// The verdict on an item.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
-    /// As it should be.
+    /// The check found no problem.
     Ok,
-    /// It works, but not as well as it might, or not for long.
+    /// The item works, but it could work better or may soon fail.
     Warning,
-    /// Events would not be sent. The kind says who can fix it.
+    /// The problem keeps events from being sent. The `Kind` gives the category of its cause.
     Error(Kind),
 }
 
-/// What was found about one item.
+/// The result of checking one item, such as the database or the routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at, such as `database`. These names stay.
+    /// The name of the checked item, such as `database`. These names do not change between releases.
     pub item: &'static str,
-    /// The verdict.
+    /// The severity of the finding.
     pub state: State,
-    /// In words, one line without a secret.
+    /// A description of the result, in one line and without secrets.
     pub text: String,
-    /// What to do, where that is known.
+    /// The action that the operator should take, if one is known.
     pub remedy: Option<String>,
 }
 
 impl Finding {
-    /// It is as it should be.
+    /// Creates a finding for an item that has no problem.
     pub fn ok(item: &'static str, text: impl Into<String>) -> Self {
         Self { item, state: State::Ok, text: text.into(), remedy: None }
     }
 
-    /// It might be better.
+    /// Creates a warning, with the action that the operator should take.
     pub fn warning(item: &'static str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { item, state: State::Warning, text: text.into(), remedy: Some(remedy.into()) }
     }
 
-    /// It is wrong.
+    /// Creates a finding for a problem that keeps events from being sent.
     pub fn error(item: &'static str, kind: Kind, text: impl Into<String>) -> Self {
         Self { item, state: State::Error(kind), text: text.into(), remedy: None }
     }
 
-    /// The item could not be checked.
+    /// Creates a finding from the error that occurred while the item was checked.
     pub fn of(item: &'static str, error: &Error) -> Self {
         Self { remedy: error.remedy().map(Into::into), ..Self::error(item, error.kind(), error.what()) }
     }
 
-    /// Ok with this text, or the error.
+    /// Converts a check's result into a finding: `Ok` into [`State::Ok`], and `Err` into [`State::Error`].
     pub(crate) fn tried(item: &'static str, text: Result<impl Into<String>, Error>) -> Self {
         text.map_or_else(|error| Self::of(item, &error), |text| Self::ok(item, text))
     }
 
-    /// Adds what to do.
+    /// Sets the action that the operator should take.
     #[must_use]
     pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = Some(remedy.into());
         self
     }
 
-    /// Makes it an error of the configuration, if events cannot be sent because of it.
+    /// Turns the finding into a configuration error if `is_fatal` is true, which means that events cannot be sent.
     pub(crate) fn fatal_if(self, is_fatal: bool) -> Self {
         if is_fatal { Self { state: State::Error(Kind::Configuration), ..self } } else { self }
     }
 
-    /// Whether events are not sent because of it.
+    /// Returns whether the finding is an error, which keeps events from being sent.
     pub fn is_error(&self) -> bool {
         matches!(self.state, State::Error(_))
     }
 
-    /// The error that ends a command, if it is one.
+    /// Returns the finding as an [`Error`] with which a command can fail, or `None` if the finding is not an error.
     pub(crate) fn to_error(&self) -> Option<Error> {
         let State::Error(kind) = self.state else { return None };
         Some(Error::new(kind, self.to_string()))

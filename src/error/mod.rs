@@ -1,7 +1,7 @@
-//! The one error type: what failed, on what, why, and what to do about it.
+//! Defines the crate's error type, which says what failed, on which object, why, and what to do about it.
 //!
-//! What happens to one event is an [`Outcome`](crate::event::Outcome), never an error. No text in here holds a
-//! URL, a password or a payload: who builds an error passes only what an operator may see.
+//! The result of publishing one event is an [`Outcome`](crate::event::Outcome), never an error. An error's text never
+//! contains a URL, a password or a payload: code that creates an error must pass only text that an operator may see.
 
 pub(crate) mod finding;
 
@@ -9,24 +9,26 @@ use std::fmt;
 
 use crate::text::escaped;
 
-/// Which side of the relay an error comes from, and who can fix it. Decides the exit code.
+/// The category of an error's cause. It determines the exit code of the `outboxd` program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Kind {
-    /// A server cannot be reached, went away, or does not take work now. It may pass by itself.
+    /// A server cannot be reached, has closed the connection, or accepts no work at the moment. A later attempt may
+    /// succeed.
     Unavailable(Server),
-    /// Credentials or permissions were refused.
+    /// A server rejected the login, or the user lacks a privilege (PostgreSQL) or a permission (RabbitMQ).
     Denied(Server),
-    /// Something the configuration or the schema says does not fit what is there.
+    /// The configuration is invalid, or does not match the table's schema or the servers.
     Configuration,
-    /// An event that could never be sent, or that its table does not take, such as a payload that is no JSON.
+    /// An event could never be sent, or its table rejects it. An example is a payload that is not valid JSON.
     Invalid,
-    /// The relay itself is wrong: a bug.
+    /// The error is caused by a bug in outboxd.
     Internal,
 }
 
 impl Kind {
-    /// Which server cannot be used because of it: a table that is missing or does not fit is the database's.
+    /// Returns the server that this error makes unusable. An error that names no server, such as a missing or
+    /// unsuitable table, is attributed to the database.
     pub(crate) fn server(self) -> Server {
         match self {
             Self::Unavailable(server) | Self::Denied(server) => server,
@@ -35,12 +37,12 @@ impl Kind {
     }
 }
 
-/// One of the two servers.
+/// One of the two servers that a relay connects to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Server {
-    /// PostgreSQL.
+    /// The PostgreSQL database.
     Database,
-    /// RabbitMQ.
+    /// The RabbitMQ broker.
     Broker,
 }
 
@@ -53,7 +55,7 @@ impl fmt::Display for Server {
     }
 }
 
-/// An operation that failed.
+/// The error of a failed operation, with its [`Kind`], a one-line description, and a remedy if one is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     kind: Kind,
@@ -66,50 +68,52 @@ pub struct Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// An error of this kind; `what` says in one lower-case line what failed on which object, and why. Where a server's
-    /// words are more than a line, or hold what moves a cursor, they are written as escapes.
+    /// Creates an error. `what` says in one lower-case line what failed on which object, and why. Control characters
+    /// are escaped, so that a server's message can neither add a line nor move the terminal's cursor.
     pub(crate) fn new(kind: Kind, what: impl Into<String>) -> Self {
         Self { kind, what: escaped(&what.into(), char::is_control, char::escape_default), remedy: None }
     }
 
-    /// Adds what the operator can do.
+    /// Sets the action that the operator should take.
     pub(crate) fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
         self.remedy = Some(remedy.into());
         self
     }
 
-    /// Puts words in front of what failed.
+    /// Puts `words` and a colon in front of the error's description.
     pub(crate) fn after(self, words: &str) -> Self {
         Self { what: format!("{words}: {}", self.what), ..self }
     }
 
-    /// Changes its kind.
+    /// Returns the same error with another kind.
     pub(crate) fn of_kind(mut self, kind: Kind) -> Self {
         self.kind = kind;
         self
     }
 
-    /// Whether the servers answer, so that a look at the table may explain it.
+    /// Returns whether a problem with the table may have caused the error, so that inspecting the table may explain it.
+    /// This is false if a server is unavailable or has denied access.
     pub(crate) fn may_be_of_table(&self) -> bool {
         !matches!(self.kind, Kind::Unavailable(_) | Kind::Denied(_))
     }
 
-    /// Whose fault it is.
+    /// Returns the category of the error's cause.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// What failed, without what can be done about it.
+    /// Returns the description of the failure, without the remedy.
     pub fn what(&self) -> &str {
         &self.what
     }
 
-    /// What the operator can do, where that is known.
+    /// Returns the action that the operator should take, if one is known.
     pub fn remedy(&self) -> Option<&str> {
         self.remedy.as_deref()
     }
 
-    /// Whether waiting may fix it: a daemon tries again, slowly when this is false.
+    /// Returns whether the error may go away without an operator's action. A running relay tries again after other
+    /// errors too, but less often.
     pub fn is_transient(&self) -> bool {
         matches!(self.kind, Kind::Unavailable(_))
     }

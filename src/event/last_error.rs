@@ -1,50 +1,53 @@
-//! The only reader and writer of what `last_error` means. Pure.
+//! Builds and interprets the texts in the column `last_error`. Only this file defines their format. It does no I/O.
 //!
-//! The column is a text for operators. It is also all that a row remembers of earlier attempts, so the marks here are
-//! stored data: older relays write and read them too. A mark stands at the start, because a short column cuts the end.
+//! Operators read the column, but it is also a row's only record of how earlier attempts ended. The fixed phrases in
+//! this file, called marks, are therefore a stored format, which older relays write and read too. A mark comes first in
+//! the text, because a short column truncates the end.
 
 use std::time::Duration;
 
 use crate::event::Reason;
 
-/// How `last_error` begins after an attempt without a confirm. The number of such attempts in a row follows.
+/// The prefix of `last_error` after an attempt without a confirm. The number of such attempts in a row follows it.
 pub const UNCONFIRMED: &str = "unconfirmed x";
 
-/// How `last_error` begins after an operator made the event due again.
+/// The prefix of `last_error` after an operator has retried the event.
 pub const RETRIED: &str = "retried by hand";
 
-/// How `last_error` begins after an operator made an event due again that was sent before.
+/// The prefix of `last_error` after an operator has retried an event that was sent before.
 pub const RESENT: &str = "re-sent by hand";
 
-/// How `last_error` begins after an operator gave the event up without a reason.
+/// The prefix of `last_error` after an operator has skipped the event without giving a reason.
 pub(crate) const SKIPPED: &str = "skipped by hand";
 
-/// Every beginning that means "a queue may have a copy", for statements that must know it.
+/// All prefixes which mean that a queue may already have the message. SQL statements take this list to recognise such
+/// rows.
 pub(crate) const DOUBTS: [&str; 4] = [UNCONFIRMED, RESENT, NACKED, IN_DOUBT];
 
-/// How `last_error` begins after a nack. One queue refused the message; other queues may have taken it.
+/// The prefix of `last_error` after a nack. One queue rejected the message, but other queues may have accepted it.
 const NACKED: &str = "nacked by the broker";
 
-/// How `last_error` begins when the event was refused or has expired, but a queue may have a copy.
+/// The prefix of `last_error` if the event has failed or expired, but a queue may have the message from an earlier
+/// attempt.
 const IN_DOUBT: &str = "possibly delivered; ";
 
 /// The words by which every version of the relay recognises a confirm that took too long.
 const TIMED_OUT: &str = ": no confirm ";
 
-/// The words of [`Doubt::Overdue`].
+/// The stored text for [`Doubt::Overdue`].
 const OVERDUE: &str = "no confirm from its destination";
 
-/// The words of [`Doubt::WorkersStuck`]. Older relays write them without [`TIMED_OUT`].
+/// The end of the stored text for [`Doubt::WorkersStuck`]. Older relays write these words without [`TIMED_OUT`].
 const STUCK: &str = "its workers are stuck";
 
 /// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms.
 pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on";
 
-/// Why a message that was sent has no confirm. The text of each variant is stored, and decides how the event is sent the
-/// next time: see [`timed_out`] and [`was_overdue`].
+/// The reason why a sent message has no confirm. The text of each variant is stored in `last_error`, and decides how
+/// the event is sent the next time: see [`timed_out`] and [`was_overdue`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Doubt {
-    /// The confirm of this very message did not come in time.
+    /// This message's own confirm did not arrive in time.
     Overdue,
     /// The relay reset the connection, because some message had no confirm within `publish_timeout`.
     Timeout(Duration),
@@ -63,7 +66,7 @@ pub(crate) enum Doubt {
 }
 
 impl Doubt {
-    /// Returns what happened, in words.
+    /// Returns a description of why the confirm is missing.
     pub(crate) fn cause(&self) -> String {
         match self {
             Self::Overdue => OVERDUE.into(),
@@ -76,7 +79,8 @@ impl Doubt {
         }
     }
 
-    /// Returns the text that [`unconfirmed`] takes.
+    /// Returns the text to pass to [`unconfirmed`]: the cause, with the prefix `connection lost` if the connection was
+    /// lost or reset.
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Timeout(_) | Self::SlowNacks | Self::WorkersStuck | Self::ConnectionLost(_) => {
@@ -94,7 +98,7 @@ impl Doubt {
     }
 }
 
-/// Parts of stored texts, and the reason that each stands for. The first match counts.
+/// Substrings of stored texts, each with the [`Reason`] that it indicates. The first entry that matches decides.
 pub(crate) const MARKS: [(&str, Reason); 18] = [
     ("payload_max is ", Reason::TooLarge),
     ("message size ", Reason::TooLarge),
@@ -122,17 +126,17 @@ const BEFORE_ROUTING_KEY: [&str; 3] = ["there is no queue", "for routing key", "
 /// The words that follow the size of a message in a stored text.
 const AFTER_SIZE: [&str; 3] = ["payload_max is ", "is larger than ", "frame_max is "];
 
-/// The text after `in_a_row` attempts without a confirm.
+/// Returns the `last_error` for an event that has had `in_a_row` consecutive attempts without a confirm.
 pub(crate) fn unconfirmed(in_a_row: u32, why: &str) -> String {
     format!("{UNCONFIRMED}{in_a_row}: {why}; it may have been delivered and is sent again")
 }
 
-/// The text for a confirmed event that the table refuses to mark PUBLISHED.
+/// Returns the `last_error` for a confirmed event whose update to PUBLISHED the table has rejected.
 pub(crate) fn unwritten(why: &str) -> String {
     format!("{UNCONFIRMED}1: the broker has it, but the table does not take that: {why}")
 }
 
-/// The text after a nack.
+/// Returns the `last_error` for an event that the broker has nacked.
 pub(crate) fn nacked() -> String {
     format!(
         "{NACKED}: a queue is full or not available; see its length limit and its state; \
@@ -140,17 +144,19 @@ pub(crate) fn nacked() -> String {
     )
 }
 
-/// The text for a refused event of which a queue may have a copy.
+/// Returns `why` with the prefix which says that a queue may already have the message.
 pub(crate) fn in_doubt(why: &str) -> String {
     format!("{IN_DOUBT}{}", why.trim_start_matches(IN_DOUBT))
 }
 
-/// The text that replaces `before`. If a queue may have a copy, the new text says so too.
+/// Returns the new `last_error` that replaces `before`. If `before` says that a queue may already have the message, the
+/// new text says so too.
 pub(crate) fn keeping_doubt(before: Option<&str>, why: String) -> String {
     if may_be_duplicate(before) && !may_be_duplicate(Some(&why)) { in_doubt(&why) } else { why }
 }
 
-/// The text as a column can store it: without NUL, and cut to `max` bytes at a character border.
+/// Returns the text in a form that the column can store: without NUL, and truncated to `max` bytes at a character
+/// boundary.
 pub(crate) fn fitted(text: &str, max: usize) -> String {
     let mut text = text.replace('\0', "");
     let border = (0..=max.min(text.len())).rfind(|at| text.is_char_boundary(*at));
@@ -158,24 +164,24 @@ pub(crate) fn fitted(text: &str, max: usize) -> String {
     text
 }
 
-/// Whether the event's next message may be a duplicate.
+/// Returns whether sending the event again may create a duplicate.
 pub fn may_be_duplicate(last_error: Option<&str>) -> bool {
-    // Not only at the start: `retry` puts its own mark before the old text.
+    // Search the whole text for these two marks, because `retry` puts its own mark before the old text.
     let is_in_doubt = |text: &str| text.contains(NACKED) || text.contains(IN_DOUBT);
     unconfirmed_in_a_row(last_error) > 0 || was_sent_again(last_error) || last_error.is_some_and(is_in_doubt)
 }
 
-/// Whether an operator has made an event due again.
+/// Returns whether `last_error` says that an operator has retried the event.
 pub fn was_retried(last_error: Option<&str>) -> bool {
     was_sent_again(last_error) || last_error.is_some_and(|text| text.starts_with(RETRIED))
 }
 
-/// Whether an operator has made an event due again that was sent before.
+/// Returns whether `last_error` says that an operator has retried an event that was sent before.
 pub fn was_sent_again(last_error: Option<&str>) -> bool {
     last_error.is_some_and(|text| text.starts_with(RESENT))
 }
 
-/// How many attempts in a row ended without a confirm.
+/// Returns the number of consecutive attempts that ended without a confirm.
 pub fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
     last_error
         .and_then(|text| text.strip_prefix(UNCONFIRMED))
@@ -184,31 +190,33 @@ pub fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
         .unwrap_or(0)
 }
 
-/// Whether the last attempt ended because its confirm took too long.
+/// Returns whether the last attempt ended because a confirm took too long.
 pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
     let names_a_timeout = |text: &str| text.contains(TIMED_OUT) || text.contains(STUCK);
     unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(names_a_timeout)
 }
 
-/// Whether the last attempt timed out on this very message. Other messages that time out may only have shared its
-/// connection.
+/// Returns whether the last attempt timed out because this message's own confirm was late. A message can also time out
+/// merely because it shared a connection with a late message.
 pub(crate) fn was_overdue(last_error: Option<&str>) -> bool {
     timed_out(last_error) && last_error.is_some_and(|text| text.contains(OVERDUE))
 }
 
-/// The reason that a stored text stands for. Only for texts whose [`Reason`] is no longer at hand.
+/// Derives the [`Reason`] from a stored text. Use this only if the attempt's own `Reason` is no longer available.
 pub(crate) fn reason(text: &str) -> Reason {
     MARKS.iter().find(|(mark, _)| text.contains(mark)).map_or(Reason::Other, |(_, reason)| *reason)
 }
 
-/// Returns the reason that an operator's search text names, in the word of the metrics.
+/// Returns the reason whose name, as the metrics spell it, equals an operator's search text in any letter case.
 pub(crate) fn reason_named(wanted: &str) -> Option<Reason> {
     Reason::ALL.into_iter().find(|reason| reason.as_str().eq_ignore_ascii_case(wanted))
 }
 
-/// Whether an operator's search text matches a stored text. `sql::operate::PAGE` decides in the same way.
+/// Returns whether an operator's search text matches a stored text. The query `sql::operate::PAGE` applies the same
+/// rules.
 ///
-/// The word of a reason is compared in its own letter case, or `route` would match every `NO_ROUTE`.
+/// If the search text is the name of a reason, the substring search is case-sensitive. Otherwise `route` would match
+/// every `NO_ROUTE`.
 pub(crate) fn matches(text: &str, wanted: &str) -> bool {
     match reason_named(wanted) {
         Some(named) => reason(text) == named || text.contains(wanted),

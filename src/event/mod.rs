@@ -1,6 +1,6 @@
-//! The nouns: an event as it is claimed, its outcome, and what a run adds up to.
+//! Defines a claimed event, the outcome of publishing it, and the counts of those outcomes.
 //!
-//! No I/O and no decisions.
+//! This module does no I/O and makes no decisions.
 
 pub(crate) mod last_error;
 pub(crate) mod reason;
@@ -15,43 +15,46 @@ pub use crate::outbox::append::new_event::{NewEvent, NewPayload};
 pub(crate) use reason::{Attempt, Reason};
 pub(crate) use row::{Identity, Row, Version};
 
-/// An event as the table holds it, without its payload.
+/// An event as it was read from the outbox table, without its payload.
 ///
-/// The claim cuts texts that are too long for AMQP to just over its limit, so that one odd row cannot fill the memory.
+/// If a text column is too long for AMQP, the claim truncates it to just over AMQP's limit, so that one oversized row
+/// cannot fill the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The row's number; the order of events with one key.
+    /// The row's id. Events with the same ordering key are published in the order of this id.
     pub id: i64,
-    /// The message id, such as a ULID or a UUID. Published as it is stored.
+    /// The event's id, such as a ULID or a UUID. It is published unchanged as the message id.
     pub event_id: String,
-    /// What happened, such as `order.created`. Chooses the route.
+    /// The event's type, such as `order.created`. The type selects the route.
     pub event_type: String,
-    /// Events with one key leave in `id` order.
+    /// The ordering key. Events with the same key are published in `id` order.
     pub ordering_key: Option<String>,
     /// The message's headers.
     pub headers: Headers,
-    /// Overrides the route's exchange.
+    /// The exchange to publish to. If it is set, it overrides the route's exchange.
     pub exchange: Option<String>,
-    /// Overrides the route's routing key.
+    /// The routing key to publish with. If it is set, it overrides the route's routing key.
     pub routing_key: Option<String>,
-    /// When it was created, in seconds since 1970; none if a message cannot carry that time.
+    /// The creation time in seconds since 1970, or `None` if an AMQP timestamp cannot represent that time.
     pub created_at: Option<u64>,
-    /// What is left of its life at the claim, by the database's clock; zero when it is over.
+    /// The time from the claim until `expired_at`, by the database's clock. It is zero if the event has expired, and
+    /// `None` if the event has no expiry.
     pub expires_in: Option<Duration>,
-    /// Whether it is WAITING and older than `max_age`. The age of a scheduled event counts from its due time.
+    /// This is true if the event is WAITING and older than `max_age`. The age of a scheduled event counts from its due
+    /// time.
     pub over_max_age: bool,
-    /// Whether its status is FAILED.
+    /// This is true if the event's status is FAILED.
     pub failed: bool,
-    /// How often it was refused.
+    /// The number of failed attempts. Nacks and missing confirms are not counted.
     pub fail_count: u32,
-    /// How long it backed off after its last attempt; zero if it did not.
+    /// The retry delay that followed the last attempt, or zero if there was no delay.
     pub last_backoff: Duration,
-    /// Why the last attempt did not end in a confirm.
+    /// The column `last_error`, which says why the last attempt did not end in a confirm.
     pub last_error: Option<String>,
 }
 
 impl Event {
-    /// An event that was never tried, without any optional value.
+    /// Creates an event that has had no attempt yet, with all optional values unset.
     pub fn new(id: i64, event_id: impl Into<String>, event_type: impl Into<String>) -> Self {
         Self {
             id,
@@ -72,68 +75,71 @@ impl Event {
     }
 }
 
-/// An event's headers as the table holds them.
+/// An event's headers as they were read from the outbox table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Headers {
     /// The column is null.
     None,
-    /// The column's JSON text.
+    /// The column holds this JSON text.
     Json(String),
-    /// More text than any message's headers can hold; this many bytes. Not fetched.
+    /// The column holds this number of bytes, which is more than a message's headers can take. The text was not
+    /// fetched.
     TooLarge(usize),
 }
 
-/// An event's payload as the table holds it.
+/// An event's payload as it was read from the outbox table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Payload {
-    /// The exact bytes stored.
+    /// The payload's bytes, exactly as they are stored.
     Stored(Vec<u8>),
-    /// More than `payload_max`; this many bytes. Not fetched.
+    /// The payload has this number of bytes, which is more than `payload_max`. It was not fetched.
     TooLarge(usize),
     /// The column is null.
     Missing,
 }
 
-/// What became of one event: a fact, not a decision.
+/// The result of one attempt to publish an event. `policy` decides from this result what is written to the row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum Outcome {
-    /// The broker took it.
+    /// The broker confirmed the message.
     Confirmed(Receipt),
-    /// Refused for a reason that may pass or be fixed: unroutable, or something that the configuration decides.
+    /// The attempt failed for a reason that may go away or be fixed: for example, the message is unroutable, or exceeds
+    /// a configured limit.
     Refused(String),
-    /// The broker's back-pressure: a nack.
+    /// The broker nacked the message, which is how it applies back-pressure.
     Busy(String),
-    /// It can never be sent over AMQP as it is.
+    /// The event can never be sent over AMQP unless its row is changed.
     Invalid(String),
-    /// Sent, but the connection or the deadline ended before its confirm: it may or may not have arrived.
+    /// The message was sent, but the connection ended or the deadline passed before the confirm. The broker may or may
+    /// not have the message.
     Unknown(String),
-    /// Not sent.
+    /// The message was not sent.
     Unsent,
 }
 
-/// How many events ended how, in a tick or a run.
+/// The number of events with each result, in one tick or one run of a relay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
-    /// Claimed, whatever became of them.
+    /// The number of claimed events, whatever their result.
     pub claimed: u64,
-    /// Confirmed and settled: PUBLISHED, or deleted by a `retention` of zero.
+    /// The number of confirmed events that were marked PUBLISHED, or were deleted because `retention` is zero.
     pub published: u64,
-    /// Refused or nacked, and due again later.
+    /// The number of events whose attempt failed or was nacked, and that will be tried again.
     pub failed: u64,
-    /// Refused for the last time, or unsendable.
+    /// The number of events that became DEAD, because they reached `max_failures` or can never be sent.
     pub dead: u64,
-    /// Out of time before they were sent.
+    /// The number of events that expired before they were sent.
     pub expired: u64,
-    /// Sent without learning whether they arrived; due again.
+    /// The number of events that were sent but got no confirm. They will be sent again.
     pub unconfirmed: u64,
-    /// Handed back unsent.
+    /// The number of claimed events that were released without being sent.
     pub released: u64,
-    /// Deleted or finished by someone else between claim and settle.
+    /// The number of events that another session deleted or finished after they were claimed.
     pub gone: u64,
-    /// Their outcome is not stored: the table refused or ignored the update. The same relay does not send the
-    /// confirmed ones again.
+    /// The number of events whose result was not stored, because the table rejected or ignored the update. If such an
+    /// event was confirmed, the same relay does not send it again.
     pub unwritten: u64,
 }
 
@@ -152,19 +158,20 @@ impl AddAssign for Tally {
 }
 
 impl Tally {
-    /// Whether events were refused or are still due.
+    /// Returns whether any event failed, became DEAD, got no confirm, was released unsent, or could not be updated.
     pub fn leaves_work(&self) -> bool {
         self.failed + self.dead + self.unconfirmed + self.released + self.unwritten > 0
     }
 
-    /// The counts by their names: `claimed` and `published` always, the others where they are not zero.
+    /// Returns the counts with their names. `claimed` and `published` are always included, and the other counts only if
+    /// they are not zero.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         self.all_counts()
             .into_iter()
             .filter(|&(name, count)| count > 0 || matches!(name, "claimed" | "published"))
     }
 
-    /// Every count, named as in the log, the metrics and JSON.
+    /// Returns every count, with the name that it has in the log, the metrics and JSON.
     pub(crate) fn all_counts(&self) -> [(&'static str, u64); 9] {
         [
             ("claimed", self.claimed),
@@ -181,7 +188,8 @@ impl Tally {
 }
 
 impl std::fmt::Display for Tally {
-    /// `claimed 7: published 5, failed 1, expired 1`, without what did not happen.
+    /// Writes a summary such as `claimed 7: published 5, failed 1, expired 1`. Results with a count of zero are left
+    /// out.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "claimed {}", self.claimed)?;
         let parts = [

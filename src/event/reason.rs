@@ -1,17 +1,19 @@
-//! Why an attempt did not end in a confirm, as a value that can be counted. Pure.
+//! Classifies why an attempt did not end in a confirm, so that failures can be counted by reason. This file does no
+//! I/O.
 
 use crate::confirm::Receipt;
 use crate::event::Outcome;
 use crate::event::last_error::Doubt;
 
-/// How one attempt to send an event ended. Whoever finds the outcome also names its reason.
+/// The outcome of one attempt to send an event, with its reason. The code that determines the outcome also sets the
+/// reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Attempt {
     pub(crate) outcome: Outcome,
-    /// None when the event was confirmed or not sent.
+    /// The reason for the failure, or `None` if the event was confirmed or not sent.
     pub(crate) reason: Option<Reason>,
-    /// Whether the cause of a missing confirm may lie outside this message: other messages were in flight too when the
-    /// connection was lost, or the message's destination confirms nothing at all.
+    /// This is true if the cause of a missing confirm may lie outside this message: other messages were in flight too
+    /// when the connection was lost, or the message's destination confirms nothing at all.
     pub(crate) is_shared: bool,
 }
 
@@ -38,7 +40,7 @@ impl Attempt {
         Self::new(Outcome::Invalid(text.into()), Some(Reason::Invalid))
     }
 
-    /// Why it did not end in a confirm.
+    /// Returns the text that says why the attempt failed. The text is empty if the event was confirmed or not sent.
     pub(crate) fn into_text(self) -> String {
         match self.outcome {
             Outcome::Refused(why) | Outcome::Busy(why) | Outcome::Invalid(why) | Outcome::Unknown(why) => why,
@@ -51,34 +53,34 @@ impl Attempt {
     }
 }
 
-/// Why an attempt did not end in a confirm.
+/// The reason why an attempt to publish an event did not end in a confirm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Reason {
-    /// No queue is bound for it.
+    /// The broker could not route the message to any queue.
     Unroutable,
-    /// Its exchange is missing.
+    /// The message's exchange does not exist.
     NoExchange,
-    /// The broker's user may not write there.
+    /// The broker's user has no permission to publish to the exchange, or with the routing key.
     Denied,
-    /// The broker's back-pressure: a queue is full or not available.
+    /// The broker nacked the message, because a queue is full or not available.
     Nacked,
-    /// More bytes than `payload_max`, or than the broker takes.
+    /// The message is larger than `payload_max`, or than the broker's size limit.
     TooLarge,
-    /// Its route makes no usable routing key, headers or body of it.
+    /// The event's route cannot build a valid routing key, headers or body from the event.
     Route,
-    /// It can never be sent over AMQP as it is.
+    /// The event can never be sent over AMQP unless its row is changed.
     Invalid,
-    /// Sent, and no confirm came in time.
+    /// The message was sent, but no confirm arrived in time.
     NoConfirm,
-    /// Sent, and its channel or the connection ended before the confirm.
+    /// The message was sent, but its channel or the connection closed before the confirm.
     Connection,
-    /// Anything else that the broker says.
+    /// The attempt failed for another reason, such as any other error from the broker.
     Other,
 }
 
 impl Reason {
-    /// All of them.
+    /// A list of all reasons.
     pub const ALL: [Self; 10] = [
         Self::Unroutable,
         Self::NoExchange,
@@ -92,12 +94,12 @@ impl Reason {
         Self::Other,
     ];
 
-    /// Whether the event may have arrived all the same.
+    /// Returns whether the confirm is merely missing, so that the broker may have received the message.
     pub fn leaves_doubt(self) -> bool {
         matches!(self, Self::NoConfirm | Self::Connection)
     }
 
-    /// As a word in lower case, such as `no_exchange`.
+    /// Returns the reason's name in lower case, such as `no_exchange`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unroutable => "unroutable",

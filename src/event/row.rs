@@ -1,33 +1,35 @@
-//! A row of the outbox, as the relay and a replay work on it. No I/O and no decisions.
+//! Defines a fetched row of the outbox table, as the relay and a replay use it. This file does no I/O and makes no
+//! decisions.
 
 use std::ops::Deref;
 
 use crate::event::last_error::was_retried;
 use crate::event::{Event, Payload};
 
-/// Which event a row holds: the number that the SQL part `identity` makes of it. Row ids are given out again after a restore
-/// or a failover, so whatever is remembered of a row beyond its claim is remembered with this.
+/// A hash that identifies the event in a row; the SQL part `identity` computes it. Row ids are reused after a restore
+/// or a failover, so code that remembers a row after its claim has ended must remember this hash too.
 pub(crate) type Identity = i64;
 
-/// A fetched row. It is private, so it can gain a field for each new column.
+/// A fetched row. Unlike [`Event`], this type is not public, so it can gain a field for each new column.
 #[derive(Debug, Clone)]
 pub(crate) struct Row {
-    /// The columns that were released. Observers borrow these, so telling them copies nothing.
+    /// The columns that the public [`Event`] has. Observers borrow this field, so notifying them copies nothing.
     pub(crate) event: Event,
     pub(crate) payload: Payload,
-    /// In microseconds since 1970.
+    /// The creation time in microseconds since 1970.
     pub(crate) created_at_us: Option<i64>,
-    /// 0 if it is not known.
+    /// The hash that identifies the row's event, or 0 if the hash is not known.
     pub(crate) identity: Identity,
-    /// Why its values could not be read. Such a row is never sent.
+    /// The reason why the row's values could not be read. Such a row is never sent.
     pub(crate) unreadable: Option<String>,
 }
 
-/// What a confirm is good for: one event, and no later retry of it by an operator.
+/// The state of a row at the time of its claim. A confirm applies only to this state: it does not apply if the row now
+/// holds another event, or if an operator has since retried the event.
 #[derive(Debug, Clone)]
 pub(crate) struct Version {
     pub(crate) identity: Identity,
-    /// `last_error` at the claim, if it showed a retry.
+    /// The row's `last_error` at the time of the claim, if that text recorded an operator's retry.
     pub(crate) retried: Option<String>,
 }
 
@@ -39,7 +41,7 @@ impl Row {
         }
     }
 
-    /// Moves the payload out, for the row's message.
+    /// Moves the payload out of the row, so that the message can use it without a copy.
     pub(crate) fn take_payload(&mut self) -> Payload {
         std::mem::replace(&mut self.payload, Payload::Missing)
     }

@@ -1,4 +1,5 @@
-//! A route's `headers` and `body`, which give a message the form that its consumer's framework expects. Pure.
+//! Validates and fills in a route's `headers` and `body`, which give a message the format that its consumer's framework
+//! expects. This file does no I/O.
 //!
 //! No event can change the structure of a body: `{payload}` stands for exactly one JSON value, and the other
 //! placeholders stand within strings and are escaped.
@@ -20,7 +21,7 @@ use super::{FRAME_MAX, Message, SHORT_STRING_MAX, check_frame, headers};
 const PLACEHOLDERS: [&str; 5] = ["event_id", "event_uuid", "event_type", "ordering_key", "created_at"];
 const PAYLOAD: &str = "payload";
 
-/// Reads a route's `headers` from JSON text.
+/// Parses and validates a route's `headers` from JSON text.
 pub(crate) fn parse_headers(json: &str) -> Result<Map<String, Value>, String> {
     let headers = headers::parse(&Headers::Json(json.into()))?;
     map_strings(&headers.clone().into(), &|text| sample(text, &PLACEHOLDERS, |_| ""))?;
@@ -29,10 +30,11 @@ pub(crate) fn parse_headers(json: &str) -> Result<Map<String, Value>, String> {
     Ok(message.headers)
 }
 
-/// Checks a route's `body`.
+/// Checks that a route's `body` is valid JSON once its placeholders are filled in.
 pub(crate) fn parse_body(text: &str) -> Result<String, String> {
     let known = [&PLACEHOLDERS[..], &[PAYLOAD]].concat();
-    // The first stand-in is valid only where a value belongs, the second only within a string.
+    // The sample for `{payload}` is valid JSON only in place of a value, and the sample for the other placeholders only
+    // within a string. A misplaced placeholder therefore makes the JSON invalid.
     if !is_json(&sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?) {
         return Err(
             "it is not JSON; write {payload} without quotes, and other placeholders within quotes".into()
@@ -41,7 +43,7 @@ pub(crate) fn parse_body(text: &str) -> Result<String, String> {
     Ok(text.into())
 }
 
-/// Adds those of a route's headers that the row does not set.
+/// Adds the route's headers to the row's own headers. If both set a header, the row's value is kept.
 pub(super) fn add_headers(
     own: &mut Map<String, Value>,
     route: &Map<String, Value>,
@@ -56,7 +58,7 @@ pub(super) fn add_headers(
     headers::check(own).map_err(|why| refused(format!("with its route's headers, {why}")))
 }
 
-/// A route's body for this event, if it has at most `max` bytes.
+/// Fills in a route's `body` template for this event. Fails if the result has more than `max` bytes.
 pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> Result<Vec<u8>, Attempt> {
     let parts = expand(template, |name| {
         if name == PAYLOAD {
@@ -74,14 +76,14 @@ pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> R
     Ok(parts.concat().into_bytes())
 }
 
-/// What one of the [`PLACEHOLDERS`] stands for.
+/// Returns the event's value for one of the [`PLACEHOLDERS`].
 fn value<'a>(name: &str, event: &'a Row) -> Result<Cow<'a, str>, Attempt> {
     let value = match name {
         "event_id" => Ok(event.event_id.as_str().into()),
         "event_uuid" => uuid(&event.event_id).ok_or("the event id is neither a ULID nor a UUID"),
         "event_type" => Ok(event.event_type.as_str().into()),
         "ordering_key" => match event.ordering_key.as_deref() {
-            // The claim fetches only the beginning of a longer key.
+            // The claim truncates a longer key, so the full value is not available here.
             Some(key) if key.len() > SHORT_STRING_MAX => Err("the key has over 255 bytes"),
             key => key.map(Cow::from).ok_or("the event has none"),
         },
@@ -96,7 +98,7 @@ fn uuid(id: &str) -> Option<Cow<'_, str>> {
     if id.chars().all(|c| c == '-' || c.is_ascii_hexdigit()) && id.replace('-', "").len() == 32 {
         return Some(id.into());
     }
-    // From 8 on, 26 characters have more than 128 bits.
+    // A text of 26 characters that begins with `8` or a later character needs more than 128 bits, and so is not a ULID.
     let mut text = format!("{:032x}", u128::from(Ulid::from_string(id).ok().filter(|_| id < "8")?));
     [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
     Some(text.into())

@@ -1,6 +1,7 @@
-//! Which headers a message can carry, and how many bytes they take. Pure.
+//! Checks that a message can carry an event's headers, and computes their encoded size. This file does no I/O.
 //!
-//! The broker closes the connection over a header name of 256 bytes (541), and over headers larger than a frame (501).
+//! The broker closes the connection if a header name has 256 bytes (reply code 541), or if the headers are larger than
+//! a frame (501).
 
 use serde_json::{Map, Value};
 
@@ -12,17 +13,18 @@ use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, properties};
 /// The largest frame that we negotiate, in bytes; RabbitMQ's default.
 pub const FRAME_MAX: u32 = 131_072;
 
-/// What a frame spends on its type, channel, size and end mark.
+/// The number of bytes that a frame needs for its type, channel, size and end marker.
 const FRAME_OVERHEAD: usize = 8;
 
-/// The most bytes of JSON text that are fetched as headers. More cannot fit a frame, even if all of it is escapes.
+/// The maximum size of the headers' JSON text that a claim fetches, in bytes. A longer text cannot fit into a frame,
+/// even if it consists only of escape sequences.
 pub const HEADERS_TEXT_MAX: usize = 8 * FRAME_MAX as usize;
 
-/// The most values in a message's headers, at all depths together. The client's time to encode them grows with the
-/// square (measured: 0.1 s for 2,000, 6 s for 14,000).
+/// The maximum number of values in a message's headers, including nested values. The AMQP client's encoding time grows
+/// quadratically with this number (measured: 0.1 s for 2,000, 6 s for 14,000).
 pub(super) const VALUES_MAX: usize = 2_000;
 
-/// The stored headers, or why no message can carry them.
+/// Parses the stored headers. The error says why no message can carry them.
 pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
     let json = match stored {
         Headers::None => return Ok(Map::new()),
@@ -43,7 +45,8 @@ pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     if count > VALUES_MAX {
         return Err(format!("headers hold {count} values, at most {VALUES_MAX} can be sent"));
     }
-    // The broker reads these two as further routing keys, and closes the channel over anything else.
+    // The broker treats `CC` and `BCC` as lists of further routing keys, and closes the channel if they hold anything
+    // else.
     for name in ["CC", "BCC"] {
         let is_key = |key: &Value| key.as_str().is_some_and(|key| key.len() <= SHORT_STRING_MAX);
         let are_keys = |value: &Value| value.as_array().is_some_and(|keys| keys.iter().all(is_key));
@@ -54,7 +57,7 @@ pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     properties::check(headers)
 }
 
-/// Counts a table's values at all depths, and checks the names on the way.
+/// Counts a table's values, including nested values. Fails if a name is too long for AMQP.
 fn count_table(table: &Map<String, Value>) -> Result<usize, String> {
     if table.keys().any(|name| name.len() > SHORT_STRING_MAX) {
         return Err(format!("a header's name is over {SHORT_STRING_MAX} bytes long"));
@@ -81,19 +84,20 @@ pub(crate) fn check_frame(message: &Message, frame_max: u32) -> Result<(), Attem
     Err(Attempt::invalid(format!("headers take {size} bytes, at most {limit} fit: frame_max is {frame_max}")))
 }
 
-/// The bytes that these headers take in a message, if it can carry them.
+/// Returns the encoded size of these headers in bytes, or an error if no message can carry them.
 pub(crate) fn headers_size(json: String) -> Result<usize, Outcome> {
     parse(&Headers::Json(json)).map(|headers| table_size(&headers)).map_err(Outcome::Invalid)
 }
 
-/// The bytes of the message's content header: AMQP 0-9-1, section 4.2.6.1.
+/// Returns the size of the message's content header in bytes (AMQP 0-9-1, section 4.2.6.1).
 fn content_header_size(message: &Message) -> usize {
-    const FIXED: usize = 2 + 2 + 8 + 2; // class, weight, body size, property flags
+    const FIXED: usize = 2 + 2 + 8 + 2; // These are the class, weight, body size and property flags.
     const TIMESTAMP_AND_DELIVERY_MODE: usize = 8 + 1;
-    const EXPIRATION: usize = 1 + 10; // the longest number of 32 bits
+    const EXPIRATION: usize = 1 + 10; // One byte holds the length, and a `u32` has up to 10 digits.
     let shorts = [&message.content_type, &message.message_id, &message.event_type, APP_ID];
     let shorts: usize = shorts.iter().map(|text| 1 + text.len()).sum();
-    // Room is kept for the duplicate header, so that a message that fits once fits again.
+    // Reserve space for the possible-duplicate header, so that a message that fits now still fits when it is sent
+    // again.
     let is_marked = message.headers.get(POSSIBLE_DUPLICATE).is_some_and(Value::is_boolean);
     let reserved = if is_marked { 0 } else { 1 + POSSIBLE_DUPLICATE.len() + value_size(&Value::Bool(true)) };
     FIXED + TIMESTAMP_AND_DELIVERY_MODE + EXPIRATION + shorts + table_size(&message.headers) + reserved

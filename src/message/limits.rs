@@ -1,7 +1,8 @@
-//! The limits on a message's names, body and expiration. Pure.
+//! Checks the limits on a message's names, body and expiration. This file does no I/O.
 //!
-//! The broker enforces them by closing the channel or the connection, which would hit other events too. On RabbitMQ
-//! 3.10 a routing key of 256 bytes closes the connection with 501, and a message id of 256 bytes with 541.
+//! The broker enforces its limits by closing the channel or the connection, which would affect other events too. On
+//! RabbitMQ 3.10 a routing key of 256 bytes closes the connection with reply code 501, and a message id of 256 bytes
+//! with 541.
 
 use std::time::Duration;
 
@@ -9,13 +10,14 @@ use crate::event::{Attempt, Reason};
 use crate::event::{Event, Payload};
 use crate::route::Template;
 
-/// The longest AMQP short string, in bytes: its length is one byte on the wire.
+/// The maximum length of an AMQP short string in bytes. The protocol stores the length in one byte.
 pub const SHORT_STRING_MAX: usize = 255;
 
-/// The longest exchange name, in bytes. The broker's refusals repeat the name, and are cut at 255 bytes.
+/// The maximum length of an exchange name in bytes. It is below AMQP's limit, because the broker's error texts quote
+/// the name and are truncated at 255 bytes.
 pub const EXCHANGE_MAX: usize = 200;
 
-/// Checks the texts that a message takes from the row as they are.
+/// Checks the lengths of the columns that are copied unchanged into the message.
 pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
     let short = |column: &str, text: &str, max: usize| match text.len() > max {
         true => Err(Attempt::invalid(format!("{column} is over {max} bytes long"))),
@@ -57,8 +59,8 @@ pub(super) fn body(payload: Payload, payload_max: usize) -> Result<Vec<u8>, Atte
     ))
 }
 
-/// The whole milliseconds left; none beyond the 32 bits that the broker reads. Never 0, which would mean "drop it
-/// unless a consumer waits".
+/// Converts the time until expiry into whole milliseconds. Returns `None` if the number exceeds the 32 bits that the
+/// broker reads. The result is never 0, because the broker would then drop the message unless a consumer is waiting.
 pub(super) fn expiration_ms(left: Duration) -> Option<u32> {
     u32::try_from(left.as_millis().max(1)).ok()
 }

@@ -1,4 +1,5 @@
-//! From an event to the message that carries it. What cannot be sent is refused before it touches a channel. Pure.
+//! Builds the AMQP message for an event. An event that cannot be sent is rejected here, before it reaches a channel.
+//! This module does no I/O.
 
 pub(crate) mod envelope;
 mod headers;
@@ -22,17 +23,17 @@ pub use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
 /// The `app_id` of every message.
 pub const APP_ID: &str = "outboxd";
 
-/// The header on a message that may have been delivered before.
+/// The name of the header that marks a message which may have been delivered before.
 pub const POSSIBLE_DUPLICATE: &str = "x-outboxd-possible-duplicate";
 
-/// A message, ready for a channel in confirm mode.
+/// An AMQP message that is ready to be published.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Message {
-    /// Empty for the default exchange.
+    /// The name of the exchange. It is empty for the default exchange.
     pub exchange: String,
-    /// At most 255 bytes.
+    /// The routing key, which has at most 255 bytes.
     pub routing_key: String,
-    /// Whether the broker returns it when no queue is bound for it.
+    /// If this is true, the broker returns the message when it cannot route it to any queue.
     pub mandatory: bool,
     /// The route's content type. An empty one is not sent.
     pub content_type: String,
@@ -40,18 +41,18 @@ pub struct Message {
     pub message_id: String,
     /// The event type.
     pub event_type: String,
-    /// The event's creation, in seconds since 1970.
+    /// The event's creation time, in seconds since 1970.
     pub timestamp: Option<u64>,
-    /// What is left of its life, in milliseconds: the broker drops it from a queue after that.
+    /// The time until the event expires, in milliseconds. The broker drops the message from a queue after this time.
     pub expiration_ms: Option<u32>,
-    /// The event's headers, with their JSON types. Some are sent as [`properties`].
+    /// The event's headers, with their JSON types. Some reserved headers are sent as [`properties`] instead.
     pub headers: Map<String, Value>,
-    /// The payload's exact bytes, within its route's `body` if there is one.
+    /// The payload's exact bytes. If the route has a `body` template, this is the filled-in template.
     pub body: Vec<u8>,
 }
 
 impl Message {
-    /// The message for an event, or why the event cannot be sent.
+    /// Builds the message for an event. The error says why the event cannot be sent.
     pub(crate) fn of(event: &Row, payload: Payload, routing: &RouteTable) -> Result<Self, Attempt> {
         event.unreadable.clone().map_or(Ok(()), |why| Err(Attempt::invalid(why)))?;
         let route = routing.route(&event.event_type);
@@ -82,7 +83,8 @@ impl Message {
         Ok(message)
     }
 
-    /// A message for no queue. The broker tells its alarms only to a connection that has published.
+    /// Returns a probe message, which is meant to reach no queue. The relay needs it because the broker reports its
+    /// alarms only to a connection that has published.
     pub fn probe() -> Self {
         const PROBE_KEY: &str = "outboxd.probe";
         Self {
@@ -114,8 +116,9 @@ impl RouteEntry {
 
     /// Returns the exchange and the routing key with which the event's row overrides this route.
     ///
-    /// ORMs write an empty text for an unset one. No queue has the empty name, so a row overrides nothing if it would
-    /// go to the default exchange with an empty routing key. In any other destination an empty text has a meaning.
+    /// ORMs write an empty string for an unset column. No queue has an empty name, so a row overrides nothing if its
+    /// message would go to the default exchange with an empty routing key. In every other case, an empty string is a
+    /// real override.
     pub(crate) fn overrides<'a>(&self, event: &'a Event) -> (Option<&'a str>, Option<&'a str>) {
         let own = (event.exchange.as_deref(), event.routing_key.as_deref());
         let is_blank = match own {

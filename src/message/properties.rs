@@ -1,27 +1,28 @@
-//! A message's properties, and the reserved headers that set some of them. Pure.
+//! Defines a message's AMQP properties, and the reserved headers that set some of them. This file does no I/O.
 //!
-//! The reserved headers stay among a [`Message`]'s headers until it is published, and count as headers towards the frame's
-//! size. A property is always shorter than its header, so what fits also fits through an older relay, which sends them as
-//! headers.
+//! The reserved headers stay among a [`Message`]'s headers until it is published, and count as headers towards the
+//! frame's size. A property is always shorter than its header, so this count is safe. A message that fits here also
+//! fits on an older relay, which sends the reserved headers as ordinary headers.
 
 use serde_json::{Map, Value};
 
 use super::{APP_ID, Message, SHORT_STRING_MAX};
 
-/// Sets `priority`.
+/// The header that sets the property `priority`.
 pub const PRIORITY: &str = "x-outboxd-priority";
-/// Sets `correlation_id`.
+/// The header that sets the property `correlation_id`.
 pub const CORRELATION_ID: &str = "x-outboxd-correlation-id";
-/// Sets `reply_to`.
+/// The header that sets the property `reply_to`.
 pub const REPLY_TO: &str = "x-outboxd-reply-to";
-/// Sets `content_encoding`.
+/// The header that sets the property `content_encoding`.
 pub const CONTENT_ENCODING: &str = "x-outboxd-content-encoding";
-/// Sets `content_type`, whatever the route says.
+/// The header that sets the property `content_type`. It overrides the route's content type.
 pub const CONTENT_TYPE: &str = "x-outboxd-content-type";
 
 const RESERVED: [&str; 5] = [PRIORITY, CORRELATION_ID, REPLY_TO, CONTENT_ENCODING, CONTENT_TYPE];
 
-/// RabbitMQ closes a channel that asks for replies here and does not consume them itself.
+/// The pseudo-queue for direct reply-to. RabbitMQ closes a channel that names it in `reply_to` without consuming from
+/// it.
 const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 /// AMQP's delivery mode for a persistent message, which a durable queue writes to disk before the broker confirms it.
@@ -35,10 +36,10 @@ pub(crate) struct Properties<'a> {
     pub(crate) priority: Option<u8>,
     pub(crate) correlation_id: Option<&'a str>,
     pub(crate) reply_to: Option<&'a str>,
-    /// Milliseconds, which AMQP carries as text.
+    /// The message's time to live in milliseconds, which AMQP carries as text.
     pub(crate) expiration: Option<String>,
     pub(crate) message_id: &'a str,
-    /// Seconds since 1970.
+    /// The event's creation time, in seconds since 1970.
     pub(crate) timestamp: Option<u64>,
     pub(crate) r#type: &'a str,
     pub(crate) app_id: &'a str,
@@ -65,7 +66,7 @@ impl Message {
         }
     }
 
-    /// The headers that are sent as headers.
+    /// Returns the headers without the reserved ones, which are sent as properties.
     pub(crate) fn plain_headers(&self) -> impl Iterator<Item = (&String, &Value)> {
         self.headers.iter().filter(|(name, _)| !RESERVED.contains(&name.as_str()))
     }
@@ -77,7 +78,7 @@ pub(crate) fn is_json(content_type: &str) -> bool {
     essence.rsplit(['/', '+']).next().is_some_and(|it| it.eq_ignore_ascii_case("json"))
 }
 
-/// Refuses a reserved header whose value cannot be sent. `sql/schema/0015_append.sql` has the same rules.
+/// Rejects a reserved header whose value cannot be sent. `sql/schema/0015_append.sql` has the same rules.
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     for (name, value) in headers.iter().filter(|(name, _)| RESERVED.contains(&name.as_str())) {
         let is_priority = |it: f64| it.fract() == 0.0 && (0.0..=255.0).contains(&it);

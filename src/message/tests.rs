@@ -1,4 +1,4 @@
-//! Events into messages, and what cannot be one.
+//! Tests how events become messages, and which events are rejected.
 
 use std::time::Duration;
 

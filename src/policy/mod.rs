@@ -43,8 +43,8 @@ pub(crate) use rules::{end_unsent, is_suspect};
 #[doc(hidden)]
 pub use rules::{frees_key, frees_key_when_written, unwritten};
 
-/// An event backs off once this many attempts in a row have ended without a confirm. It does not if the last attempt
-/// ended in a lost connection that carried other messages too, because any of them may have caused the loss.
+/// An event backs off once this many attempts in a row have ended without a confirm. The exception is an attempt on a
+/// lost connection that carried other messages too, because any of those messages may have caused the loss.
 const BACKOFF_AFTER: u32 = 3;
 
 /// The change that the relay writes to an event's row.

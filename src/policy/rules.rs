@@ -1,5 +1,5 @@
-//! Makes three decisions: which events expire or become DEAD without being sent, which events are resent apart from
-//! others because they may have caused a failure, and when the next event of an ordering key may be sent. This file
+//! Makes three decisions: which events expire or become DEAD without being sent, which events are resent on a separate
+//! channel because they may have broken a connection, and when the next event of an ordering key may be sent. This file
 //! does no I/O.
 
 use std::time::Duration;

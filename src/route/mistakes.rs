@@ -1,16 +1,17 @@
-//! Finds routes that are valid, but can hardly mean what was typed. Pure.
+//! Finds routes that are valid, but probably do not do what the user intended. This file does no I/O.
 //!
-//! These are only warnings, because a type, an exchange and a routing key may hold any character.
+//! The findings are only warnings, because an event type, an exchange and a routing key may contain any character.
 
 use super::placeholders;
 use super::table::{ExchangeType, RouteEntry, RouteTable};
 use crate::error::finding::Finding;
 use crate::text::{NOT_EXPANDED, holds_variable};
 
-/// What is wrong with a route, and the remedy.
+/// A description of a mistake in a route, and its remedy.
 type Mistake = (String, String);
 
-/// Parts of regular expressions. A backslash or a `$` alone is not among them, since class names of PHP and Java hold those.
+/// Substrings that suggest a regular expression. A lone backslash or `$` is not listed, because PHP and Java class
+/// names contain these characters.
 const REGEX_MARKS: [&str; 9] = [r"\.", "|", ".+", "]+", "]*", r"\w+", r"\w*", r"\d+", "*$"];
 
 /// The broker's own exchanges that ignore the routing key.
@@ -48,8 +49,8 @@ fn in_type(route: &RouteEntry) -> Option<Mistake> {
     Some((format!("matches only event types with {what}"), remedy))
 }
 
-/// Whether a pattern lists several types. .NET writes a comma between one type and its assembly, as in
-/// `Shop.Orders.Paid, Shop`.
+/// Returns whether a pattern seems to be a comma-separated list of event types. A .NET type with its assembly, such as
+/// `Shop.Orders.Paid, Shop`, does not count as a list.
 fn is_list(pattern: &str) -> bool {
     let mut dots = pattern.split(',').map(|part| part.matches('.').count());
     let (Some(first), Some(second)) = (dots.next(), dots.next()) else { return false };
@@ -90,7 +91,7 @@ fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
     Some((format!("publishes with the literal routing key {key:?}"), remedy.into()))
 }
 
-/// Finds a placeholder that is written as a shell's variable.
+/// Finds a placeholder that is written like a shell variable, such as `${event_type}`.
 fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
     let headers = serde_json::Value::from(route.headers.clone()).to_string();
     let body = route.body.as_deref().unwrap_or_default();

@@ -1,7 +1,8 @@
-//! Where an event goes: the first route whose pattern matches its type.
+//! Defines routes, which give each event its exchange and routing key. An event takes the first route whose pattern
+//! matches its type.
 //!
-//! Pure. A route is valid by construction; a route with `headers`, a `body` or `declare` is given to a
-//! [`Builder`](crate::config::Builder).
+//! This module does no I/O. Patterns and templates are validated when they are parsed. [`Route`] has no fields for
+//! `headers`, `body` and `declare`; pass a route with these keys to a [`Builder`](crate::config::Builder).
 
 mod mistakes;
 pub(crate) mod placeholders;
@@ -18,41 +19,43 @@ pub const CONTENT_TYPE: &str = "application/json";
 /// One `[[route]]` of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
-    /// Which event types it is for.
+    /// The pattern that selects the event types of this route.
     pub event_type: Pattern,
-    /// Where they go.
+    /// The destination of the events that match the pattern.
     pub destination: Destination,
 }
 
-/// Where a message goes, and how it is published.
+/// The exchange and the routing key of a message, and the options for publishing it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
-    /// Name of the exchange; empty is the default exchange, which delivers to the queue named by the routing key.
+    /// The name of the exchange. An empty name means the default exchange, which delivers to the queue that the routing
+    /// key names.
     pub exchange: String,
-    /// The routing key, with its placeholders filled in per event.
+    /// The template of the routing key. Its placeholders are filled in for each event.
     pub routing_key: Template,
-    /// The message's content type; with an empty one, the message has none. Default: `application/json`.
+    /// The message's content type. If it is empty, the message is sent without a content type. Default:
+    /// `application/json`.
     pub content_type: String,
-    /// What happens when no queue is bound for a message. Default: [`Unroutable::Fail`].
+    /// The handling of a message that the broker routes to no queue. Default: [`Unroutable::Fail`].
     pub unroutable: Unroutable,
 }
 
-/// What happens to an event whose message the broker routes to no queue.
+/// The handling of an event whose message the broker routes to no queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Unroutable {
-    /// It is refused: published as `mandatory`, and a return counts as a failure.
+    /// The attempt fails. The message is published as `mandatory`, and a return from the broker counts as a failure.
     #[default]
     Fail,
-    /// It is fine: publish/subscribe that may have no subscriber yet. Not published as `mandatory`, unless the
-    /// event itself names the default exchange.
+    /// The event counts as published. This suits publish/subscribe, where an exchange may have no subscriber yet. The
+    /// message is not published as `mandatory`, unless the event itself names the default exchange.
     Accept,
 }
 
 impl Unroutable {
-    /// Reads `fail` or `accept`.
+    /// Parses `fail` or `accept`.
     ///
     /// # Errors
-    /// The accepted forms, when it is neither.
+    /// The text is neither of the two words. The error lists the accepted words.
     pub fn parse(text: &str) -> Result<Self, String> {
         match text {
             "fail" => Ok(Self::Fail),
@@ -62,7 +65,7 @@ impl Unroutable {
     }
 }
 
-/// The destination for `event_type`: that of the first matching route, else `fallback`.
+/// Returns the destination of the first route that matches `event_type`, or `fallback` if no route matches.
 #[doc(hidden)]
 pub fn find<'a>(routes: &'a [Route], fallback: &'a Destination, event_type: &str) -> &'a Destination {
     routes
@@ -71,15 +74,16 @@ pub fn find<'a>(routes: &'a [Route], fallback: &'a Destination, event_type: &str
         .map_or(fallback, |route| &route.destination)
 }
 
-/// An exact event type, or one with `*` for any run of characters, the empty one and dots included.
+/// A pattern for event types. `*` matches any number of characters, including dots; every other character matches only
+/// itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern(pub(crate) String);
 
 impl Pattern {
-    /// Reads a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
-    /// What is wrong, when it is empty.
+    /// The text is empty.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("expected an event type, in which * matches any characters".into());
@@ -87,7 +91,7 @@ impl Pattern {
         Ok(Self(text.into()))
     }
 
-    /// Whether `event_type` is one that the pattern names. Case matters.
+    /// Returns whether the pattern matches the whole of `event_type`. The comparison is case-sensitive.
     pub fn matches(&self, event_type: &str) -> bool {
         let mut parts = self.0.split('*');
         let Some(rest) = parts.next().and_then(|head| event_type.strip_prefix(head)) else { return false };
@@ -107,10 +111,10 @@ impl fmt::Display for Pattern {
 pub struct Template(String);
 
 impl Template {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// What is wrong, when a brace is unpaired or a placeholder unknown.
+    /// The text has an unknown placeholder, or a brace that belongs to no placeholder.
     pub fn parse(text: &str) -> Result<Self, String> {
         let fixed = placeholders::sample(text, &["event_type", "ordering_key", "event_id"], |_| "")?;
         match (fixed.contains('{'), fixed.contains('}')) {
@@ -121,10 +125,11 @@ impl Template {
         }
     }
 
-    /// Fills the placeholders in.
+    /// Returns the routing key, with the placeholders replaced by these values.
     ///
     /// # Errors
-    /// The name of a placeholder without a value, which `{event_id}` always is here.
+    /// The error is the name of a placeholder that has no value. This function takes no event id, so a template with
+    /// `{event_id}` always fails.
     pub fn fill(&self, event_type: &str, ordering_key: Option<&str>) -> Result<String, &'static str> {
         self.fill_all(event_type, ordering_key, None)
     }

@@ -1,8 +1,10 @@
-//! Text with placeholders such as `{event_type}`. Braces around anything but a word are text. Pure.
+//! Replaces placeholders such as `{event_type}` in a text. Braces around anything other than a word are literal text.
+//! This file does no I/O.
 
 use std::borrow::Cow;
 
-/// The parts of the text, with a value for each placeholder. Values are not searched for placeholders.
+/// Splits the text into parts, and replaces each placeholder with the result of `value`. Placeholders within such a
+/// result are not replaced.
 pub(crate) fn expand<'a, E>(
     text: &'a str,
     value: impl Fn(&'a str) -> Result<Cow<'a, str>, E>,
@@ -22,7 +24,8 @@ fn is_word(text: &str) -> bool {
     text.contains(char::is_alphabetic) && text.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c))
 }
 
-/// The text with a stand-in for each placeholder, or which one is mistyped.
+/// Returns the text with each placeholder replaced by a sample value from `stand_in`. The error names a placeholder
+/// that is not in `known` or that has no closing brace.
 pub(crate) fn sample(text: &str, known: &[&str], stand_in: fn(&str) -> &str) -> Result<String, String> {
     let value = |name| match known.contains(&name) {
         true => Ok(stand_in(name).into()),

@@ -1,4 +1,5 @@
-//! The routes as the relay uses them. Unlike the public ones in `route.rs`, these can gain options. Pure.
+//! Defines the routes as the relay uses them. Unlike the public types in `mod.rs`, these types can gain fields. This
+//! file does no I/O.
 
 use serde_json::{Map, Value};
 
@@ -7,7 +8,7 @@ use crate::route::{CONTENT_TYPE, Pattern, Template, Unroutable};
 #[derive(Debug, Clone)]
 pub(crate) struct RouteTable {
     pub(crate) routes: Vec<RouteEntry>,
-    /// For events that no route names.
+    /// The route for events that match none of `routes`.
     pub(crate) fallback: RouteEntry,
     /// The largest body that is sent, in bytes.
     pub(crate) payload_max: usize,
@@ -21,7 +22,7 @@ pub(crate) struct RouteEntry {
     pub(crate) routing_key: Template,
     pub(crate) content_type: String,
     pub(crate) unroutable: Unroutable,
-    /// These two hold placeholders; `message/envelope.rs` checks and fills them.
+    /// `headers` and `body` may contain placeholders, which `message/envelope.rs` checks and fills in.
     pub(crate) headers: Map<String, Value>,
     pub(crate) body: Option<String>,
     /// The type with which the relay declares a missing exchange of this route's events.
@@ -52,7 +53,7 @@ impl ExchangeType {
 }
 
 impl RouteTable {
-    /// The first route that matches.
+    /// Returns the first route that matches the event type, or the fallback route if none matches.
     pub(crate) fn route(&self, event_type: &str) -> &RouteEntry {
         self.routes.iter().find(|it| it.event_type.matches(event_type)).unwrap_or(&self.fallback)
     }

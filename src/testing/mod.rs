@@ -1,4 +1,4 @@
-//! Code that only tests and fuzzing are built with.
+//! Holds code that is compiled only for tests and fuzz targets.
 
 pub mod properties;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Properties that hold for any input, shared by the property tests and the fuzz targets.
-//! Each property panics where it does not hold.
+//! Defines properties that must hold for any input. The property tests and the fuzz targets share them. Each function
+//! panics if its property does not hold.
 
 #![allow(missing_docs)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
@@ -16,14 +16,14 @@ use crate::message;
 use crate::publisher::{self, FieldTable};
 use crate::route::{Pattern, Template};
 
-/// No output may hold it.
+/// The password in the test inputs. No message or debug output may contain it.
 pub const SECRET: &str = "hunter2";
 
 fn shows_no_secret(what: &str) {
     assert!(!what.contains(SECRET), "{what} reveals the secret");
 }
 
-/// No configuration file makes a password appear in a message.
+/// Checks that no password appears in a message, whatever text the configuration file has.
 pub fn config_file(text: &str) {
     if text.contains(SECRET) {
         return;
@@ -37,7 +37,7 @@ pub fn config_file(text: &str) {
     }
 }
 
-/// No environment makes a password appear in a message.
+/// Checks that no password appears in a message, whatever environment variables are set.
 pub fn environment(pairs: &[(String, String)]) {
     let given = |name: &str, value: &str| Given {
         name: name.into(),
@@ -60,7 +60,8 @@ fn decided(config: Result<Config, Problems>) {
     }
 }
 
-/// Problems are one line each.
+/// Checks that the problems' text is not empty, and contains neither the secret nor control characters other than line
+/// ends.
 fn told(problems: &Problems) {
     shows_no_secret(&problems.to_string());
     shows_no_secret(&format!("{problems:?}"));
@@ -68,7 +69,8 @@ fn told(problems: &Problems) {
     assert!(!problems.to_string().chars().any(|c| c.is_control() && c != '\n'), "{problems:?}");
 }
 
-/// Any text as a broker's URL, with a secret anywhere in it.
+/// Parses any text as the broker's URL, and checks that neither the error nor the URL's description reveals the
+/// password.
 pub fn amqp_url(text: &str) {
     match publisher::check_url(text) {
         Err(problem) => shows_no_secret(&problem),
@@ -84,7 +86,7 @@ pub fn amqp_url(text: &str) {
     }
 }
 
-/// A URL that is written from its parts is read as these parts.
+/// Builds a broker URL from its parts, and checks that parsing the URL gives the same parts.
 pub fn amqp_url_of_parts(user: &str, password: &str, port: u16, vhost: &str, heartbeat_s: u16) {
     let encoded = |text: &str| {
         percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
@@ -92,7 +94,7 @@ pub fn amqp_url_of_parts(user: &str, password: &str, port: u16, vhost: &str, hea
     let (users, passwords, vhosts) = (encoded(user), encoded(password), encoded(vhost));
     let url = format!("amqp://{users}:{passwords}@broker:{port}/{vhosts}?heartbeat={heartbeat_s}");
     let address = BrokerAddress::parse(&url).unwrap();
-    // What is left out has a default.
+    // An empty part is parsed as its default.
     let or = |text: &str, default: &str| if text.is_empty() { default.to_owned() } else { text.to_owned() };
     assert_eq!(address.user, or(user, "guest"), "{url}");
     assert_eq!(address.password, or(password, "guest"), "{url}");
@@ -101,14 +103,15 @@ pub fn amqp_url_of_parts(user: &str, password: &str, port: u16, vhost: &str, hea
     assert_eq!(Vec::from_iter(address.hosts.iter().map(ToString::to_string)), [format!("broker:{port}")]);
 }
 
-/// Any text as a database's URL.
+/// Parses any text as the database's URL, and checks that the error does not reveal the secret.
 pub fn database_url(text: &str) {
     if let Err(problem) = crate::outbox::check_url(text, &[]) {
         shows_no_secret(&problem);
     }
 }
 
-/// A pattern matches as the plainest reading of it does, and is shown as it was written.
+/// Checks that a pattern matches the same event types as the reference implementation, and is displayed as it was
+/// written.
 pub fn pattern(pattern: &str, event_type: &str) {
     let Ok(parsed) = Pattern::parse(pattern) else {
         assert!(pattern.is_empty());
@@ -122,7 +125,8 @@ pub fn pattern(pattern: &str, event_type: &str) {
     );
 }
 
-/// The reference: dynamic programming over prefixes.
+/// Matches a pattern by dynamic programming over the text's prefixes. This is the reference implementation for
+/// [`Pattern::matches`].
 fn matches_plainly(pattern: &str, text: &str) -> bool {
     let text: Vec<char> = text.chars().collect();
     let mut reached = vec![false; text.len() + 1];
@@ -139,7 +143,8 @@ fn matches_plainly(pattern: &str, text: &str) -> bool {
     reached[text.len()]
 }
 
-/// What a template makes is as long as its parts, and the same as replacing them one after the other.
+/// Checks that filling in a template gives the same length and text as replacing its placeholders with plain string
+/// operations.
 pub fn template(template: &str, event_type: &str, ordering_key: Option<&str>) {
     let Ok(parsed) = Template::parse(template) else { return };
     let (types, keys) = ("{event_type}", "{ordering_key}");
@@ -155,8 +160,8 @@ pub fn template(template: &str, event_type: &str, ordering_key: Option<&str>) {
     assert_eq!(filled, pieces.collect::<Vec<_>>().join(event_type));
 }
 
-/// Any text as a row's headers: refused, or as long in a message as was reckoned. `written` is how long the client
-/// writes a table.
+/// Uses any text as a row's headers, and checks that they are either rejected as invalid or have the size that
+/// `headers_size` computes. `written` returns the size of a table as the AMQP client encodes it.
 pub fn headers(json: &str, written: impl Fn(&FieldTable) -> usize) {
     let config = Config::new("postgres://u@h/d", "amqp://u@h").unwrap();
     let event = Event { headers: Headers::Json(json.into()), ..Event::new(1, "01", "t") };
@@ -176,7 +181,7 @@ fn same_names(headers: &Map<String, Value>, table: &FieldTable) {
     assert!(headers.keys().eq(table.keys()), "{headers:?}");
 }
 
-/// What a broker may do to a channel.
+/// One action on a channel: the relay sends a message, or the broker returns, acks or nacks one.
 #[derive(Debug, Clone, Copy)]
 pub enum Step {
     Sent,
@@ -186,7 +191,7 @@ pub enum Step {
 }
 
 impl Step {
-    /// From any two bytes.
+    /// Converts two arbitrary bytes into a step.
     pub fn of(kind: u8, tag: u8) -> Self {
         match kind % 7 {
             0 | 1 => Self::Sent,
@@ -199,10 +204,11 @@ impl Step {
     }
 }
 
-/// Each message has one verdict, or is left over at the end; the first that was said of it, and no confirm after a return.
+/// Checks that the ledger gives each message at most one verdict, from the first ack or nack that covers it, and that a
+/// returned message is never confirmed. Messages without a verdict must still be in the ledger at the end.
 pub fn ledger(steps: impl IntoIterator<Item = Step>) {
     let mut ledger = Ledger::default();
-    // By tag: whether it was returned.
+    // This map holds the delivery tag of each unconfirmed message, and whether the broker has returned the message.
     let mut waiting: BTreeMap<u64, bool> = BTreeMap::new();
     let mut last = 0_u64;
     for step in steps {

@@ -1,4 +1,4 @@
-//! What the models of the simulation share: time that only they move, and chance that repeats with its seed.
+//! Provides the simulation's clock, which advances only when a test sets it, and its seeded random numbers.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -7,35 +7,36 @@ thread_local! {
     static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// What the thread's clock shows, if that is not the machine's.
+/// Returns this thread's simulated time, or `None` if the thread uses the machine's clock.
 pub(crate) fn now() -> Option<Instant> {
     NOW.get()
 }
 
-/// From now on it is `now` on this thread; with none, what the machine says.
+/// Sets this thread's simulated time. With `None`, the thread uses the machine's clock again.
 pub(crate) fn set_clock(now: Option<Instant>) {
     NOW.set(now);
 }
 
-/// What one who waits is waiting for.
+/// The condition that a simulated relay waits for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Wish {
-    /// So much time of the world's.
+    /// The relay waits for this amount of simulated time.
     Time(Duration),
-    /// News of the broker, until then by its own clock.
+    /// The relay waits for an answer from the broker, at most until this deadline on the relay's own clock.
     News(Instant),
 }
 
-/// How those who run in the simulation wait. It may never return: then they died there.
+/// The function that a simulated relay calls in order to wait. If the simulation kills the relay during the wait, the
+/// function never returns.
 pub(crate) type Pause<'y> = dyn Fn(Wish) + 'y;
 
-/// Numbers that look like chance and repeat with their seed (xorshift).
+/// A pseudo-random number generator (xorshift). The same seed always gives the same numbers.
 #[derive(Debug, Clone)]
 pub(crate) struct Chance(u64);
 
 impl Chance {
     pub(crate) fn new(seed: u64) -> Self {
-        // Neighbours must not begin alike.
+        // Scramble the seed and discard the first numbers, so that consecutive seeds do not begin with similar numbers.
         let mut chance = Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1);
         (0..4).for_each(|_| {
             chance.below(2);
@@ -47,7 +48,7 @@ impl Chance {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        // The lower bits are the weaker ones.
+        // Drop the low bits, which are the least random.
         (self.0 >> 11) % limit
     }
 
@@ -55,7 +56,7 @@ impl Chance {
         least + self.below(most - least + 1)
     }
 
-    /// Never, where `n` is 0.
+    /// Returns true with a probability of 1 in `n`. If `n` is 0, the result is always false.
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         n > 0 && self.below(n) == 0
     }

@@ -97,13 +97,14 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     }
 }
 
-/// Returns whether a line begins as no line of TOML does: with `name:`, `---`, a list's `- ` or a brace.
+/// Returns whether a line looks like YAML or JSON and not like TOML: it begins with `name:`, `---`, `- ` or a brace.
 fn is_yaml_or_json(line: &str) -> bool {
     let name = line.split('=').next().unwrap_or_default().trim_start();
     name.contains(':') || ["---", "- ", "{"].iter().any(|start| name.starts_with(start))
 }
 
-/// Returns the words that follow "duplicate key" for this `key`. `before` is the text of the file up to the key.
+/// Returns the advice to append to the error "duplicate key" for this `key`. `before` is the text of the file up to the
+/// key.
 fn duplicate_advice(key: &str, before: &str) -> String {
     let is_below_header = before.lines().any(|line| line.trim_start().starts_with("[["));
     match key {

@@ -1,5 +1,5 @@
-//! Says what to write in place of an unknown name. The name may be a typo, a key of another part of the file, or the
-//! word that other programs use for one of our settings.
+//! Suggests what to write in place of an unknown name. The name may be a typo, a key of another part of the file, or
+//! another program's name for one of outboxd's settings.
 
 use crate::config::Source;
 use crate::config::settings::given::{Given, Origin, SHOWN_CHARS_MAX};
@@ -11,10 +11,11 @@ use crate::text::cut;
 /// The lowest Jaro-Winkler similarity (0 to 1) at which an unknown name counts as a typo of a known name.
 const SIMILARITY_MIN: f64 = 0.85;
 
-/// The names of the lists of tables that the file may hold.
+/// The names of the `[[...]]` headers that the configuration file may contain.
 const HEADERS: [&str; 2] = ["route", "source"];
 
-/// Other programs' names for a setting, each with ours. Their spelling would suggest no setting, or the wrong one.
+/// Other programs' names for a setting, each paired with outboxd's name. A search by similar spelling would find no
+/// setting for these names, or the wrong one.
 const SETTING_SYNONYMS: [(&str, &str); 5] = [
     ("db_url postgres_url postgresql_url pg_url dsn", "database_url"),
     ("rabbitmq_url rabbit_url broker_url", "amqp_url"),
@@ -23,7 +24,7 @@ const SETTING_SYNONYMS: [(&str, &str); 5] = [
     ("retries max_retries attempts max_attempts", "max_failures"),
 ];
 
-/// Other programs' names for a route's keys, each with ours.
+/// Other programs' names for a route's keys, each paired with outboxd's name.
 const ROUTE_SYNONYMS: [(&str, &str); 4] = [
     ("type pattern match", "event_type"),
     ("key topic binding_key", "routing_key"),
@@ -31,7 +32,7 @@ const ROUTE_SYNONYMS: [(&str, &str); 4] = [
     ("mandatory", "unroutable"),
 ];
 
-/// The names with which a user tries to choose a queue.
+/// The names that a user may write in an attempt to choose a queue. outboxd has no such setting.
 const QUEUE: &str = "queue queues queue_name";
 
 /// Returns the error for an unknown setting.
@@ -108,8 +109,8 @@ fn headers_of(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Spells a flag, a variable or a key as the file does. The prefix `OUTBOXD_` would make every variable similar to every
-/// other.
+/// Converts a flag, a variable or a key into the spelling of the configuration file. The prefix `OUTBOXD_` is removed,
+/// because it would make all variables look similar.
 pub(super) fn normalized(written: &str) -> String {
     let name = cut(written, SHOWN_CHARS_MAX).trim_start_matches('-').replace('-', "_").to_lowercase();
     name.strip_prefix("outboxd_").unwrap_or(&name).into()

@@ -17,7 +17,7 @@ const STDERR_LINES_MAX: usize = 5;
 /// An error quotes at most this many characters of the command's standard error.
 const STDERR_CHARS_MAX: usize = 400;
 
-/// A word of this many characters that includes a digit may be a key, so errors hide it.
+/// A word with at least this many characters that includes a digit may be a secret key, so errors hide it.
 const KEY_CHARS_MIN: usize = 20;
 
 /// The shell exits with this code if it cannot find the program.

@@ -7,8 +7,8 @@ use crate::config::TableName;
 /// A table whose pending rows the relay moves into its outbox. It corresponds to a `[[source]]` in the configuration
 /// file.
 ///
-/// All values except the table's name are SQL over the table's row, and run with the relay's privileges. Never build
-/// them from untrusted input. `docs/sources.md` describes each key.
+/// All values except the table's name are SQL that refers to the table's columns, and run with the relay's privileges.
+/// Never build them from untrusted input. `docs/sources.md` describes each key.
 ///
 /// ```
 /// use outboxd::config::Source;

@@ -1,4 +1,4 @@
-//! The properties, of what proptest makes up. `fuzz/` has them of what libFuzzer finds.
+//! Checks the properties with inputs that proptest generates. `fuzz/` checks them with inputs from libFuzzer.
 
 use std::sync::LazyLock;
 
@@ -9,19 +9,19 @@ use proptest::prelude::*;
 use super::*;
 use crate::config::{ROUTE_KEYS, SETTINGS, parse_duration};
 
-/// How long the client writes a table.
+/// Returns the size in bytes of a table as the AMQP client encodes it.
 fn written(table: &FieldTable) -> usize {
     let mut buffer = vec![0; 1 << 20];
     amq_protocol_types::generation::gen_field_table((&mut buffer, 0), table).unwrap().1
 }
 
-/// Words that mean something where one of them is to be found, among others.
+/// Generates a text from the given words, mixed with a few random characters.
 fn text(words: &'static [&'static str]) -> impl Strategy<Value = String> {
     vec(prop_oneof![3 => proptest::sample::select(words).prop_map(String::from), 1 => ".{0,3}"], 0..12)
         .prop_map(|words| words.concat())
 }
 
-/// A line of a file: a setting with a value that may be right.
+/// Generates a line of a configuration file. Most lines are a known setting with a value that may or may not be valid.
 fn line() -> impl Strategy<Value = String> {
     let names: Vec<&str> =
         SETTINGS.iter().map(|it| it.name).chain(ROUTE_KEYS.iter().map(|it| it.name)).collect();
@@ -56,7 +56,8 @@ fn json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// A connection string in any driver's form, with wrong separators, and a password that is neither quoted nor encoded.
+/// Generates a connection string in any driver's format, with wrong separators, and with a password that is neither
+/// quoted nor encoded.
 fn malformed() -> impl Strategy<Value = String> {
     let scheme = "(postgres://|jdbc:postgresql://|postgresql\\+psycopg://|amqps?://|pgsql:|host=|)";
     let pair =
@@ -90,7 +91,7 @@ proptest! {
 }
 
 proptest! {
-    // What fails is shown, and belongs into a test of its own.
+    // Failing inputs are printed but not saved. Give each one a regression test of its own.
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
 
     #[test]

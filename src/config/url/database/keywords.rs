@@ -36,8 +36,8 @@ const UNSUPPORTED_TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg ss
     sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version requiressl \
     trust_server_certificate check_certificate_revocation gssencmode";
 
-/// These parameters are not supported either. They are well-known names and not pieces of a password, so an error may
-/// always quote them.
+/// These parameters are not supported. They are well-known names and not pieces of a password, so an error may always
+/// quote them.
 const UNSUPPORTED_OTHER: &str =
     "service require_auth requirepeer krbsrvname replication integrated_security timezone";
 
