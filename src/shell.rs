@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_named_unless_it_is_the_usual_one() {
+    fn a_suggested_command_names_the_table_unless_it_is_the_default() {
         for (table, expected) in [
             ("event_outbox", "outboxd init"),
             ("other.ob", "outboxd init --table other.ob"),

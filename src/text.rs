@@ -129,18 +129,18 @@ mod tests {
     }
 
     #[test]
-    fn a_time_in_words_has_one_unit() {
+    fn a_duration_in_words_uses_one_unit() {
         let words = [0, 60, 360, 36 * 3600, 15_780_096].map(|it| in_words(Duration::from_secs(it)));
         assert_eq!(words, ["0 seconds", "1 minute", "6 minutes", "36 hours", "about 182 days"]);
     }
 
     #[test]
-    fn texts_are_cut_between_characters() {
+    fn a_long_text_is_cut_at_a_character_boundary() {
         assert_eq!([cut("ééé", 2), cut("éé", 2)], ["éé...", "éé"]);
     }
 
     #[test]
-    fn a_shell_takes_each_text_as_one_word() {
+    fn a_text_with_special_characters_is_quoted_as_one_shell_word() {
         for (text, expected) in [
             ("order-7", "order-7"),
             ("", "''"),

@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_in_trouble_explains_a_failed_tick_and_events_that_stay_due() {
+    fn a_blocked_broker_is_reported_instead_of_the_failed_tick_and_the_due_events() {
         let oldest = Duration::from_secs(151);
         let backlog = Backlog { due: 2, oldest_due: Some(oldest), ..Backlog::default() };
         let interval = Some(Duration::from_secs(30));

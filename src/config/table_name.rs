@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn table_names_are_read_and_written_the_same_way() {
+    fn a_valid_table_name_is_displayed_in_a_form_that_parses_to_the_same_name() {
         let (long, longer) = ("x".repeat(63), "é".repeat(32));
         let cases = [
             ("event_outbox", Some((None, "event_outbox")), "event_outbox"),

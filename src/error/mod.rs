@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_is_one_line_whatever_a_server_says() {
+    fn control_characters_in_an_error_are_escaped_so_that_it_stays_one_line() {
         let error = Error::new(Kind::Configuration, "settling failed: né\n2026 level=error \u{1b}[31m");
         assert_eq!(error.to_string(), "settling failed: né\\n2026 level=error \\u{1b}[31m");
         assert_eq!(error.with_remedy("init").to_string().lines().count(), 1);

@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fitted_text_has_no_nul_and_ends_at_a_character() {
+    fn a_text_for_the_column_loses_nul_and_is_cut_at_a_character_boundary() {
         let cases =
             [("a\0b", 2, "ab"), ("aé", 2, "a"), ("aé", 3, "aé"), ("é", 0, ""), ("a", usize::MAX, "a")];
         for (text, max, expected) in cases {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_has_nothing_that_differs_from_event_to_event() {
+    fn the_cause_of_an_error_omits_routing_keys_sizes_and_attempt_counts() {
         let unbound = "NO_ROUTE (312): no queue is bound to exchange \"shop\" for routing key";
         for (text, expected) in [
             (format!("{unbound} \"order.7\"; bind one"), unbound),
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_text_is_a_part_in_any_letter_case_or_a_reason() {
+    fn a_search_matches_a_substring_in_any_letter_case_or_the_name_of_a_reason() {
         for (text, wanted, expected) in [
             ("NO_ROUTE (312)", "no_route", true),
             ("NO_ROUTE (312)", "Unroutable", true),
@@ -281,14 +281,14 @@ mod tests {
     }
 
     #[test]
-    fn a_short_column_keeps_the_doubt() {
+    fn a_truncated_last_error_still_marks_a_possible_duplicate() {
         for text in [nacked(), in_doubt("NO_ROUTE"), unconfirmed(12, "reset"), unwritten("no")] {
             assert!(may_be_duplicate(Some(&fitted(&text, 20))), "{text}");
         }
     }
 
     #[test]
-    fn each_stored_doubt_is_read_as_what_it_means() {
+    fn the_stored_text_of_each_missing_confirm_is_classified_correctly() {
         let second = Duration::from_secs(1);
         // The columns are: the doubt, whether it is a timeout, and whether the message itself was overdue.
         for (doubt, is_timeout, is_overdue) in [
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nack_begins_as_older_relays_write_it() {
+    fn the_text_for_a_nack_has_the_prefix_that_older_relays_write() {
         assert!(nacked().starts_with("nacked by the broker: a queue is full or not available"));
     }
 }

@@ -216,7 +216,7 @@ mod tests {
     use super::Tally;
 
     #[test]
-    fn what_did_not_happen_is_not_counted() {
+    fn zero_counts_are_omitted_except_claimed_and_published() {
         let names = |tally: Tally| tally.counts().map(|(name, _)| name).collect::<Vec<_>>();
         assert_eq!(names(Tally::default()), ["claimed", "published"]);
         assert_eq!(

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_encoder_refuses_has_its_class() {
+    fn an_event_that_cannot_be_encoded_gets_the_matching_reason() {
         let given =
             |name: &str, value: &str| Given { name: name.into(), value: value.into(), origin: Origin::Code };
         let urls = [given("database_url", "postgres://h/d"), given("amqp_url", "amqp://h")];
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_broker_says_has_its_class() {
+    fn the_text_of_a_broker_error_maps_to_the_matching_reason() {
         let cases = [
             ("NO_ROUTE (312): there is no queue \"x\"; declare it", Reason::Unroutable),
             ("NOT_FOUND - no exchange 'e' in vhost '/' (404): declare exchange", Reason::NoExchange),
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn each_class_has_its_word() {
+    fn each_reason_has_a_unique_name() {
         let mut words = Reason::ALL.map(Reason::as_str);
         words.sort_unstable();
         assert!(words.windows(2).all(|pair| pair[0] != pair[1]), "{words:?}");

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_that_an_event_could_restructure_is_refused() {
+    fn a_body_is_rejected_if_an_event_could_change_its_json_structure() {
         for bad in
             [r#""{payload}""#, "[{event_type}]", "{{payload}: 1}", r#""\{event_id}""#, "[1{payload}]", ""]
         {
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_placeholder_is_refused_at_any_depth() {
+    fn a_mistyped_placeholder_in_a_nested_header_is_rejected() {
         for bad in ["{eventId}", "{event-id}", "{ event_id }", "{event_id", "{payload}", "{payload.id}"] {
             assert!(parse_headers(&format!(r#"{{"a": [{{"b": "{bad}"}}]}}"#)).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn only_ulids_and_uuids_have_a_uuid() {
+    fn only_an_event_id_that_is_a_ulid_or_a_uuid_converts_to_a_uuid() {
         let upper = "01563E3A-B5D3-D676-4C61-EFB99302BD5B";
         assert_eq!(uuid("01ARZ3NDEKTSV4RRFFQ69G5FAV").unwrap(), upper.to_lowercase());
         assert_eq!(uuid(upper).unwrap(), upper);

@@ -47,7 +47,7 @@ fn with_headers(json: &str) -> Event {
 }
 
 #[test]
-fn an_event_goes_by_its_type_to_the_default_exchange() {
+fn an_event_without_a_route_goes_to_the_default_exchange_with_its_type_as_routing_key() {
     let message = encoded(&event()).unwrap();
     assert_eq!((message.exchange.as_str(), message.routing_key.as_str()), ("", "order.created"));
     assert_eq!(message.content_type, "application/json");
@@ -58,7 +58,7 @@ fn an_event_goes_by_its_type_to_the_default_exchange() {
 }
 
 #[test]
-fn a_row_overrides_its_route() {
+fn the_exchange_and_routing_key_of_a_row_override_its_route() {
     let event = Event {
         event_type: "news.sport".into(),
         exchange: Some("own".into()),
@@ -104,7 +104,7 @@ fn an_empty_text_overrides_the_route_unless_the_destination_would_be_blank() {
 }
 
 #[test]
-fn what_amqp_cannot_carry_is_invalid() {
+fn an_event_that_amqp_cannot_carry_is_invalid() {
     let long = || "x".repeat(256);
     let cases = [
         Event { event_id: long(), ..event() },
@@ -131,7 +131,7 @@ fn what_amqp_cannot_carry_is_invalid() {
 }
 
 #[test]
-fn what_the_configuration_decides_is_refused() {
+fn an_event_that_does_not_fit_its_route_or_payload_max_fails_but_is_not_invalid() {
     let no_key = Event { event_type: "keyed.a".into(), ordering_key: None, ..event() };
     let long_key = Event { event_type: "keyed.a".into(), ordering_key: Some("x".repeat(256)), ..event() };
     for event in [no_key, long_key] {
@@ -145,7 +145,7 @@ fn what_the_configuration_decides_is_refused() {
 }
 
 #[test]
-fn the_borders_themselves_are_fine() {
+fn values_exactly_at_their_size_limits_are_accepted() {
     let event = Event {
         event_id: "x".repeat(255),
         event_type: "x".repeat(255),
@@ -166,7 +166,7 @@ fn headers_keep_their_json_types() {
 }
 
 #[test]
-fn a_message_that_may_be_a_second_one_says_so() {
+fn a_message_that_may_be_a_duplicate_carries_the_duplicate_header() {
     for last_error in ["unconfirmed x1: connection lost", "re-sent by hand; was PUBLISHED"] {
         let event = Event { last_error: Some(last_error.into()), ..event() };
         let message = encoded(&event).unwrap();
@@ -175,14 +175,14 @@ fn a_message_that_may_be_a_second_one_says_so() {
 }
 
 #[test]
-fn headers_that_fit_once_fit_again_with_the_duplicate_header() {
+fn the_largest_accepted_headers_still_fit_when_the_duplicate_header_is_added() {
     let sized = |size| with_headers(&format!(r#"{{"a": "{}"}}"#, "x".repeat(size)));
     let largest = (130_000..131_000).rev().map(sized).find(|event| encoded(event).is_ok()).unwrap();
     assert!(encoded(&Event { last_error: Some("unconfirmed x1: reset".into()), ..largest }).is_ok());
 }
 
 #[test]
-fn an_event_that_expires_soon_says_when() {
+fn the_time_until_expiry_becomes_the_message_expiration_if_it_fits_32_bits() {
     let cases = [
         (Duration::from_millis(1500), Some(1500)),
         (Duration::from_micros(10), Some(1)),

@@ -28,7 +28,7 @@ fn dead(fail_count: u32) -> Settlement {
 }
 
 #[test]
-fn each_outcome_has_its_settlement() {
+fn each_outcome_leads_to_the_expected_settlement() {
     let why = || "why".to_string();
     let cases = [
         ("first refusal", 0, Outcome::Refused(why()), failed(1, 30)),
@@ -46,7 +46,7 @@ fn each_outcome_has_its_settlement() {
 }
 
 #[test]
-fn only_a_receipt_publishes() {
+fn a_confirmed_event_is_settled_as_published_with_its_receipt() {
     let mut ledger = Ledger::default();
     ledger.sent(());
     let (_, verdict) = ledger.ack(1, false).remove(0);
@@ -65,7 +65,7 @@ fn a_nack_backs_off_for_longer_each_time() {
 }
 
 #[test]
-fn a_limit_of_one_leaves_no_second_attempt_to_refusals_but_to_nacks() {
+fn with_max_failures_1_a_failure_makes_an_event_dead_but_a_nack_does_not() {
     let retry = Retry { max_failures: 1, ..RETRY };
     assert_eq!(settlement(&event(0, None), Outcome::Refused("why".into()), &retry), dead(1));
     assert_eq!(settlement(&event(0, None), Outcome::Busy("why".into()), &retry), failed(0, 30));
@@ -133,7 +133,7 @@ fn an_expired_or_exhausted_event_ends_without_being_sent() {
 }
 
 #[test]
-fn only_a_finished_event_frees_its_key() {
+fn the_next_event_of_a_key_follows_only_a_finished_event_or_a_dead_one_with_on_dead_skip() {
     let mut ledger = Ledger::default();
     ledger.sent(());
     let (_, verdict) = ledger.ack(1, false).remove(0);
@@ -167,7 +167,7 @@ fn backoff_never_overflows() {
 }
 
 #[test]
-fn an_event_resent_by_hand_may_be_a_duplicate_but_is_no_suspect() {
+fn an_event_resent_by_hand_may_be_a_duplicate_but_is_not_sent_alone() {
     for (last_error, duplicate, alone) in [
         (None, false, false),
         (Some("312 NO_ROUTE"), false, false),

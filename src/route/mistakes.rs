@@ -114,7 +114,7 @@ mod tests {
     use crate::route::{Pattern, Template};
 
     #[test]
-    fn mistakes_are_told_from_unusual_names() {
+    fn a_likely_mistake_in_a_route_gets_a_warning_but_an_unusual_name_does_not() {
         // The columns are the type, the exchange, the routing key, and a part of the only warning.
         for (event_type, exchange, key, expected) in [
             ("order.paid, order.created", "x", "k", Some("literal comma")),

@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_whole_types() {
+    fn a_pattern_must_match_the_whole_event_type() {
         let cases = [
             ("order.created", "order.created", true),
             ("order.created", "order.created.v2", false),
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_fill_what_the_event_has() {
+    fn a_template_is_filled_from_the_event_and_fails_if_a_value_is_missing() {
         let cases = [
             ("{event_type}", Some("k"), Ok("order.paid")),
             ("orders.{ordering_key}.{event_type}", Some("k"), Ok("orders.k.order.paid")),
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_refuse_what_they_cannot_fill() {
+    fn a_template_with_a_stray_brace_or_an_unknown_placeholder_is_rejected() {
         for bad in ["{", "}", "{event_type", "a}b", "{key}", "{}", "{{event_type}}", "{a\tb}"] {
             let problem = Template::parse(bad).unwrap_err();
             assert!(!problem.contains(char::is_control), "{problem:?}");

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn values_keep_their_text_and_line() {
+    fn parsed_values_keep_their_text_and_line_number() {
         let text = "# outboxd\n\ndatabase_url = \"postgres://db\"\nbatch_rows = 1_000\nworkers=2.5\nlisten = true\n\
                     when = 2026-01-02\nother = [1]\ninterval = '30s'\n[section]\nx = 1\n";
         let (given, routes) = parse_toml(text, "o.toml").unwrap();

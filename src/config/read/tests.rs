@@ -33,7 +33,7 @@ fn problems(more: &[(Origin, &str, &str)]) -> String {
 }
 
 #[test]
-fn the_defaults_are_those_of_the_table() {
+fn a_new_config_has_the_defaults_listed_in_settings() {
     let config = Config::new(DB, MQ).unwrap();
     assert_eq!((config.database.url.expose(), config.broker.url.expose()), (DB, MQ));
     let values = [
@@ -69,7 +69,7 @@ fn the_defaults_are_those_of_the_table() {
 }
 
 #[test]
-fn the_limits_are_those_of_the_table() {
+fn each_setting_accepts_its_limits_and_rejects_values_beyond_them() {
     // Each case lists a setting, a value just below its minimum, its minimum, its maximum, and a value just above.
     let cases = [
         ("interval", "9ms", "10ms", "24h", "86400001ms"),
@@ -130,7 +130,7 @@ fn the_highest_ranking_origin_wins_and_only_its_value_is_parsed() {
 }
 
 #[test]
-fn problems_name_the_place_the_value_and_the_form() {
+fn a_problem_names_the_origin_the_value_and_the_accepted_values() {
     let rows = "expected a whole number from 1 to 10000";
     let template = "(accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced by the event's values)";
     let cases = [
@@ -249,7 +249,7 @@ fn listen_sets_min_age_to_zero_unless_min_age_is_given() {
 }
 
 #[test]
-fn urls_are_needed_checked_and_never_shown() {
+fn both_urls_are_required_validated_and_never_printed() {
     let missing = "database_url: missing; give it as --database-url or DATABASE_URL, or in the configuration file, \
                    or name the server with PGHOST\n\
                    amqp_url: missing; give it as --amqp-url or AMQP_URL, or in the configuration file";
@@ -275,7 +275,7 @@ fn urls_are_needed_checked_and_never_shown() {
 }
 
 #[test]
-fn commands_without_a_broker_look_at_their_own_settings_only() {
+fn database_commands_ignore_invalid_broker_settings_but_report_unknown_names() {
     let more = [(Origin::Environment, "OUTBOXD_WORKERS", "none"), (Origin::Flag, "--table", "\"Out.box\"")];
     assert_eq!(Database::from_given(&with(&more)).unwrap().table.name, "Out.box");
     assert_eq!(TableName::from_given(&[]).unwrap().to_string(), "event_outbox");
@@ -288,7 +288,7 @@ fn commands_without_a_broker_look_at_their_own_settings_only() {
 }
 
 #[test]
-fn operator_commands_need_no_broker() {
+fn operator_commands_need_no_broker_url() {
     let given = |more: &[(Origin, &str, &str)]| {
         let all: Vec<Given> = more.iter().map(|(origin, name, value)| given(origin, name, value)).collect();
         Operator::from_given(&all, &[]).map_err(|problems| problems.to_string())
@@ -303,7 +303,7 @@ fn operator_commands_need_no_broker() {
 }
 
 #[test]
-fn routes_are_read_key_by_key() {
+fn routes_are_parsed_with_defaults_for_omitted_keys() {
     let text = "[[route]]\nevent_type = 'order.*'\nexchange = 'orders'\n\n[[route]]\nevent_type = 'ping'\nexchange = ''\n\
                 routing_key = '{ordering_key}.pings'\ncontent_type = 'text/plain'\nunroutable = 'accept'\n";
     let (_, routes) = parse_toml(text, "o.toml").unwrap();
@@ -328,7 +328,7 @@ fn routes_are_read_key_by_key() {
 }
 
 #[test]
-fn problems_of_routes_name_the_route() {
+fn a_problem_in_a_route_names_the_key_the_route_and_the_line() {
     let text = "[[route]]\nevent_type = 'x'\nexchange = 'y'\n[[route]]\nevent_type = ''\nrouting_key = '{key}'\n\
                 declare = 'queue'\nunroutable = true\nevent_typ = 'z'\n[[route]]\n";
     let (_, routes) = parse_toml(text, "o.toml").unwrap();
@@ -348,7 +348,7 @@ fn problems_of_routes_name_the_route() {
 }
 
 #[test]
-fn a_slip_in_the_file_is_answered_with_what_to_write() {
+fn the_error_for_a_common_mistake_in_the_file_says_what_to_write() {
     let cases = [
         ("[[routes]]\nevent_type = 'a'", "write [[route]] above each route"),
         ("[Routes.orders]\nevent_type = 'a'", "write [[route]] above each route"),
@@ -402,7 +402,7 @@ fn routes_may_not_declare_one_exchange_with_two_types() {
 }
 
 #[test]
-fn every_setting_has_its_names() {
+fn setting_names_are_unique_and_determine_the_flag_and_the_variable() {
     let cases = [
         ("batch_rows", "--batch-rows", "OUTBOXD_BATCH_ROWS"),
         ("table", "--table", "OUTBOXD_TABLE"),
@@ -482,7 +482,7 @@ fn metrics_settings_accept_only_socket_addresses_and_file_paths() {
 }
 
 #[test]
-fn a_builder_keeps_the_config_and_checks_what_it_adds() {
+fn a_builder_keeps_the_values_of_its_config_and_validates_new_values() {
     let mut config = Config::new(DB, MQ).unwrap();
     (config.broker.workers, config.claim.max_age) = (5, Some(Duration::from_secs(60)));
     let builder =
@@ -499,7 +499,7 @@ fn a_builder_keeps_the_config_and_checks_what_it_adds() {
 }
 
 #[test]
-fn mistyped_names_are_recognised() {
+fn a_mistyped_name_is_matched_to_the_most_similar_setting() {
     let cases = [
         ("intervall", Some("interval")),
         ("OUTBOXD_BATCH_ROW", Some("batch_rows")),
@@ -525,7 +525,7 @@ fn mistyped_names_are_recognised() {
 }
 
 #[test]
-fn shown_values_are_short_and_hold_no_address() {
+fn a_value_in_an_error_is_shortened_and_a_connection_string_is_hidden() {
     let (eighty, more) = ("é".repeat(80), "é".repeat(81));
     let cases = [
         ("5", r#""5""#.to_owned()),

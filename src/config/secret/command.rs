@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_password_is_the_first_line_as_it_is() {
+    fn the_password_is_the_untrimmed_first_line_of_the_output() {
         for (output, password) in [
             ("pw", "pw"),
             ("pw\r\nuser: x\n", "pw"),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_that_open_together_share_one_run() {
+    fn concurrent_logins_share_one_run_of_the_password_command() {
         let command = PasswordCommand::new("sleep 3; echo $$".into(), String::new());
         let together = Barrier::new(2);
         let open = || {

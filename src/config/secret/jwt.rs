@@ -30,7 +30,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_numeric_exp_counts() {
+    fn a_token_has_an_expiry_only_if_its_exp_claim_is_a_valid_number() {
         for (claims, expected) in [
             (r#"{"sub":"???>>>","exp":1800000000}"#, Some(1_800_000_000)),
             (r#"{"exp":1800000000.5}"#, Some(1_800_000_000)),

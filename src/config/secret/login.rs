@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn only_systemds_copy_needs_a_restart() {
+    fn a_login_error_suggests_a_restart_only_for_a_systemd_credential() {
         for (path, expected) in
             [("/run/credentials/x.service/amqp_url", true), ("/run/secrets/amqp_url", false)]
         {

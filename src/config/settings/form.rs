@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_need_their_unit() {
+    fn a_duration_is_parsed_only_with_a_valid_unit() {
         let cases = [
             ("30s", Some(30_000)),
             ("500ms", Some(500)),
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_have_binary_units() {
+    fn a_size_is_parsed_only_with_a_binary_unit() {
         let cases = [
             ("4096B", Some(4096)),
             ("64KiB", Some(65_536)),
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_digits_within_their_limits() {
+    fn a_count_must_be_plain_digits_within_its_limits() {
         let cases = [
             ("1", Some(1)),
             ("1000", Some(1000)),
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_may_be_none() {
+    fn an_optional_setting_accepts_the_word_none() {
         let cases = [
             ("none", Some(None)),
             (" none ", Some(None)),
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn names_fit_into_amqps_short_strings() {
+    fn an_overlong_exchange_content_type_or_routing_key_is_rejected() {
         let (e200, e201) = ("é".repeat(100), "é".repeat(100) + "x");
         for (text, fits) in [("", true), ("events", true), (&e200, true), (&e201, false)] {
             assert_eq!((EXCHANGE.parse)(text, &[]).is_ok(), fits, "{text}");
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn time_zones_hold_nothing_that_ends_a_literal() {
+    fn a_time_zone_with_characters_unsafe_in_sql_is_rejected() {
         for text in [
             "UTC",
             "Asia/Tokyo",

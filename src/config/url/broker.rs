@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_are_read_part_by_part() {
+    fn a_broker_url_is_parsed_with_defaults_for_omitted_parts() {
         let address =
             |host: &str, port, user: &str, password: &str, vhost: &str, heartbeat_s| BrokerAddress {
                 tls: None,
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_split_behind_the_login() {
+    fn commas_separate_hosts_but_not_credentials_and_a_bad_host_list_is_rejected() {
         let address = BrokerAddress::parse("amqp://u,v:p,q@a:1,[::1]:2,c,a:1/x,y?heartbeat=3").unwrap();
         assert_eq!(address.to_string(), "a:1,[::1]:2,c:5672/x,y");
         assert_eq!((&*address.user, &*address.password, address.heartbeat_s), ("u,v", "p,q", 3));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_never_repeat_the_url() {
+    fn errors_for_invalid_broker_urls_never_quote_the_url() {
         for bad in [
             "secret",
             "http://u:secret@h",
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_shows_no_credentials() {
+    fn a_broker_address_is_displayed_without_credentials() {
         let shown = |text: &str| BrokerAddress::parse(text).unwrap().to_string();
         assert_eq!(shown("amqp://u:secret@h:5673/v"), "h:5673/v");
         assert_eq!(shown("amqp://[::1]/"), "[::1]:5672/");

@@ -95,17 +95,17 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(512) })]
 
     #[test]
-    fn no_file_makes_it_panic_or_tell_a_password(lines in vec(line(), 0..12)) {
+    fn no_configuration_file_causes_a_panic_or_reveals_a_password(lines in vec(line(), 0..12)) {
         config_file(&lines.join("\n"));
     }
 
     #[test]
-    fn no_environment_does(pairs in vec(("(OUTBOXD_[A-Z_]{1,12}|AMQP_URL|PG[A-Z]{1,8}|.{0,8})", ".{0,20}"), 0..8)) {
+    fn no_environment_variable_causes_a_panic_or_reveals_a_password(pairs in vec(("(OUTBOXD_[A-Z_]{1,12}|AMQP_URL|PG[A-Z]{1,8}|.{0,8})", ".{0,20}"), 0..8)) {
         environment(&pairs);
     }
 
     #[test]
-    fn no_url_of_the_broker_does(text in text(&[
+    fn no_broker_url_causes_a_panic_or_reveals_a_password(text in text(&[
         "amqp://", "amqps://", "u", ":", "hunter2", "@", "h", "/", "%2F", "%ff", "?", "heartbeat=", "cacertfile=",
         "auth_mechanism=external", "&", "#", "[::1]", "5672", "99999",
     ])) {
@@ -113,7 +113,7 @@ proptest! {
     }
 
     #[test]
-    fn no_url_of_the_database_does(text in text(&[
+    fn no_database_url_causes_a_panic_or_reveals_a_password(text in text(&[
         "postgres://", "u", ":", "hunter2", "@", "h", ",", "/", "d", "?", "sslmode=", "require", "verify-full", "&",
         "password=hunter2", " ", "host=", "port=", "'", "\\", "%", "options=",
     ])) {
@@ -121,19 +121,19 @@ proptest! {
     }
 
     #[test]
-    fn a_url_is_read_as_it_was_written(
+    fn a_broker_url_built_from_parts_parses_to_the_same_parts(
         user in ".{0,12}", password in ".{0,12}", port in 1_u16.., vhost in ".{0,12}", heartbeat_s: u16,
     ) {
         amqp_url_of_parts(&user, &password, port, &vhost, heartbeat_s);
     }
 
     #[test]
-    fn patterns_match_as_they_read(wanted in "[ab*é]{0,8}", event_type in "[abé]{0,10}") {
+    fn patterns_match_the_same_types_as_the_reference_implementation(wanted in "[ab*é]{0,8}", event_type in "[abé]{0,10}") {
         pattern(&wanted, &event_type);
     }
 
     #[test]
-    fn templates_make_what_they_say(
+    fn filling_a_template_equals_plain_string_replacement(
         text in text(&["{event_type}", "{ordering_key}", "{", "}", ".", "é"]),
         event_type in "[a-z{}.]{0,8}",
         key in option::of(".{0,8}"),
@@ -142,19 +142,19 @@ proptest! {
     }
 
     #[test]
-    fn headers_are_as_long_as_reckoned(value in json(), raw in "[{}\\[\\]\":,a0. \\\\]{0,20}") {
+    fn the_computed_size_of_headers_equals_their_encoded_size(value in json(), raw in "[{}\\[\\]\":,a0. \\\\]{0,20}") {
         headers(&value.to_string(), written);
         headers(&serde_json::json!({"a": value, "CC": ["q"]}).to_string(), written);
         headers(&raw, written);
     }
 
     #[test]
-    fn each_message_has_one_verdict(steps in vec((0_u8..7, 0_u8..24), 0..120)) {
+    fn the_ledger_gives_each_message_at_most_one_verdict(steps in vec((0_u8..7, 0_u8..24), 0..120)) {
         ledger(steps.into_iter().map(|(kind, tag)| Step::of(kind, tag)));
     }
 
     #[test]
-    fn durations_are_read_as_they_are_written(ms in 0_u64..100_000_000_000) {
+    fn a_formatted_duration_parses_to_the_same_duration(ms in 0_u64..100_000_000_000) {
         let duration = std::time::Duration::from_millis(ms);
         let text = humantime::format_duration(duration).to_string();
         prop_assert_eq!(parse_duration(&text), Some(duration), "{}", text);

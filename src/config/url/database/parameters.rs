@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn other_drivers_forms_equal_libpqs() {
+    fn connection_strings_of_other_drivers_parse_like_their_libpq_equivalents() {
         for (other_form, libpq) in [
             ("jdbc:postgresql://h?ssl=true&password=a+b%2B", "host=h sslmode=verify-full password='a b+'"),
             ("jdbc:postgresql://h?ssl=true&sslmode=require", "host=h sslmode=require"),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_a_url_repeats_are_a_list() {
+    fn repeated_host_parameters_in_a_url_form_a_list_of_servers() {
         for (url, libpq) in [
             ("postgresql+psycopg://?host=a&host=/run/pg&port=7", "host=a,/run/pg port=7"),
             ("postgresql://?host=a:1&host=b:2&host=c", "host=a,b,c port=1,2,5432"),

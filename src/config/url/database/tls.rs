@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     #[cfg(feature = "tls")]
-    fn modes_are_those_of_libpq() {
+    fn sslmode_and_sslrootcert_select_the_tls_mode_as_in_libpq() {
         for (query, expected) in [
             ("", TlsMode::Prefer),
             ("sslmode=disable", TlsMode::Disable),
