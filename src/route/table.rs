@@ -25,7 +25,7 @@ pub(crate) struct RouteEntry {
     /// `headers` and `body` may contain placeholders, which `message/envelope.rs` checks and fills in.
     pub(crate) headers: Map<String, Value>,
     pub(crate) body: Option<String>,
-    /// The type with which the relay declares a missing exchange of this route's events.
+    /// If this is set and an event's exchange is missing, the relay declares the exchange with this type.
     pub(crate) declare: Option<ExchangeType>,
 }
 
@@ -63,9 +63,10 @@ impl RouteTable {
         self.routes.iter().filter_map(RouteEntry::declared)
     }
 
-    /// Returns the type with which `exchange` is declared if it is missing for an event of `event_type`, or `None` if it
-    /// is not declared. A route that names the exchange decides before the event's own route, so that the type does not
-    /// depend on which event comes first.
+    /// Returns the exchange type for declaring the missing `exchange`, or `None` if the relay must not declare it.
+    ///
+    /// The type comes from a route that declares this exchange by name, and otherwise from the route of `event_type`.
+    /// This order keeps the type from depending on which event is published first.
     pub(crate) fn type_to_declare(&self, exchange: &str, event_type: &str) -> Option<ExchangeType> {
         let by_name = self.declared().find(|(name, _)| *name == exchange).map(|(_, kind)| kind);
         by_name.or(self.route(event_type).declare).filter(|_| is_declarable(exchange))
