@@ -1,11 +1,12 @@
-//! The consumer's side: an inbox, so that each event is handled once although it may be received twice.
+//! An inbox for consumers, with which each event is handled only once even if its message is delivered twice.
 //!
-//! The table `event_inbox` is made by `outboxd init --inbox` in the consumer's database, in the first schema of the
-//! search path. It has a row for each event that a consumer has handled, and grows until it is [purged](purge).
+//! `outboxd init --inbox` creates the table `event_inbox` in the consumer's database, in the first schema of the search
+//! path. The table has a row for each event that a consumer has handled, and grows until it is [purged](purge).
 //!
-//! The order of effects is what makes it work: the question, the work, the commit, and only then the acknowledgement. A
-//! consumer that dies before the commit has done nothing, and receives the message again; one that dies after it
-//! receives the message again and is told that it is a copy. What the work does outside of this database is not covered.
+//! A consumer must keep this order: call [`first_time`], do the work, commit, and only then acknowledge the message. If
+//! the consumer dies before the commit, its work is rolled back and the message is delivered again. If it dies after
+//! the commit, the message is delivered again and [`first_time`] reports a duplicate. The inbox does not protect
+//! effects outside of this database.
 //!
 //! ```no_run
 //! use outboxd::inbox;
@@ -43,21 +44,22 @@ use super::table::Queried;
 const PURGING: &str = "purging event_inbox";
 const INIT: &str = "create it with: outboxd init --inbox";
 
-/// The most rows that one transaction of a purge deletes.
+/// One transaction of a purge deletes at most this many rows.
 const BATCH: u64 = 1_000;
 
-/// A thousand years. Longer ages could leave the database's range.
+/// A purge caps `older_than` at 1,000 years, because a greater age could overflow PostgreSQL's range of timestamps.
 const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
-/// The SQL that `init` would apply.
+/// Returns the SQL that [`init`] runs to create the inbox's tables.
 pub fn schema_sql() -> &'static str {
     concat!(schema!("0005_inbox"), schema!("0010_inbox_purged"))
 }
 
-/// Creates the table, if it is not there. The outbox need not be. Several may do so at once.
+/// Creates the inbox's tables if they do not exist. The database needs no outbox table. Several processes may call this
+/// at the same time.
 ///
 /// # Errors
-/// The database cannot be reached, or refuses.
+/// Fails if the database cannot be reached or returns an error.
 pub fn init(database: &Database) -> Result<()> {
     let mut session = SessionOpener::default().open(database)?;
     session.write_within_limits("creating the inbox", |client| {
@@ -66,17 +68,22 @@ pub fn init(database: &Database) -> Result<()> {
     })
 }
 
-/// Whether `consumer` handles this event for the first time; if so, the caller's transaction now says that it has.
+/// Returns true if `consumer` has not handled this event before, and then records the event as handled in the caller's
+/// transaction.
 ///
-/// Do the work in the same transaction, and acknowledge the message after the commit. Every later copy then gets
-/// `false`; a rollback undoes that. If two transactions ask at once, the second waits for the first. `consumer` names
-/// the work, so several consumers can share the table. `event_id` is the message's `message_id`. Each has 1 to 255
-/// bytes. Takes one round trip, with an unnamed statement.
+/// Do the work in the same transaction, and acknowledge the message after the commit. After a commit, every duplicate
+/// of the event gets `false`. A rollback removes the record. If two transactions ask about the same event at once, the
+/// second waits for the first.
+///
+/// `consumer` names the work that is done, so several consumers can share the table. `event_id` is the message's
+/// `message_id`. Both must have 1 to 255 bytes. The call takes one round trip, with an unnamed statement.
 ///
 /// # Errors
-/// [`Kind::Invalid`] when a name is empty, too long or holds a NUL: nothing was asked then. Else the database's, after
-/// which the transaction is of no use any more; above READ COMMITTED that includes a serialization failure for a copy
-/// that was handled meanwhile.
+/// Fails with [`Kind::Invalid`] if `consumer` or `event_id` is empty, too long or contains a NUL. The transaction stays
+/// usable in that case.
+///
+/// Every other error comes from the database and aborts the transaction. At isolation levels above READ COMMITTED, this
+/// includes a serialization failure if another transaction has handled the event in the meantime.
 pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &str) -> Result<bool> {
     check_name("consumer", consumer)?;
     check_name("event id", event_id)?;
@@ -86,18 +93,20 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
         .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error, INIT))
 }
 
-/// Deletes up to `limit` rows that are older than `older_than`, and returns their number.
+/// Deletes up to `limit` inbox rows that are older than `older_than`, and returns the number of deleted rows.
 ///
-/// A copy that arrives after its row is gone is handled again, so leave more time than a message can take: its time in
-/// queues, and a `retry` of published events by hand. Works in transactions of 1,000 rows, and skips rows that are locked,
-/// or that a foreign key or a trigger protects. It needs `select`, `delete` and `update` on the table, and is the
-/// same for all consumers.
+/// A duplicate that arrives after its row was deleted is handled again. Choose an age above the longest possible delay
+/// of a message, including its time in queues and a manual `retry` of published events.
 ///
-/// It records its age in `event_inbox_purged`, so that an [audit](super::Outbox::audit) does not call these events missing.
-/// That needs `select`, `insert` and `update` there. Without them, or without that table, it still purges.
+/// The purge covers the rows of all consumers, in transactions of 1,000 rows. It skips rows that are locked, or that a
+/// foreign key or a trigger protects. The role needs `select`, `delete` and `update` on the table.
+///
+/// The purge records its cutoff time in `event_inbox_purged`, so that an [audit](super::Outbox::audit) does not report
+/// the purged events as missing. The role needs `select`, `insert` and `update` on that table. If it lacks them, or the
+/// table does not exist, the rows are purged without a record.
 ///
 /// # Errors
-/// The database's; what was deleted by then stays deleted.
+/// Fails if the database returns an error. The rows that were deleted before the error stay deleted.
 pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u64> {
     let purged = record_purge(client, older_than).and_then(|before| delete_old(client, before, limit));
     purged.map_err(|error| with_inbox_remedy(failure(PURGING, &error), &error, INIT))
@@ -121,7 +130,8 @@ fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u6
     Ok(purged)
 }
 
-/// Goes along the primary key, which is slower than a scan but meets each protected row only once.
+/// Deletes the old rows that no foreign key or trigger protects. It reads them in primary key order, which is slower
+/// than a scan but meets each protected row only once.
 fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
     let (mut purged, mut consumer, mut event_id) = (0, String::new(), String::new());
     loop {
@@ -142,7 +152,8 @@ fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Qu
     }
 }
 
-/// Returns the time before which rows go. It is recorded first, because the purge may die at any point.
+/// Records the purge's cutoff time and returns it. The time is recorded before any row is deleted, because the purge
+/// may die at any point.
 fn record_purge(client: &mut Client, older_than: Duration) -> Queried<SystemTime> {
     let age = older_than.min(AGE_MAX).as_secs_f64();
     let state = client.row(sql::inbox::STATE, values![age])?;
@@ -167,7 +178,8 @@ pub(crate) fn check_name(what: &str, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Gives a missing inbox this remedy, in place of the one for a missing outbox.
+/// Sets `remedy` on the error `ours` if `error` says that a table does not exist. The default remedy is written for a
+/// missing outbox, not a missing inbox.
 pub(crate) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: &str) -> Error {
     match error.code() {
         Some(&postgres::error::SqlState::UNDEFINED_TABLE) => ours.with_remedy(remedy),

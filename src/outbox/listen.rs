@@ -1,4 +1,5 @@
-//! A session that listens for commits on the table's channel, and a NOTIFY from a second session to test it.
+//! Listens on a database session for the notifications that the table's trigger sends at each commit. A second session
+//! can send a NOTIFY to test that notifications arrive.
 
 use std::time::Duration;
 
@@ -15,20 +16,21 @@ use super::table::function::Function;
 use super::table::{Queried, missing};
 use crate::config::url::database::DatabaseAddress;
 
-/// How much longer than its own limit a wait may take.
+/// A call on the session may exceed its own time limit by this much before it is abandoned.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// The most notifications that one wait returns; the next wait returns the rest. Anyone can send them, with up to 8,000
-/// bytes each.
+/// One wait returns at most this many notifications, and the next wait returns the rest. The limit bounds memory,
+/// because any role can send notifications of up to 8,000 bytes each.
 const MESSAGES_MAX: usize = 256;
 
-/// Listens for commits on one session. Each test opens a second one.
+/// Listens on one database session for notifications that events were committed. [`Listener::tell`] opens a second
+/// session to send a test notification.
 pub struct Listener {
-    /// Where it listens.
+    /// The database on which the listener runs LISTEN.
     database: Database,
-    /// Where events are written, and tests are sent from.
+    /// The database into which events are written. Test notifications are sent through it.
     writers: Database,
-    /// Whether the two differ.
+    /// This is true if `listen_url` is set, so `database` and `writers` may differ.
     has_own_url: bool,
     session: Option<DatabaseSession>,
     channel: String,
@@ -37,8 +39,8 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// A listener without a session. It listens at `listen_url` if there is one, else where the outbox is.
-    /// A `listen_url` without a password uses the database's password command.
+    /// Creates a listener, without opening a session yet. It will connect to `listen_url` if that is given, and
+    /// otherwise to the outbox's database. A `listen_url` without a password uses the database's password command.
     pub fn new(database: &Database, listen_url: Option<&Secret>) -> Self {
         let url = match listen_url.map(|url| url.clone().or_named("listen_url")) {
             Some(url) if DatabaseAddress::has_password(url.expose()) => url,
@@ -56,20 +58,21 @@ impl Listener {
         }
     }
 
-    /// The table whose commits it hears of.
+    /// Returns the name of the table whose commits the listener is notified of.
     pub fn table(&self) -> &TableName {
         &self.writers.table
     }
 
-    /// The channel; empty before the first `open`.
+    /// Returns the name of the notification channel. It is empty until [`Listener::open`] has succeeded.
     pub fn channel(&self) -> &str {
         &self.channel
     }
 
-    /// Listens on a new session. Returns whether the table has the trigger that notifies.
+    /// Opens a new session and runs LISTEN on it. Returns true if the table has the trigger that sends notifications.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses: a standby does. There is no such table.
+    /// Fails if the database cannot be reached, if the table does not exist, or if the server rejects LISTEN, as a
+    /// standby does.
     pub fn open(&mut self) -> Result<bool> {
         self.session = None;
         let mut session = self.opening.open(&self.database)?;
@@ -81,15 +84,16 @@ impl Listener {
         Ok(is_told)
     }
 
-    /// Whether it listens where the outbox is, and not at a `listen_url` of its own.
+    /// Returns true if the listener connects to the outbox's own database URL, and false if it uses a `listen_url`.
     pub fn is_at_outbox(&self) -> bool {
         !self.has_own_url
     }
 
-    /// Waits up to `limit` for notifications, and returns 256 at most.
+    /// Waits up to `limit` for notifications, and returns the payloads of at most 256 of them.
     ///
     /// # Errors
-    /// The session is lost, and so are the notifications sent meanwhile.
+    /// Fails if the session is not open or is lost. Notifications that are sent before the next [`Listener::open`] are
+    /// missed.
     pub fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
         let what = "listening";
         let mut session = self.session.take().ok_or_else(|| unavailable(what, "there is no session"))?;
@@ -98,10 +102,10 @@ impl Listener {
         Ok(heard)
     }
 
-    /// Sends a message from a session of its own, which ends then.
+    /// Sends `message` as a notification on the table's channel, from a separate session that is closed afterwards.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     #[doc(alias = "notify")]
     pub fn tell(&mut self, message: &str) -> Result<()> {
         let mut session = self.testing.open(&self.writers)?;
@@ -111,7 +115,8 @@ impl Listener {
         })
     }
 
-    /// Stops listening. Sends UNLISTEN first, because a pooler hands the session on to others.
+    /// Stops listening and closes the session. It runs UNLISTEN first, because a pooler would pass the session on to
+    /// other clients.
     pub fn close(&mut self) {
         if let Some(mut session) = self.session.take() {
             let what = "ending to listen";
@@ -125,7 +130,8 @@ impl Listener {
     }
 }
 
-/// Sends LISTEN. Returns the channel if the table exists, and whether it has the trigger.
+/// Runs LISTEN on the table's channel. Returns the channel's name, or `None` if the table does not exist, and whether
+/// the table has the notify trigger.
 fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, bool)> {
     let values = values![table = quoted_table(table), function = Function::Notify.signature(table)];
     let row = client.row(sql::listen::CHANNEL, values)?;
@@ -139,7 +145,7 @@ fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, boo
 fn hear(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>> {
     let failed = |error: postgres::Error| failure(what, &error);
     let first = client.notifications().timeout_iter(limit).next().map_err(failed)?;
-    // Those that have arrived with it.
+    // Also take the notifications that arrived together with the first, without waiting for more.
     let more: Vec<_> = client.notifications().iter().take(MESSAGES_MAX - 1).collect().map_err(failed)?;
     if client.is_closed() {
         return Err(unavailable(what, "the server closed the session"));

@@ -1,17 +1,18 @@
-//! Event ids: ULIDs that rise within the process, whichever thread asks and whatever its clock does.
+//! Generates event ids. Each id is a ULID that is higher than the previous one of this process, in any thread and even
+//! if the clock goes back.
 
 use std::sync::{Mutex, PoisonError};
 
 use ulid::Generator;
 
-/// The last id given out. It is the only state that is shared by all of a process.
+/// The generator remembers the last id that it returned. All threads of the process share it.
 static LAST: Mutex<Generator> = Mutex::new(Generator::new());
 
-/// An id that is higher than all that were given out before.
+/// Returns an id that is higher than every id that this function has returned before.
 pub(super) fn next() -> String {
-    // Nothing in here can be left half done by a panic.
+    // A panic cannot leave the generator half updated, so a poisoned lock is safe to use.
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    // If the random part is used up within one millisecond, go on with the next one.
+    // If the ULID's random part overflows within one millisecond, the id continues in the next millisecond.
     last.generate().unwrap_or_else(|overflow| overflow.commit_overflow_increment()).to_string()
 }
 

@@ -21,17 +21,18 @@ use super::table::function::Function;
 use super::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};
 
-/// The most events that go to the server at once.
+/// One statement sends at most this many events to the server.
 const ROWS_MAX: usize = 10_000;
 
-/// The most bytes that go to the server at once; one larger event goes alone.
+/// One statement sends at most this many bytes of events to the server. A larger event is sent alone.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Writes events into an outbox of any name, in the caller's transactions.
+/// Writes events into an outbox table of any name, in the caller's transaction.
 ///
-/// It goes through the function that `outboxd init` makes: `outbox_append` for the table `event_outbox`, else the
-/// table's name with `_append`, in the table's schema. The role needs `insert` on the table and `execute` on the
-/// function. Statements are unnamed, so transaction poolers are fine.
+/// The writer calls the SQL function that `outboxd init` creates in the table's schema. That function is
+/// `outbox_append` for the table `event_outbox`, and otherwise the table's name followed by `_append`. The role needs
+/// `insert` on the table and `execute` on the function. The writer uses only unnamed statements, so it works through a
+/// transaction pooler.
 ///
 /// ```no_run
 /// use outboxd::config::TableName;
@@ -53,7 +54,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// A writer for this table. Without a schema the search path of each session decides.
+    /// Creates a writer for `table`. If the name has no schema, the search path of each session finds the table.
     pub fn new(table: TableName) -> Self {
         Self { table }
     }
@@ -61,16 +62,16 @@ impl Writer {
     /// Writes one event, and returns its id.
     ///
     /// # Errors
-    /// As [`append`].
+    /// Fails in the same cases as [`append`].
     pub fn append(&self, transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<String> {
         let mut ids = self.append_all(transaction, std::slice::from_ref(event))?;
         ids.pop().ok_or_else(|| Error::new(Kind::Internal, "writing an event returned no id"))
     }
 
-    /// Writes events in their order, and returns their ids in the same order.
+    /// Writes events in the given order, and returns their ids in the same order.
     ///
     /// # Errors
-    /// As [`append_all`].
+    /// Fails in the same cases as [`append_all`].
     pub fn append_all(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
         for (number, event) in events.iter().enumerate() {
             event.check().map_err(|reason| {
@@ -89,7 +90,8 @@ impl Writer {
         Ok(ids)
     }
 
-    /// Locks all keys in one call, which sorts them. Two batches therefore cannot deadlock.
+    /// Locks the keys of all ordered events with one call of an SQL function, which sorts the keys. Two batches
+    /// therefore lock in the same order and cannot deadlock.
     fn lock_keys(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<()> {
         let ordered = events.iter().filter(|it| it.is_ordered);
         let keys: BTreeSet<&str> = ordered.filter_map(|it| it.ordering_key.as_deref()).collect();
@@ -115,7 +117,8 @@ impl Writer {
         };
         let seconds = |time: Duration| time.as_secs_f64();
         let delay = |due: Due| if let Due::In(delay) = due { Some(seconds(delay)) } else { None };
-        // Microseconds up to the year 9999 are not exact in a double, milliseconds are.
+        // The time is sent with millisecond precision, because an `f64` cannot hold microseconds exactly up to the year
+        // 9999.
         let moment = |due: Due| {
             if let Due::At(time) = due { Some(time.timestamp_millis() as f64 / 1e3) } else { None }
         };
@@ -137,12 +140,13 @@ impl Writer {
     }
 }
 
-/// One value of each event, for an array parameter.
+/// Collects one value from each event, to be sent as an array parameter.
 fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> Vec<T> {
     events.iter().map(value).collect()
 }
 
-/// The error of a failed append. A refused value means an invalid event.
+/// Builds the error for a failed append, with a remedy if one is known. If the table rejected a value (SQLSTATE class
+/// 22 or 23), the error is [`Kind::Invalid`].
 fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Error {
     let error_of = failure(&format!("writing an event into {table}"), error);
     let init = init_command(table);
@@ -157,14 +161,15 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
             let what = format!("table {table} takes no binary payload");
             Error::new(error_of.kind(), what).with_remedy(format!("that needs a payload column of type bytea; once it is one, run: {init}"))
         }
-        // It is the application's role here, and not the relay's.
+        // The default remedy is written for a relay's role, but an append runs with the application's role.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(
             "grant the role insert on the table and execute on its function; see \"Privileges\" in docs/deploy.md",
         ),
         _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
             error_of.with_remedy("is the transaction read-only, or the server a standby?")
         }
-        // The function is out of date, or one of the table's triggers fails.
+        // Any other error of class 42 means that the append function is out of date, or that a trigger on the table
+        // fails.
         Some("42") if error_of.remedy().is_none() => {
             error_of.with_remedy(format!(
                 "bring table and function up to date with: {init}; or fix the table's own triggers"
@@ -177,7 +182,8 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
     }
 }
 
-/// The server names no column, only a type such as `character varying(26)`, and the aborted transaction cannot ask.
+/// Returns true if `error` appears to be caused by an event id that is too long for its column. The server's message
+/// names only a type such as `character varying(26)`, and the aborted transaction cannot look up the column.
 fn is_id_too_long(events: &[NewEvent], error: &postgres::Error) -> bool {
     let error = error.as_db_error().filter(|it| *it.code() == SqlState::STRING_DATA_RIGHT_TRUNCATION);
     let length = error.and_then(|it| it.message().split(['(', ')']).nth(1)?.parse().ok());
@@ -185,7 +191,7 @@ fn is_id_too_long(events: &[NewEvent], error: &postgres::Error) -> bool {
     length.is_some_and(|length| ids.any(|id| (ulid::ULID_LEN..id.chars().count()).contains(&length)))
 }
 
-/// How many of the events go to the server at once; at least one.
+/// Returns how many of the first `events` fit into one statement. The result is at least 1.
 fn at_once(events: &[NewEvent]) -> usize {
     let mut bytes = 0;
     let fits = |event: &&NewEvent| {
@@ -197,8 +203,9 @@ fn at_once(events: &[NewEvent]) -> usize {
 
 /// Writes one event into the table `event_outbox`, in the caller's transaction, and returns its id.
 ///
-/// It is published if the transaction commits, and never if it does not. One round trip. For other tables: [`Writer`].
-/// The transaction is of this version of the `postgres` crate, which is there as `outboxd::postgres`.
+/// The event is published only if the transaction commits. The call takes one round trip. To write into another table,
+/// use a [`Writer`]. The transaction must come from the version of the `postgres` crate that is re-exported as
+/// `outboxd::postgres`.
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
@@ -216,20 +223,23 @@ fn at_once(events: &[NewEvent]) -> usize {
 /// ```
 ///
 /// # Errors
-/// [`Kind::Invalid`] if the event could never be sent (see [`NewEvent::check`]). Nothing was written then, and the
-/// transaction goes on. Every other error aborts the transaction: the table refuses a value or a duplicate id (also
-/// [`Kind::Invalid`]), the table or its function is missing, the role lacks a right, or the session is lost.
+/// Fails with [`Kind::Invalid`] if the event could never be sent (see [`NewEvent::check`]). In that case nothing is
+/// written, and the transaction stays usable.
+///
+/// Every other error aborts the transaction: the table rejects a value or a duplicate id (also [`Kind::Invalid`]), the
+/// table or its append function is missing, the role lacks a privilege, or the session is lost.
 pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<String> {
     default_writer().append(transaction, event)
 }
 
-/// Writes events into the table `event_outbox` in their order, and returns their ids in the same order.
+/// Writes events into the table `event_outbox` in the given order, and returns their ids in the same order.
 ///
-/// Takes one round trip per 10,000 events or 64 MiB. Nothing is written if one of them could never be sent. An empty
-/// list costs nothing.
+/// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If any event could never be
+/// sent, no event is written.
 ///
 /// # Errors
-/// As [`append`]; the number of the event that could never be sent counts from 0.
+/// Fails in the same cases as [`append`]. If an event could never be sent, the error gives its index in `events`,
+/// counted from 0.
 pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
     default_writer().append_all(transaction, events)
 }
@@ -238,11 +248,11 @@ fn default_writer() -> Writer {
     Writer::new(TableName { schema: None, name: DEFAULT_TABLE.into() })
 }
 
-/// Writes one event on a session and in a transaction of its own, and returns its id: for scripts. An application
-/// writes in the transaction that makes its change, with [`append`].
+/// Opens a session, writes one event in a transaction of its own, and returns the event's id. This function is meant
+/// for scripts. An application should call [`append`] in the transaction that changes its data.
 ///
 /// # Errors
-/// As [`append`], and when the database cannot be reached.
+/// Fails in the same cases as [`append`], and if the database cannot be reached.
 pub fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
     let (writer, event) = (Writer::new(database.table.clone()), event.clone());
     let mut pooled = PooledSession::open(database, None, &mut SessionOpener::default())?;
@@ -254,7 +264,7 @@ pub fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
 mod tests {
     use super::*;
 
-    /// A message to the server has a limit of 1 GiB, and all of an event counts.
+    /// PostgreSQL limits a protocol message to 1 GiB, and every field of an event counts towards that limit.
     #[test]
     fn what_goes_at_once_is_bounded_by_all_bytes_and_by_rows() {
         let small = NewEvent::new("t");

@@ -1,6 +1,6 @@
-//! Builds an event for appending, and refuses one that the relay could never send.
+//! Builds an event for appending, and rejects an event that the relay could never send.
 //!
-//! Pure: it knows no clock and no database. Its id is given to it when it is appended.
+//! This file uses neither a clock nor the database. An event without an id gets one when it is appended.
 
 use std::time::Duration;
 
@@ -10,23 +10,24 @@ use serde_json::{Map, Value};
 use crate::event::Outcome;
 use crate::message::{EXCHANGE_MAX, FRAME_MAX, SHORT_STRING_MAX, headers_size, properties};
 
-/// The longest ordering key, in bytes; the table's own limit, for its index.
+/// The maximum length of an ordering key, in bytes. The table has the same limit, so that the key fits into its index.
 const ORDERING_KEY_MAX: usize = 1024;
 
-/// The most bytes that the headers may take in a message, so that they fit a frame beside the other properties, each
-/// at its longest.
+/// The maximum size of a message's headers, in bytes. The other properties share the AMQP frame with the headers, and
+/// the remaining 1,200 bytes hold them at their longest.
 const HEADERS_MAX: usize = FRAME_MAX as usize - 1_200;
 
-/// The largest payload, in bytes: `payload_max` cannot be more.
+/// The maximum size of a payload, in bytes. The setting `payload_max` cannot be higher than this.
 const PAYLOAD_MAX: usize = 512 << 20;
 
-/// The longest time from now, either way, that can be asked for: a hundred years.
+/// The maximum of `expires_in` and of `available_in`, which is 100 years.
 const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 
 /// An event to be written into the outbox, by [`append`](crate::append) or [`append_all`](crate::append_all).
 ///
-/// Only its type is needed; all else has a default. It may be appended more than once; each time it gets another id,
-/// unless one is given. What the relay could never send is refused when it is appended, by [`NewEvent::check`].
+/// Only the event type is required, and every other field has a default. The same value may be appended several times,
+/// and gets a new id each time unless [`NewEvent::event_id`] has set one. Appending calls [`NewEvent::check`], which
+/// rejects an event that the relay could never send.
 ///
 /// ```
 /// use std::time::Duration;
@@ -56,23 +57,24 @@ pub struct NewEvent {
     pub(crate) event_id: Option<String>,
 }
 
-/// What [`NewEvent::payload`] takes: text, UTF-8 bytes, or JSON.
+/// The argument of [`NewEvent::payload`]. It can be made from text, UTF-8 bytes, or a JSON value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewPayload(Vec<u8>);
 
-/// When an event is due.
+/// The time at which an event may first be sent.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Due {
     Now,
-    /// After this time, by the database's clock.
+    /// The event is due after this delay, measured by the database's clock.
     In(Duration),
     At(DateTime<Utc>),
 }
 
 impl NewEvent {
-    /// An event of this type, such as `order.paid`: it chooses the route. 1 to 255 bytes.
+    /// Creates an event of the given type, such as `order.paid`. The type selects the route, and must have 1 to 255
+    /// bytes.
     ///
-    /// Its payload is `{}`, and nothing else is set.
+    /// The payload of the new event is `{}`, and no other field is set.
     pub fn new(event_type: impl Into<String>) -> Self {
         Self {
             event_type: event_type.into(),
@@ -89,14 +91,16 @@ impl NewEvent {
         }
     }
 
-    /// The message's body. Published byte by byte as it stands, unless the column is `jsonb`. Default: `{}`.
+    /// Sets the message body. It is published unchanged, unless the `payload` column is `jsonb`. Default: `{}`.
     ///
-    /// Bytes must be UTF-8, and hold no NUL; at most 512 MiB (and `payload_max` of the relay, 16 MiB by default).
+    /// The payload must be UTF-8 without NUL bytes, and at most 512 MiB. The relay sends it only if it is also within
+    /// the setting `payload_max`, which is 16 MiB by default.
     pub fn payload(self, payload: impl Into<NewPayload>) -> Self {
         Self { payload: payload.into(), is_binary: false, ..self }
     }
 
-    /// A body of any bytes, such as compressed JSON or Protobuf. Replaces [`NewEvent::payload`].
+    /// Sets a message body of arbitrary bytes, such as compressed JSON or Protobuf. It replaces a body that was set
+    /// with [`NewEvent::payload`].
     ///
     /// The table's `payload` column must be `bytea`, or appending fails. Tell consumers what the bytes are with
     /// [`NewEvent::content_encoding`] or [`NewEvent::content_type`].
@@ -104,15 +108,15 @@ impl NewEvent {
         Self { payload: NewPayload(bytes.into()), is_binary: true, ..self }
     }
 
-    /// Events with one key leave in the order of their rows, one at a time. At most 1,024 bytes. Default: none, and
-    /// with that no order.
+    /// Sets the ordering key, of at most 1,024 bytes. Events with the same key are published one at a time, in the
+    /// order of their row ids. Default: no key, so the event may be published in any order.
     pub fn ordering_key(self, key: impl Into<String>) -> Self {
         Self { ordering_key: Some(key.into()), ..self }
     }
 
-    /// Locks the ordering key until the transaction ends, so that the key's events leave in the order of their commits.
-    /// Every writer of the key must do so; `outbox_append_ordered` takes the same lock in SQL. Costs one more round trip.
-    /// Does nothing without a key. Default: no lock.
+    /// Makes the append lock the ordering key until the transaction ends, so that the key's events are published in
+    /// commit order. Every writer of the key must take this lock; in SQL, `outbox_append_ordered` takes it. The lock
+    /// costs one more round trip. An event without a key locks nothing. Default: no lock.
     ///
     /// The session's `lock_timeout` bounds the wait. Transactions that lock several keys in different orders can
     /// deadlock. To avoid that, append all events with one [`append_all`](crate::append_all), as the last step.
@@ -120,92 +124,97 @@ impl NewEvent {
         Self { is_ordered: true, ..self }
     }
 
-    /// One more header of the message; one of the same name is replaced. Default: none.
+    /// Adds one header to the message, and replaces any header of the same name. Default: no headers.
     ///
-    /// A name has at most 255 bytes, all headers together must fit a frame of 128 KiB, and hold 2,000 values at most.
+    /// A header's name may have at most 255 bytes. All headers together must fit into an AMQP frame of 128 KiB, and may
+    /// hold at most 2,000 values.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         let headers = self.headers.get_or_insert_with(|| Value::Object(Map::new()));
-        // If `headers` was given something else, `check` refuses the event.
+        // If `headers` was called with a value that is not a JSON object, that value stays and `check` rejects the
+        // event.
         if let Value::Object(headers) = headers {
             headers.insert(name.into(), value.into());
         }
         self
     }
 
-    /// All headers at once, as a JSON object. Replaces those that were there, including those that
-    /// [`NewEvent::priority`] and the other properties have set.
+    /// Sets all headers at once, from a JSON object. This replaces all earlier headers, including the ones in which
+    /// [`NewEvent::priority`] and the other message properties are stored.
     pub fn headers(self, headers: impl Into<Value>) -> Self {
         Self { headers: Some(headers.into()), ..self }
     }
 
-    /// The message's priority, stored as the header `x-outboxd-priority`. It counts in the broker's queue, not in the
-    /// outbox. Default: none.
+    /// Sets the message's priority, which is stored as the header `x-outboxd-priority`. The priority affects the order
+    /// in the broker's queue, but not the order in which the relay sends events. Default: none.
     pub fn priority(self, priority: u8) -> Self {
         self.header(properties::PRIORITY, priority)
     }
 
-    /// The message's correlation id, stored as the header `x-outboxd-correlation-id`.
-    /// At most 255 bytes. Default: none.
+    /// Sets the message's correlation id, of at most 255 bytes. It is stored as the header `x-outboxd-correlation-id`.
+    /// Default: none.
     pub fn correlation_id(self, id: impl Into<String>) -> Self {
         self.header(properties::CORRELATION_ID, id.into())
     }
 
-    /// The queue for replies, stored as the header `x-outboxd-reply-to`.
-    /// At most 255 bytes. Default: none.
+    /// Sets the name of the queue for replies, of at most 255 bytes. It is stored as the header `x-outboxd-reply-to`.
+    /// Default: none.
     pub fn reply_to(self, queue: impl Into<String>) -> Self {
         self.header(properties::REPLY_TO, queue.into())
     }
 
-    /// How you have encoded the payload, such as `gzip`, stored as the header `x-outboxd-content-encoding`.
-    /// At most 255 bytes. Default: none.
+    /// Declares the encoding that the caller has applied to the payload, such as `gzip`, in at most 255 bytes. It is
+    /// stored as the header `x-outboxd-content-encoding`. Default: none.
     pub fn content_encoding(self, encoding: impl Into<String>) -> Self {
         self.header(properties::CONTENT_ENCODING, encoding.into())
     }
 
-    /// The payload's media type, stored as the header `x-outboxd-content-type`.
-    /// At most 255 bytes. Default: the route's.
+    /// Sets the payload's media type, of at most 255 bytes. It is stored as the header `x-outboxd-content-type`.
+    /// Default: the content type of the event's route.
     pub fn content_type(self, media_type: impl Into<String>) -> Self {
         self.header(properties::CONTENT_TYPE, media_type.into())
     }
 
-    /// Where it goes, whatever its route says; at most 200 bytes. Empty is the default exchange, but with an empty
-    /// routing key the event follows its route. Default: the route's.
+    /// Sets the exchange to publish to, of at most 200 bytes. Default: the exchange of the event's route.
+    ///
+    /// An empty name means RabbitMQ's default exchange. If the routing key is empty too, the event follows its route.
     pub fn exchange(self, exchange: impl Into<String>) -> Self {
         Self { exchange: Some(exchange.into()), ..self }
     }
 
-    /// Its routing key, whatever its route says; at most 255 bytes. Default: the route's.
+    /// Sets the routing key to publish with, of at most 255 bytes. Default: the routing key of the event's route.
     pub fn routing_key(self, key: impl Into<String>) -> Self {
         Self { routing_key: Some(key.into()), ..self }
     }
 
-    /// The event expires after this time, by the database's clock. It must be above zero and above `available_in`, and
-    /// at most 100 years. Default: it never expires.
+    /// Makes the event expire after `life`, measured by the database's clock. The duration must be above zero, longer
+    /// than [`NewEvent::available_in`], and at most 100 years. Default: the event has no deadline.
     pub fn expires_in(self, life: Duration) -> Self {
         Self { expires_in: Some(life), ..self }
     }
 
-    /// Not sent before this time is over, by the database's clock. At most 100 years. Default: due at once.
+    /// Delays the event by `delay`, measured by the database's clock. The delay may be at most 100 years. Default: the
+    /// event is due at once.
     pub fn available_in(self, delay: Duration) -> Self {
         Self { due: Due::In(delay), ..self }
     }
 
-    /// Not sent before this moment; takes a `SystemTime`, too. Replaces [`NewEvent::available_in`]. The database
-    /// compares it with its own clock.
+    /// Delays the event until the database's clock reaches `time`, which must lie in the years 1970 to 9999. A
+    /// `SystemTime` is accepted too. This replaces a delay that was set with [`NewEvent::available_in`].
     pub fn available_at(self, time: impl Into<DateTime<Utc>>) -> Self {
         Self { due: Due::At(time.into()), ..self }
     }
 
-    /// Its id, which consumers deduplicate on: a ULID, a UUID or any text of at most 255 bytes that is unique in the
-    /// table. Default: a ULID that is higher than all that this process has made before.
+    /// Sets the event id, by which consumers recognise duplicates. It may be a ULID, a UUID or any text of 1 to 255
+    /// bytes that is unique in the table. Default: a new ULID, higher than every ULID that this process has generated
+    /// for an event.
     pub fn event_id(self, id: impl Into<String>) -> Self {
         Self { event_id: Some(id.into()), ..self }
     }
 
-    /// Refuses what the relay could never send. Appending an event does this first.
+    /// Checks that the relay could send this event. Every append runs this check first.
     ///
     /// # Errors
-    /// What is wrong with it, naming the field; never what the payload holds.
+    /// Returns a text that names the invalid field and says what is wrong with it. The text never quotes the payload.
     pub fn check(&self) -> Result<(), String> {
         let texts = [
             ("event id", self.event_id.as_ref(), 1, SHORT_STRING_MAX),
@@ -285,7 +294,7 @@ impl NewEvent {
         std::str::from_utf8(bytes).map_err(|_| "the payload is not UTF-8".into())
     }
 
-    /// About how many bytes it is on its way to the database.
+    /// Returns the approximate number of bytes that are sent to the database for this event.
     pub(crate) fn size(&self) -> usize {
         let texts = [&self.ordering_key, &self.exchange, &self.routing_key, &self.event_id];
         let headers = self.headers.as_ref().map_or(0, |headers| headers.to_string().len());
@@ -297,7 +306,7 @@ impl NewEvent {
 /// The end of the year 9999, in seconds since 1970.
 const YEAR_9999: i64 = 253_402_300_799;
 
-/// Whether a name or a text in it holds a NUL, which JSON can write and `jsonb` does not take.
+/// Returns true if any key or string in `value` contains a NUL. JSON allows that character, but `jsonb` rejects it.
 fn holds_nul(value: &Value) -> bool {
     match value {
         Value::String(text) => text.contains('\0'),

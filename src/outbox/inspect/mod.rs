@@ -1,6 +1,7 @@
-//! The questions that `check` asks the database, and one that relays ask too. Commits no change, decides nothing.
+//! The queries with which `outboxd check` inspects the database. Relays also run the query in `peers.rs`. This module
+//! commits no change, and leaves it to the caller to judge the results.
 //!
-//! Unlike the outbox itself it does not need the table to be there, or complete.
+//! Unlike an `Outbox`, an `Inspector` also works if the table is missing or incomplete.
 
 mod peers;
 mod rows;
@@ -21,20 +22,21 @@ pub(super) use peers::Peer;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 
-/// Inspects a server and its outbox. After a failed question, the next one gets a new session.
+/// Inspects a PostgreSQL server and its outbox table. After a query fails, the next query opens a new session.
 pub struct Inspector {
     database: Database,
     config: Settings,
     opening: SessionOpener,
     session: Option<DatabaseSession>,
-    /// Set by `payload_type`.
+    /// The properties of the table that statements depend on. They are defaults until `payload_type` has read the
+    /// table.
     fit: Fit,
-    /// The rows that `unreadable` found.
+    /// The ids of the rows that the method `unreadable` could not read.
     unreadable: Vec<i64>,
 }
 
 impl Inspector {
-    /// Opens no session yet.
+    /// Creates an inspector. It opens its session when the first query needs one.
     pub fn new(database: &Database, claim: &Claim) -> Self {
         Self::with(&claim.over(Settings { database: database.clone(), ..Settings::defaults() }))
     }
@@ -53,13 +55,14 @@ impl Inspector {
     fn session(&mut self) -> Result<&mut DatabaseSession> {
         let session = match self.session.take() {
             Some(session) => session,
-            // An unknown zone would fail every question. `zone` tests it separately.
+            // The session gets no time zone, because an unknown zone would make every query fail. The method `zone`
+            // tests the configured zone separately.
             None => self.opening.open(&Database { time_zone: None, ..self.database.clone() })?,
         };
         Ok(self.session.insert(session))
     }
 
-    /// Asks something in a transaction of its own, within limits.
+    /// Runs `work` in a transaction of its own, with the session's time limits. `what` names the operation in errors.
     fn ask<T: Send + 'static>(
         &mut self,
         what: &'static str,
@@ -77,7 +80,7 @@ impl Inspector {
         let begin = session.begin();
         let asked = session.call(what, move |client| work(client, &begin));
         if asked.is_err() {
-            // It may be in the middle of a transaction.
+            // The session may be in the middle of a transaction, so it is not used again.
             self.session = None;
         }
         asked

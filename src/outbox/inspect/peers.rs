@@ -1,4 +1,5 @@
-//! The other relays on this table. Each new session shows a few facts to them and reads theirs, in one statement.
+//! Finds the other relays that work on the same table. With one statement, each new session announces a few facts about
+//! its relay through advisory locks, and compares them with the facts that other relays announce.
 
 use postgres::Client;
 
@@ -8,7 +9,8 @@ use crate::outbox::PooledSession;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::outbox::table::Queried;
 
-/// Another session in words, and for each of our facts whether it shows the same.
+/// The description of another relay's session, and one flag for each of our facts. A flag is true if the other relay
+/// announces the same value.
 pub(crate) type Peer = (String, Vec<bool>);
 
 impl PooledSession {
@@ -18,7 +20,7 @@ impl PooledSession {
         }
         let (table, facts) = (quoted_table(&database.table), facts.to_vec());
         let name = self.session.application_name.clone();
-        // A role that may not do this still relays.
+        // An error is ignored, because a role that may not run this statement can still relay events.
         let look = move |client: &mut Client| Ok(show(client, &table, &facts, Some(&name)).ok());
         let (peers, is_direct) = self.session.call("looking for other relays", look)?.unzip();
         if is_direct == Some(true) {
@@ -29,8 +31,8 @@ impl PooledSession {
     }
 }
 
-/// Returns the other relays, and whether this session is known to reach the server directly. Without an `application_name`
-/// the session shows nothing itself.
+/// Announces `facts` to other relays. Returns those relays, and whether this session is known to reach the server
+/// without a pooler. If `application_name` is `None`, the session only reads and announces nothing.
 pub(super) fn show(
     client: &mut Client,
     table: &str,

@@ -1,4 +1,5 @@
-//! The rows: which kinds of events wait, and which rows are odd. Every search is bounded by rows or by time.
+//! Inspects the table's rows: which kinds of events are waiting, and which rows are unreadable or have implausible
+//! values. Every search is limited to a number of rows or to a time.
 
 use std::time::{Duration, Instant};
 
@@ -14,40 +15,44 @@ use crate::outbox::table::check::attempt;
 const UNFINISHED: &str = "'WAITING', 'FAILED'";
 const DEAD: &str = "'DEAD'";
 
-/// How many events from either end of the table are sorted into kinds.
+/// The sample that is grouped into [`Kind`]s has this many of the oldest events, and as many of the newest.
 const SAMPLE_ROWS: i64 = 5_000;
 
-/// How long to search for unreadable rows: once among unfinished events, once among dead ones.
+/// The time limit of a search for unreadable rows. Unfinished events and DEAD events are searched separately, each with
+/// this limit.
 const SEARCH_TIME: Duration = Duration::from_secs(3);
 
 /// The search ends after this many unreadable rows.
 const UNREADABLE_MAX: usize = 100;
 
-/// Unfinished and dead rows that cannot be read.
+/// The WAITING, FAILED and DEAD rows that cannot be read.
 #[derive(Default)]
 pub(crate) struct UnreadableRows {
     /// Each row's id, and its event id if that can be read.
     pub(crate) rows: Vec<(i64, Option<String>)>,
-    /// Whether the search ended at one of its bounds.
+    /// This is true if the search stopped at `SEARCH_TIME` or `UNREADABLE_MAX`, so there may be more such rows.
     pub(crate) is_partial: bool,
 }
 
-/// Odd rows among the newest: how many there are, and the lowest id.
+/// The newest rows that have no known status (`without_status`), or that are unfinished and dated over a minute ahead
+/// (`future`). Each pair holds the number of such rows and their lowest id.
 pub(crate) struct Strays {
     pub(crate) without_status: (i64, Option<i64>),
     pub(crate) future: (i64, Option<i64>),
 }
 
 impl Inspector {
-    /// The kinds of the first and last 5,000 unfinished events: the `kinds_max` most frequent, in that order.
+    /// Groups the first 5,000 and the last 5,000 unfinished events by type, exchange and routing key. Returns at most
+    /// `kinds_max` groups, the largest first.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
         self.kinds_of(UNFINISHED, false, kinds_max)
     }
 
-    /// The kinds of unfinished events with an `x-delay` header. If there are none, those of dead ones.
+    /// Returns the kinds of the unfinished events that have an `x-delay` header. If there are none, returns the kinds
+    /// of the DEAD events with that header.
     pub(crate) fn delayed_kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
         let kinds = self.kinds_of(UNFINISHED, true, kinds_max)?;
         if kinds.is_empty() { self.kinds_of(DEAD, true, kinds_max) } else { Ok(kinds) }
@@ -64,7 +69,8 @@ impl Inspector {
         })
     }
 
-    /// An unfinished row that is much newer than the row with the highest id.
+    /// Returns the id of an unfinished row that was created over an hour after the row with the highest id. Such a row
+    /// shows that the id sequence is behind.
     pub(crate) fn overtaking_row(&mut self) -> Result<Option<i64>> {
         let statement = self.statements().of(sql::inspect::OVERTAKING);
         self.ask("comparing ids with times", move |client| {
@@ -73,7 +79,7 @@ impl Inspector {
         })
     }
 
-    /// Searches for rows that cannot be read. Later questions leave them out.
+    /// Searches for rows that cannot be read, and remembers them so that [`Inspector::kinds`] can skip them.
     pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
         let statements = self.statements();
         let found = self.ask("reading the events", move |client| {
@@ -89,7 +95,7 @@ impl Inspector {
 }
 
 impl UnreadableRows {
-    /// Reads page by page. A page that fails is halved until single rows are left.
+    /// Reads the rows with these `statuses` page by page. A page that fails is bisected to find its unreadable rows.
     fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> Queried<()> {
         let next_page = statements.with(sql::inspect::PAGE, &[("statuses", statuses)]);
         let (read, name) = (statements.of(sql::inspect::READABLE), statements.of(sql::inspect::EVENT_ID));
@@ -121,7 +127,8 @@ impl UnreadableRows {
 }
 
 impl Outbox {
-    /// Asked of the outbox, because only its sessions have the configured time zone.
+    /// Counts the newest rows that have no known status or are dated in the future. This is a method of `Outbox` and
+    /// not of `Inspector`, because only an outbox's sessions use the configured time zone.
     pub(crate) fn strays(&mut self) -> Result<Strays> {
         self.with_session(|pooled| {
             let statement = pooled.statements.of(sql::inspect::STRAYS);

@@ -1,4 +1,5 @@
-//! Questions about the server: version, clock, time zone, writability, and poolers.
+//! Inspects the PostgreSQL server: its version, clock and time zone, whether it accepts writes, and whether it is
+//! behind a pooler.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,23 +17,24 @@ use crate::outbox::connect::target::Commits;
 use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
 use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
-/// How often the clock is read. The fastest answer is the most exact.
+/// The server's clock is read this many times. The reading with the shortest round trip is used, as the most exact.
 const CLOCK_LOOKS: usize = 3;
 
 /// Facts about the server and our session.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServerFacts {
-    /// Such as `15.18`.
+    /// The server's version, such as `15.18`.
     pub version: String,
     /// The major version, such as 15.
     pub major: i32,
     /// The session's role.
     pub role: String,
-    /// Whether it is a standby.
+    /// This is true if the server is a standby.
     pub is_standby: bool,
-    /// The shortest time between a question and its answer.
+    /// The shortest round trip to the server that was measured.
     pub round_trip: Duration,
-    /// By how many seconds its clock is ahead of ours; negative when it is behind. As exact as half the round trip.
+    /// The number of seconds by which the server's clock is ahead of the local clock, or negative if it is behind. The
+    /// value is accurate to half of `round_trip`.
     pub clock_ahead_s: f64,
 }
 
@@ -40,7 +42,7 @@ impl Inspector {
     /// Reads the server's version, role and clock.
     ///
     /// # Errors
-    /// It cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn server(&mut self) -> Result<ServerFacts> {
         self.ask("asking the database about itself", |client| {
             let row = client.row(sql::inspect::SERVER, values![])?;
@@ -50,10 +52,10 @@ impl Inspector {
         })
     }
 
-    /// Begins a transaction that might write, and ends it.
+    /// Tests whether the server accepts writes, by beginning and ending a read-write transaction. Nothing is written.
     ///
     /// # Errors
-    /// Why it takes no writes.
+    /// Fails if the server cannot be reached or accepts no writes. The error gives the reason.
     pub fn try_writing(&mut self) -> Result<()> {
         self.ask("beginning to write", |client| client.batch_execute(sql::session::READ_WRITE))
     }
@@ -76,14 +78,15 @@ impl Inspector {
         self.session()?.ensure_commits_finish()
     }
 
-    /// The zone in which times without one are read, and how far it is from UTC now, such as `+09:00` for Tokyo.
+    /// Returns the name of the time zone in which timestamps without a zone are read, and its current offset from UTC,
+    /// such as `+09:00` for Tokyo.
     ///
     /// # Errors
-    /// The server does not know the zone that is configured.
+    /// Fails if the server cannot be reached, or does not know the configured time zone.
     pub fn zone(&mut self) -> Result<(String, String)> {
         let begin = limits_begin(&self.database);
         let what = "setting the time zone";
-        // Errors hide the values that the server quotes, so name the zone here.
+        // Our errors omit the values that the server quotes, so the zone is made part of the operation's name.
         let named = self.database.time_zone.as_ref().map_or(what.into(), |zone| format!("{what} {zone}"));
         self.on_session(what, move |client, _| {
             super::within_limits(client, &begin, &named, |client| {
@@ -93,16 +96,17 @@ impl Inspector {
         })
     }
 
-    /// Whether sessions reach the server without a pooler. Opens a second session to find out.
+    /// Returns true if sessions reach the server without a pooler. The test opens a second session.
     ///
     /// # Errors
-    /// It cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn is_direct(&mut self) -> Result<bool> {
         self.session()?;
         let database = Database { time_zone: None, ..self.database.clone() };
         let mut session = match SessionOpener::default().open_with_pooler_marker(&database) {
             Ok(session) => session,
-            // A plain session works, so it is the mark that was refused. Only poolers do that.
+            // A plain session was opened above, so this one failed because of the pooler marker. Only a pooler rejects
+            // that marker.
             Err(error) if error.kind() == Kind::Configuration => return Ok(false),
             Err(error) => return Err(error),
         };
@@ -111,8 +115,9 @@ impl Inspector {
         })
     }
 
-    /// Returns the statements that grant the role the system catalogs and functions which `denial` names. The server may
-    /// have translated its message, so every word counts as a possible name. Finds none if the lookup is denied too.
+    /// Returns the `grant` statements for the system catalogs and functions that the error message `denial` names. The
+    /// server may have translated the message, so every word is looked up as a possible name. Returns no statement if
+    /// the lookup is denied too.
     pub(crate) fn catalog_grants(&mut self, denial: &str) -> Vec<String> {
         let words = denial.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let names: Vec<String> = words.filter(|it| !it.is_empty()).map(String::from).collect();
@@ -127,21 +132,22 @@ impl Inspector {
         grants
     }
 
-    /// The sessions of relays on this table, compared with these facts.
+    /// Returns the sessions of the relays that work on this table, and for each whether it announces the same `facts`.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
         let table = quoted_table(&self.database.table);
         self.ask("looking for other relays", move |client| Ok(peers::show(client, &table, &facts, None)?.0))
     }
 
-    /// What has kept vacuum from removing dead rows, as [`Outbox::old_snapshots`](crate::outbox::Outbox::old_snapshots).
+    /// Returns the transactions and replication slots that keep vacuum from removing dead rows. The arguments are those
+    /// of [`Outbox::old_snapshots`](crate::outbox::Outbox::old_snapshots).
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
         self.snapshot_holders(age, transactions).map(SnapshotHolder::own)
     }
 
-    /// The same, with the sessions that are only a possible cause.
+    /// Works like [`Inspector::old_snapshots`], but also returns the sessions that are only a possible cause.
     pub(crate) fn snapshot_holders(
         &mut self,
         age: Duration,
@@ -151,7 +157,7 @@ impl Inspector {
     }
 }
 
-/// The round trip, and by how many seconds the server's clock is ahead.
+/// Returns the shortest round trip, and the number of seconds by which the server's clock is ahead of the local clock.
 fn clock(client: &mut Client) -> Queried<(Duration, f64)> {
     let mut best = (Duration::MAX, 0.0);
     for _ in 0..CLOCK_LOOKS {

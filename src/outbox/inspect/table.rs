@@ -1,4 +1,4 @@
-//! Questions about the table: privileges, columns, triggers, and the claim's plan.
+//! Inspects the outbox table: its privileges, columns and triggers, and the query plan of a claim.
 
 use postgres::Row;
 
@@ -25,28 +25,28 @@ const WRITTEN: &[&str] =
 /// A role's privileges on one table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grants {
-    /// Where the table is.
+    /// The schema that contains the table.
     pub schema: String,
-    /// Whether the configured name resolves to this table.
+    /// This is true if the configured table name resolves to this table.
     pub is_meant: bool,
-    /// Which rows row security shows to the role.
+    /// The rows that row security lets the role see.
     pub sees: Sees,
-    /// The `grant` statements that a relay still needs, except for purging.
+    /// The `grant` statements that the role still needs to run a relay. The privilege to purge is not included.
     pub missing: Vec<String>,
-    /// The statement that lets the role purge, where it may not.
+    /// The `grant` statement that lets the role purge, or `None` if the role already has that privilege.
     pub missing_to_purge: Option<String>,
-    /// The table's size in bytes with its partitions, without indexes and long values.
+    /// The size of the table and its partitions in bytes, without indexes and TOAST data.
     pub bytes: u64,
 }
 
-/// Which events a role may see and change.
+/// The events that row security lets a role see and change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sees {
-    /// All: row security is not in force for it.
+    /// The role sees all events, because row security does not apply to it.
     All,
-    /// Those that its policies let through.
+    /// The role sees only the events that its policies allow.
     Some,
-    /// No policy lets any through. Holds the statement that creates one.
+    /// The role sees no event, because it has no policy. The string is the statement that creates a policy.
     None(String),
 }
 
@@ -55,47 +55,49 @@ pub enum Sees {
 pub struct Plan {
     /// The index that a claim should use.
     pub index: String,
-    /// Whether it does.
+    /// This is true if the plan uses that index.
     pub uses_index: bool,
 }
 
-/// A trigger, rule or policy that sees the relay's updates and may refuse them. Holds its quoted name.
+/// A trigger, rule or policy that applies to the relay's updates and may reject them. Each variant holds the object's
+/// quoted name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Onlooker {
-    /// A trigger. On a partition or another child table it reads `name on child`.
+    /// A trigger. If it is defined on a partition or another child table, the text has the form `name on child`.
     Trigger(String),
-    /// A rule.
+    /// A rule on the table.
     Rule(String),
-    /// A policy that is in force for the role and does not let everything through.
+    /// A row security policy that applies to the role and does not allow every row.
     Policy(String),
 }
 
-/// Unfinished events with the same type, exchange and routing key.
+/// A group of unfinished events with the same type, exchange and routing key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kind {
-    /// Their type; cut after 256 characters.
+    /// The event type, truncated to 256 characters.
     pub event_type: String,
-    /// The exchange that their rows name.
+    /// The value of the column `exchange`, which overrides the route's exchange.
     pub exchange: Option<String>,
-    /// The routing key that their rows name.
+    /// The value of the column `routing_key`, which overrides the route's routing key.
     pub routing_key: Option<String>,
-    /// How many there are in the sample.
+    /// The number of sampled events in this group.
     pub count: u64,
-    /// How many of them have no ordering key.
+    /// The number of sampled events in this group that have no ordering key.
     pub keyless: u64,
 }
 
 impl Inspector {
-    /// All tables with the configured name, and the privileges of the session's `role` on each. The table that the name
-    /// resolves to comes first.
+    /// Returns the role's privileges on every table that has the configured name. The table that the name resolves to
+    /// comes first. `role` must be the session's role, and is used in the `grant` statements.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn grants(&mut self, role: &str) -> Result<Vec<Grants>> {
         Ok(self.rights(role)?.into_iter().map(|(grants, _)| grants).collect())
     }
 
-    /// Like [`Inspector::grants`], with the name of the right that each statement in `missing` gives.
+    /// Works like [`Inspector::grants`], and also names the privilege that each statement in [`Grants::missing`]
+    /// grants.
     pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<(Grants, Vec<String>)>> {
         let (table, role) = (self.database.table.clone(), role.to_owned());
         self.ask("looking at the role's privileges", move |client| {
@@ -108,10 +110,10 @@ impl Inspector {
         })
     }
 
-    /// Checks that the table is complete, and returns the type of its payload.
+    /// Checks that the table has every column that a relay needs, and returns the type of the column `payload`.
     ///
     /// # Errors
-    /// What the table lacks, and what to do.
+    /// Fails if the table is missing or unusable. The error says what the table lacks and how to fix that.
     pub fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
         let shape = self.on_session("looking at the table", move |client, begin| {
@@ -133,10 +135,11 @@ impl Inspector {
         self.ask("looking at the sequence", move |client| sequence::read(client, &table))
     }
 
-    /// The triggers, rules and policies of the table and its children that see a settle or decide about it.
+    /// Returns the triggers, rules and policies that apply when a relay writes an event's outcome. Those of child
+    /// tables are included.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
         let (table, deletes) = (self.database.table.clone(), self.config.deletes_confirmed());
         self.ask("looking at the table's triggers", move |client| {
@@ -154,7 +157,7 @@ impl Inspector {
         })
     }
 
-    /// Tries to finish an event and rolls back, as a relay does before its first send.
+    /// Runs the write probe, as a relay does before its first send: it tries to finish an event, and rolls back.
     pub(crate) fn probe(&mut self) -> Result<()> {
         let statements = self.statements();
         self.on_session(PROBING, move |client, _| {
@@ -164,17 +167,18 @@ impl Inspector {
         })
     }
 
-    /// Explains a claim. Call [`Inspector::payload_type`] first.
+    /// Runs EXPLAIN on the claim query, and reports whether the plan uses the index of unfinished events. Call
+    /// [`Inspector::payload_type`] first, because the query depends on the table's columns.
     ///
     /// # Errors
-    /// The database cannot be reached, or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn plan(&mut self) -> Result<Plan> {
         let (statements, claim) = (self.statements(), self.config.clone());
         let index = suffixed(&self.database.table, "unfinished");
         let values = values![table = quoted_table(&self.database.table), index = index.clone()];
         let what = "asking how a claim would be done";
         self.on_session(what, move |client, _| {
-            // The claim's own planner settings decide the plan.
+            // The transaction begins as a real claim does, because a claim's planner settings affect the plan.
             let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
                 let parts: Vec<String> = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
@@ -235,7 +239,8 @@ fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
     Ok((grants, names))
 }
 
-/// Whether the plan walks along the index. The server quotes names where it must.
+/// Returns true if `plan` has an index scan on `index`. The server quotes the name only if necessary, so both spellings
+/// are searched for.
 fn goes_along(plan: &[String], index: &str) -> bool {
     let forms = [format!("Index Scan using {index} on "), format!("Index Scan using {} on ", quoted(index))];
     plan.iter().any(|line| forms.iter().any(|form| line.contains(form.as_str())))

@@ -1,4 +1,5 @@
-//! What a host can do with an [`Outbox`]. Each method names the file that does the work.
+//! The public methods with which an application finds and changes the events of an [`Outbox`]. Most methods only call
+//! the file that does the work.
 
 use std::time::Duration;
 
@@ -12,90 +13,98 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 
-/// Finding events.
+/// These methods find events.
 impl Outbox {
-    /// Lists events in id order, or in the opposite one. Walks along the primary key, or an index that leads to what the
-    /// filter means.
+    /// Lists the events that match a filter, in ascending or descending id order. The search reads the primary key, or
+    /// a smaller index if one covers the filter.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
         list::list(self, list)
     }
 
-    /// The columns of a row that cannot be read, each with the reason.
+    /// Returns the name of each column that cannot be read in the row with the id `row`, together with the reason.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn unreadable(&mut self, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
         list::unreadable(self, row)
     }
 
-    /// Shows one event, the first row of an event id that has several; none when there is no such event.
+    /// Returns the details of one event, or `None` if there is no such event. If several rows have the event id, the
+    /// row with the lowest id is returned.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn show(&mut self, show: &Show) -> Result<Option<Shown>> {
         show::show(self, show)
     }
 
-    /// The first unfinished event of a key, with why it is or is not due. DEAD ones count where `on_dead` says so.
+    /// Returns the first unfinished event of an ordering key, with the reason why it is or is not due. DEAD events
+    /// count too if the setting `on_dead` makes them block their key. Returns `None` if the key has no such event.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn head(&mut self, key: String) -> Result<Option<Shown>> {
         show::head(self, key)
     }
 
-    /// The rows of each name: a row id, an event id, `row:ID` or `event:ID`. An event id has several rows if each
-    /// destination has its own.
+    /// Returns the matching row ids for each of `names`. A name is a row id, an event id, `row:ID` or `event:ID`. An
+    /// event id matches several rows if the event has one row for each destination.
     ///
     /// # Errors
-    /// `Kind::Invalid` when a name is the number of one event and the id of another: it says how to name each. The
-    /// database cannot be reached, refuses, or does not hold the table.
+    /// Fails with `Kind::Invalid` if a name is both the row id of one event and the event id of another. The error then
+    /// gives an unambiguous name for each. Also fails if the database cannot be reached, returns an error, or lacks the
+    /// table.
     #[doc(hidden)]
     pub fn named(&mut self, names: &[String]) -> Result<Vec<Vec<i64>>> {
         named::named(self, names)
     }
 }
 
-/// Changing events. After an error, the batches before it stay done.
+/// These methods change events in batches. If a batch fails, the earlier batches stay committed.
 impl Outbox {
-    /// Makes events due again, at once or spread over time. They become FAILED with no failures counted, so `min_age`
-    /// and `max_age` do not apply. `last_error` says what they were. An event that may have been delivered is sent as a
-    /// possible duplicate.
+    /// Makes events due again, at once or spread over time. The events become FAILED with a `fail_count` of 0, so
+    /// `min_age` and `max_age` do not apply to them. `last_error` records their previous status. An event that may
+    /// already have been delivered is sent as a possible duplicate.
     ///
-    /// A second call changes nothing, except for events that were published again meanwhile. To exclude them, set
-    /// [`published_until`](super::Filter::published_until) to a moment before the first call. `go_on` gets the changes after
-    /// each batch, and may stop the work.
+    /// A second call changes nothing, except for events that were published again in the meantime. To exclude those
+    /// events, set [`published_until`](super::Filter::published_until) to a time before the first call.
+    ///
+    /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn retry(&mut self, retry: &Retry, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
         change::retry(self, retry, go_on)
     }
 
-    /// Makes unfinished events SKIPPED: they are not sent unless they are retried, and hold no others back. The
-    /// time of it goes into `available_at`.
+    /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
+    /// block its ordering key. The time of the skip is stored in `available_at`.
     ///
-    /// A second call changes nothing. After each batch, `go_on` is told what was done so far, and may end it.
+    /// An event that is already SKIPPED is not changed again.
+    ///
+    /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn skip(&mut self, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
         change::skip(self, skip, go_on)
     }
 
-    /// Deletes events that were finished long enough ago, the lowest ids first.
+    /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
     ///
-    /// PUBLISHED events count from `published_at`, the others from the latest of their past times. The walk ends after
-    /// 5,000 consecutive rows that were created within `finished_before`. A row that a foreign key or a trigger protects is
-    /// [kept](Changes::kept), and the first such reason is logged.
+    /// The age of a PUBLISHED event is measured from `published_at`, and that of any other event from its latest
+    /// timestamp that lies in the past. The search ends after 5,000 consecutive rows that were created within
+    /// `finished_before`. A row that a foreign key or a trigger protects is [kept](Changes::kept), and the reason for
+    /// the first such row is logged.
     ///
-    /// After each batch, `go_on` is told what was done so far, and may end it. Any number of purges may work at once.
+    /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops. Any number of
+    /// purges may run at the same time.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
         let (changes, why_kept) = change::purge(self, purge, go_on)?;
         why_kept.inspect(|why| log::warn!("{why}"));
@@ -103,71 +112,77 @@ impl Outbox {
     }
 }
 
-/// The state of the table and its server.
+/// These methods report the state of the table and its server.
 impl Outbox {
-    /// How many events have which status. Scans the table.
+    /// Returns the number of events in each status. This scans the whole table.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn counts(&mut self) -> Result<Vec<StatusCount>> {
         backlog::counts(self)
     }
 
-    /// How many events wait, have failed, and are dead. Unlike [`Outbox::counts`] it does not look at finished ones.
+    /// Returns the numbers of WAITING, FAILED and DEAD events. Unlike [`Outbox::counts`], this does not read finished
+    /// events.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn unfinished(&mut self) -> Result<Unfinished> {
         backlog::unfinished(self)
     }
 
-    /// What the unfinished events wait for.
+    /// Counts the unfinished events by the reason why they are still waiting. This reads all unfinished events.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
         backlog::backlog(self)
     }
 
-    /// Whether any event is due, and not held back by an earlier one of its key. What another relay is sending counts as
-    /// due. Cheaper than [`backlog`](Self::backlog), which reads all of the unfinished events.
+    /// Returns true if any event is due and not held back by an earlier event with the same ordering key. An event that
+    /// another relay is sending counts as due. This is cheaper than [`backlog`](Self::backlog), which reads all
+    /// unfinished events.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn has_due(&mut self) -> Result<bool> {
         backlog::has_due(self)
     }
 
-    /// The database's time, in seconds since 1970.
+    /// Returns the database's current time, in seconds since 1970.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn now(&mut self) -> Result<f64> {
         Query::new("asking for the time", sql::session::NOW, values![]).row(self)?.get("now")
     }
 
-    /// What the server says of itself.
+    /// Returns the server's version, and whether the server is a standby.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn server(&mut self) -> Result<ServerInfo> {
         let row = Query::new("asking the database about itself", sql::status::SERVER, values![]).row(self)?;
         Ok(ServerInfo { version: row.get("version")?, read_only: row.get("is_standby")? })
     }
 
-    /// Which keys are blocked, by DEAD events too where `on_dead` says so.
+    /// Returns the ordering keys whose first event cannot be sent now. A DEAD event blocks its key only if the setting
+    /// `on_dead` says so.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn blocked_keys(&mut self) -> Result<BlockedKeys> {
         blocked::blocked_keys(self)
     }
 
-    /// What has kept vacuum from removing dead rows for at least `age`. Where no time is visible (replication slots, or
-    /// other roles' sessions without `pg_read_all_stats`), the limit is `transactions`.
+    /// Returns the sessions, prepared transactions and replication slots that have kept vacuum from removing dead rows
+    /// for at least `age`.
+    ///
+    /// A replication slot has no visible age, nor has another role's session unless this role has `pg_read_all_stats`.
+    /// Such a slot or session is returned if its snapshot is at least `transactions` transactions old.
     ///
     /// # Errors
-    /// The database cannot be reached or refuses.
+    /// Fails if the database cannot be reached or returns an error.
     pub fn old_snapshots(&mut self, age: Duration, transactions: u64) -> Result<Vec<OldSnapshot>> {
         self.snapshot_holders(age, transactions).map(SnapshotHolder::own)
     }

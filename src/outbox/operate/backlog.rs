@@ -1,4 +1,4 @@
-//! What the table and its server have to tell an operator. Reads only.
+//! Counts events by status, and measures the backlog of unfinished events. This file only reads.
 
 use std::time::Duration;
 
@@ -9,80 +9,84 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 
-/// How many events have one status.
+/// The number of events that have one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusCount {
-    /// As stored; `(null)` for events without a status.
+    /// The status as it is stored, or `(null)` for events without a status.
     pub status: String,
-    /// Rows.
+    /// The number of rows with this status.
     pub count: u64,
 }
 
-/// How many events are WAITING, FAILED or DEAD.
+/// The numbers of WAITING, FAILED and DEAD events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unfinished {
-    /// WAITING.
+    /// The number of WAITING events.
     pub waiting: u64,
-    /// FAILED.
+    /// The number of FAILED events.
     pub failed: u64,
-    /// DEAD.
+    /// The number of DEAD events.
     pub dead: u64,
 }
 
-/// What the unfinished events wait for.
+/// The unfinished events, counted by the reason why they are still waiting.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Backlog {
-    /// May be sent now, those that another relay is sending included.
+    /// The number of events that may be sent now, including the events that a relay is sending.
     pub due: u64,
-    /// WAITING and younger than `min_age`.
+    /// The number of WAITING events that are younger than `min_age`.
     pub young: u64,
-    /// Backing off after an attempt.
+    /// The number of events that are backing off after an attempt.
     pub backing_off: u64,
-    /// With a due time to come, set by the application or by `retry`.
+    /// The number of events for which the application or `retry` has set a due time in the future.
     pub scheduled: u64,
-    /// Due, but behind an event of their key that is dead or not due.
+    /// The number of due events that wait behind an earlier event with the same ordering key, which is DEAD or not due.
     pub held_back: u64,
-    /// How long the oldest due event has been due; none when nothing is. The time for which its key was blocked does not
-    /// count.
+    /// How long the oldest due event has been due, or `None` if no event is due. The time for which the event's key was
+    /// blocked does not count.
     pub oldest_due: Option<Duration>,
-    /// The age of the oldest refused event that will be tried again.
+    /// The age of the oldest event that has failed and will be tried again, or `None` if there is no such event.
     pub oldest_refused: Option<Duration>,
 }
 
-/// A running relay without a backlog sends a due event within so many polls, or within this time.
+/// A running relay without a backlog sends a due event within `POLLS` poll intervals or within `DUE_MIN`, whichever is
+/// longer.
 const POLLS: u32 = 5;
 const DUE_MIN: Duration = Duration::from_secs(60);
 
 impl Backlog {
-    /// Whether events have been due for so long that nobody seems to send them.
+    /// Returns true if an event has been due for so long that no relay seems to be sending. The threshold is five times
+    /// the poll `interval`, and at least 60 seconds.
     pub fn is_left_lying(&self, interval: Duration) -> bool {
         self.oldest_due.is_some_and(|oldest| oldest > interval.saturating_mul(POLLS).max(DUE_MIN))
     }
 }
 
-/// A [`Backlog`] for which a bounded number of events may have been read.
+/// A [`Backlog`] that may have been measured on only a part of the unfinished events.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct BacklogSample {
     pub(crate) backlog: Backlog,
-    /// Whether events were left unread, which makes each count and each age a lower bound.
+    /// This is true if some events were not read, so each count and each age is only a lower bound.
     pub(crate) more: bool,
 }
 
 /// A sample reads at most this many of the oldest unfinished events, and as many of the newest.
 const SAMPLE_END_ROWS: i64 = 100_000;
 
-/// This many rows before a key's first event are searched for the finished event that held it back.
+/// The search for the finished event that blocked a key covers this many rows before the key's first unfinished event.
 const HEAD_BEFORE_ROWS: i64 = 250_000;
 
-/// This many rows after that event are searched for the first event of another key that has been due for longer.
+/// The search for another key that has been due for longer covers this many rows after the first unfinished event of
+/// the key that seems oldest.
 const HEAD_AFTER_ROWS: i64 = 10_000;
 
-/// What the server says of itself.
+/// The version of the PostgreSQL server, and whether it accepts writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerInfo {
-    /// Such as `15.18`.
+    /// The server's version, such as `15.18`.
     pub version: String,
-    /// Whether it takes no writes: a standby. A read-only default does not stop the relay.
+    /// This is true if the server is a standby. `default_transaction_read_only` does not count, because it does not
+    /// stop the relay.
     pub read_only: bool,
 }
 
@@ -95,7 +99,7 @@ pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
         };
         let status = status.filter(|it| !it.is_empty()).unwrap_or_else(|| "(null)".into());
         let count = row.count("events")?;
-        // Statuses that cannot be read look alike.
+        // All unreadable statuses are shown as the same text, so their counts are added up.
         match counts.iter_mut().find(|it| it.status == status) {
             Some(same) => same.count += count,
             None => counts.push(StatusCount { status, count }),
@@ -115,7 +119,7 @@ pub(super) fn backlog(outbox: &mut Outbox) -> Result<Backlog> {
     Ok(read_backlog(outbox, None)?.backlog)
 }
 
-/// Reads the backlog, or only its two ends if it is large.
+/// Measures the backlog. Of a large backlog, only the oldest and the newest `SAMPLE_END_ROWS` events are read.
 pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<BacklogSample> {
     read_backlog(outbox, Some(SAMPLE_END_ROWS))
 }
@@ -126,7 +130,8 @@ fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSam
             .by_index()
             .after(sql::status::NO_WORKERS)
     };
-    // A damaged key cannot be compared with others. Then events that are held back count as due.
+    // A damaged ordering key makes the query fail. It is then repeated without comparing keys, so events that are held
+    // back count as due.
     let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
     let (mut backlog, mut more, mut oldest_head) = (Backlog::default(), false, None);
     for group in groups {
@@ -147,15 +152,16 @@ fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSam
         more = group.get("more")?;
     }
     if let Some((age, head)) = oldest_head.filter(|(age, _)| Some(*age) > backlog.oldest_due) {
-        // A short age raises no warning, so correcting it is not worth a read of finished rows.
+        // `age` includes the time for which the key was blocked. Subtracting that time needs a read of finished rows,
+        // which is done only if the age is high enough to cause a warning.
         let age = if age > DUE_MIN { heads_due_for(outbox, head)?.unwrap_or(age) } else { age };
         backlog.oldest_due = backlog.oldest_due.max(Some(age));
     }
     Ok(BacklogSample { backlog, more })
 }
 
-/// Returns how long the first events of keys have been due, from the row `head` on, without the time for which their
-/// keys were blocked. Returns `None` if a damaged key keeps the rows from being read.
+/// Returns the longest time for which the first event of a key has been due, not counting the time for which its key
+/// was blocked. The search starts at the row `head`. Returns `None` if a damaged key makes the query fail.
 fn heads_due_for(outbox: &mut Outbox, head: i64) -> Result<Option<Duration>> {
     let parameters = values![head, before_max = HEAD_BEFORE_ROWS, after_max = HEAD_AFTER_ROWS];
     let query = Query::new("looking at the backlog", sql::status::HEADS_DUE_FOR, parameters);
@@ -167,15 +173,16 @@ fn heads_due_for(outbox: &mut Outbox, head: i64) -> Result<Option<Duration>> {
     }
 }
 
-/// The end of the back-off that ends first.
+/// The earliest time at which an event's back-off ends.
 #[derive(Debug, Clone)]
 pub(crate) struct BackoffEnd {
     pub(crate) first: Moment,
-    /// Whether any event that backs off is FAILED, and can therefore be retried by hand.
+    /// This is true if any event that is backing off is FAILED, and can therefore be retried by hand.
     pub(crate) has_failed: bool,
 }
 
-/// Returns `None` if no event backs off. It reads all unfinished events, unless `backlog` already says so.
+/// Returns the end of the earliest back-off, or `None` if no event is backing off. This reads all unfinished events,
+/// unless `backlog` already shows that none is backing off.
 pub(crate) fn backoff_end(outbox: &mut Outbox, backlog: &Backlog) -> Result<Option<BackoffEnd>> {
     if backlog.backing_off == 0 {
         return Ok(None);
@@ -196,7 +203,8 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
     }
 }
 
-/// Whether so many events are scheduled or back off that claims skip them. [`backlog`] would read them all.
+/// Returns true if enough events are scheduled or backing off that claims use an index to skip them. [`backlog`] would
+/// read all of those events.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]).by_index();
     let is_indexed = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_due_indexes))?;

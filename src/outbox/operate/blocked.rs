@@ -1,4 +1,4 @@
-//! Ordering keys that their first event blocks. Reads only.
+//! Finds the ordering keys whose first event cannot be sent, and therefore blocks the later ones. This file only reads.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,23 +10,24 @@ use crate::event::last_error;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, bigint, integer, values};
 
-/// The search for blocked keys looks at this many keys, and at this many refused events.
+/// The search for blocked keys reads at most this many keys, and at most this many FAILED or DEAD events.
 pub const KEYS_MAX: u64 = 5_000;
 
-/// Most blocked keys that are described.
+/// [`BlockedKeys::heads`] describes at most this many blocked keys.
 const DESCRIBED: i64 = 20;
 
-/// Most events that are counted behind one.
+/// The events behind a blocking event are counted exactly up to this number.
 pub const DEPTH_MAX: u64 = 1_000;
 
-/// Keys whose first unfinished event cannot be sent now.
+/// The ordering keys that are blocked, because their first event is DEAD, backing off or scheduled.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKeys {
-    /// How many were found within the limit of [`KEYS_MAX`].
+    /// The number of blocked keys that were found within the limit of [`KEYS_MAX`].
     pub count: u64,
-    /// Whether there may be more than were looked at.
+    /// This is true if the search reached its limit, so there may be more blocked keys than `count`.
     pub more: bool,
-    /// The first twenty: those of refused events before those of scheduled ones, the longest blocked first.
+    /// The first 20 blocked keys. Keys with a DEAD or backing-off event come before keys with a scheduled event, and
+    /// within each part the longest blocked key comes first.
     pub heads: Vec<BlockedKey>,
 }
 
@@ -35,21 +36,21 @@ pub struct BlockedKeys {
 pub struct BlockedKey {
     /// The ordering key.
     pub key: String,
-    /// The event's row.
+    /// The row id of the blocking event.
     pub id: i64,
-    /// Its event id.
+    /// The event id of the blocking event.
     pub event_id: String,
-    /// Its type.
+    /// The type of the blocking event.
     pub event_type: String,
-    /// DEAD, FAILED (it backs off) or WAITING (it is scheduled).
+    /// The status of the blocking event: DEAD, FAILED (backing off) or WAITING (scheduled).
     pub status: String,
-    /// Its last error; none when it was never tried.
+    /// The last error of the blocking event, or `None` if the event was never tried.
     pub last_error: Option<String>,
-    /// Its due time in UTC, unless it is DEAD.
+    /// The due time of the blocking event in UTC, or `None` if the event is DEAD.
     pub due_at: Option<String>,
-    /// How long ago its last attempt was, or its creation when there was none.
+    /// The time since the last attempt to send the blocking event, or since its creation if it was never tried.
     pub age: Option<Duration>,
-    /// Unfinished events behind it, counted up to [`DEPTH_MAX`] + 1.
+    /// The number of unfinished events behind the blocking event. Counting stops at [`DEPTH_MAX`] + 1.
     pub depth: u64,
 }
 
@@ -80,7 +81,8 @@ pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
     Ok(keys)
 }
 
-/// Pairs each key with whether its cause is new in the list, so that a reason is shown only once.
+/// Pairs each key with a flag that is false if an earlier key in `heads` has an error with the same cause. Callers use
+/// the flag to show each cause only once.
 pub(crate) fn with_new_causes(heads: &[BlockedKey]) -> impl Iterator<Item = (&BlockedKey, bool)> {
     let mut seen = HashSet::new();
     heads.iter().map(move |head| {

@@ -13,112 +13,122 @@ use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::sql::{self, bigint, seconds, values};
 
-/// Most examples that a report holds.
+/// [`Changes::examples`] holds at most this many events.
 const EXAMPLES: usize = 10;
 
-/// The statuses that a retry takes, apart from SKIPPED. The array's length is released, and cannot grow.
+/// The statuses of the events that can be retried. SKIPPED events can be retried too, but are not listed, because the
+/// array's length is part of the public API.
 pub const RETRYABLE: [Status; 4] = [Status::Dead, Status::Failed, Status::Expired, Status::Published];
 
-/// All statuses that a retry takes.
+/// All statuses of the events that can be retried, including SKIPPED.
 pub(crate) const RETRY_STATUSES: [Status; 5] =
     [Status::Dead, Status::Failed, Status::Expired, Status::Published, Status::Skipped];
 
-/// What becomes of an event's deadline.
+/// The change that a retry makes to an event's deadline, which is the column `expired_at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deadline {
-    /// It stays. An event whose deadline has passed is left as it is.
+    /// The deadline is kept. An event whose deadline has passed is not retried.
     Keep,
-    /// It has none any more.
+    /// The deadline is removed.
     Drop,
-    /// It is so long after the event's new due time.
+    /// The new deadline is this long after the event's new due time.
     Within(Duration),
 }
 
-/// Which events to make due again, and how.
+/// The arguments of [`Outbox::retry`], which makes events due again.
 #[derive(Debug, Clone)]
 pub struct Retry {
-    /// Without a status it takes DEAD events, and FAILED ones that back off. A SKIPPED event, or a FAILED one that is
-    /// already due, must be named by id or status; an EXPIRED or PUBLISHED one by status. WAITING is ignored.
+    /// Selects the events to retry. A filter without a status selects DEAD events, and FAILED events that are backing
+    /// off. A SKIPPED event, or a FAILED event that is already due, must be selected by id or by status. An EXPIRED or
+    /// PUBLISHED event must be selected by status. The status WAITING is ignored.
     pub filter: Filter,
-    /// What becomes of their deadlines.
+    /// The change to make to each event's deadline.
     pub deadline: Deadline,
-    /// Events a second: their due times are spread in id order, so that new events keep their place. None makes all
-    /// due at once.
+    /// The number of events that become due per second. Their due times are spread out in id order, so that new events
+    /// need not wait for all retried ones. `None` makes all events due at once.
     pub rate: Option<f64>,
-    /// At most so many.
+    /// The maximum number of events to retry, or `None` for no limit.
     pub limit: Option<u64>,
-    /// Changes nothing.
+    /// If this is true, the matching events are counted but not changed.
     pub dry_run: bool,
 }
 
-/// The statuses that can be given up: the unfinished ones.
+/// The statuses of the events that can be skipped.
 pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
 
-/// Which events to give up.
+/// The arguments of [`Outbox::skip`], which marks events as SKIPPED so that they are not sent.
 #[derive(Debug, Clone)]
 pub struct Skip {
-    /// Which. Without a status all of [`SKIPPABLE`]; further statuses are ignored.
+    /// Selects the events to skip. A filter without a status selects all statuses in [`SKIPPABLE`]. Any other status is
+    /// ignored.
     pub filter: Filter,
-    /// Only the first unfinished event of the filter's key, if the filter means it and it blocks the key: it is DEAD,
-    /// backs off, or is scheduled. One that is merely due, or younger than `min_age`, is left.
+    /// If this is true, only the event that blocks the filter's ordering key is skipped, provided that it matches the
+    /// filter. The first event of a key blocks it if that event is DEAD, backing off or scheduled. An event that is
+    /// due, or only younger than `min_age`, is not skipped.
     pub head_only: bool,
-    /// The new `last_error`. Without it, that becomes `skipped by hand` and the old text.
+    /// The text to store in `last_error`. With `None`, the column gets `skipped by hand`, followed by its previous
+    /// text.
     pub reason: Option<String>,
-    /// At most so many.
+    /// The maximum number of events to skip, or `None` for no limit.
     pub limit: Option<u64>,
-    /// Changes nothing.
+    /// If this is true, the matching events are counted but not changed.
     pub dry_run: bool,
 }
 
-/// The statuses that can be purged, the last of them only when it is named.
+/// The statuses of the events that can be purged. DEAD events are purged only if the filter names that status.
 pub const PURGEABLE: [Status; 4] = [Status::Published, Status::Expired, Status::Skipped, Status::Dead];
 
-/// Which events to delete.
+/// The arguments of [`Outbox::purge`], which deletes old events.
 #[derive(Debug, Clone)]
 pub struct Purge {
-    /// Which. Without a status those that are PUBLISHED, EXPIRED or SKIPPED; DEAD ones must be named. Unfinished
-    /// events are never deleted, whatever it says.
+    /// Selects the events to delete. A filter without a status selects PUBLISHED, EXPIRED and SKIPPED events. DEAD
+    /// events must be selected by status. WAITING and FAILED events are never deleted.
     pub filter: Filter,
-    /// They were finished at least so long ago, by the database's clock.
+    /// An event is deleted only if it was finished at least this long ago, by the database's clock.
     pub finished_before: Duration,
-    /// At most so many.
+    /// The maximum number of events to delete, or `None` for no limit.
     pub limit: Option<u64>,
-    /// Only rows after this one: [`Changes::stopped_at`] of a purge that was ended early.
+    /// The purge starts after the row with this id. To continue a purge that stopped early, pass its
+    /// [`Changes::stopped_at`].
     pub after: Option<i64>,
-    /// Deletes nothing.
+    /// If this is true, the matching events are counted but not deleted.
     pub dry_run: bool,
 }
 
-/// What a command changed, or would change.
+/// The result of a retry, skip or purge. After a dry run, it describes the changes that would be made.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Changes {
-    /// Events that the filter and the command mean.
+    /// The number of events that match the filter and that the command applies to.
     pub matched: u64,
-    /// Changed; none in a dry run.
+    /// The number of events that were changed or deleted. It is 0 after a dry run.
     pub changed: u64,
-    /// Left, because their deadline has passed and no new one was given.
+    /// The number of events that were not retried, because their deadline has passed and no new deadline was given.
     pub overdue: u64,
-    /// Left unchanged because of a foreign key, a trigger, a rule, a damaged value, or another row with the same id.
+    /// The number of events that were left unchanged because of a foreign key, a trigger, a rule, a damaged value, or
+    /// another row with the same id.
     pub kept: u64,
-    /// The first ten that were changed or would be, as they were.
+    /// The first ten affected events, in their state before the change. A dry run lists the events that it would
+    /// change.
     pub examples: Vec<Listed>,
-    /// Where it stopped, when it was told to or reached its limit; the rows after this one were not looked at.
+    /// The id of the last row that was examined, if the command reached its limit or `go_on` stopped it. This is `None`
+    /// if the command ran to its end.
     pub stopped_at: Option<i64>,
 }
 
 impl Changes {
-    /// Matched but not changed, because a relay is sending them or has finished them. Meaningless after a dry run.
+    /// Returns the number of matching events that were not changed because a relay is sending them or has just finished
+    /// them. The number has no meaning after a dry run.
     pub fn being_sent(&self) -> u64 {
         self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
     }
 }
 
-/// A statement, and the search for its rows.
+/// One retry, skip or purge: the selection that finds the rows, and the statement that changes them.
 struct Edit {
     selection: Selection,
     statement: &'static str,
     dry_run: bool,
-    /// What to grant if the database refuses it, where the relay's own privileges may not do.
+    /// The remedy for a "permission denied" error. It is set if the statement needs more privileges than a relay has.
     grant: Option<&'static str>,
 }
 
@@ -164,7 +174,8 @@ pub(super) fn skip(outbox: &mut Outbox, skip: &Skip, go_on: impl FnMut(&Changes)
     if skip.head_only {
         let Some(head) = blocking_head(outbox, &filter)? else { return Ok(Changes::default()) };
         filter.events = vec![Reference::Row(head.id)];
-        // If someone retries it meanwhile, it no longer blocks its key.
+        // The skip requires the status that was just read. If someone retries a DEAD event in the meantime, that event
+        // no longer blocks its key and must not be skipped.
         filter.statuses.retain(|status| status.name() == head.status);
     }
     let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
@@ -176,7 +187,8 @@ pub(super) fn skip(outbox: &mut Outbox, skip: &Skip, go_on: impl FnMut(&Changes)
         .map(|it| it.0)
 }
 
-/// The event that blocks the filter's key, unless the filter names only other events.
+/// Returns the event that blocks the filter's ordering key. Returns `None` if the key is not blocked, or if the filter
+/// lists event ids and the blocking event is not among them.
 fn blocking_head(outbox: &mut Outbox, filter: &Filter) -> Result<Option<Listed>> {
     let Some(key) = filter.ordering_key.clone() else { return Ok(None) };
     let named = rows_of(outbox, &filter.events)?.concat();
@@ -184,7 +196,7 @@ fn blocking_head(outbox: &mut Outbox, filter: &Filter) -> Result<Option<Listed>>
     Ok(head.filter(|it| filter.events.is_empty() || named.contains(&it.id)))
 }
 
-/// Also returns why the first row was kept.
+/// Deletes the selected events. Returns the changes, and the error for the first row that could not be deleted.
 pub(crate) fn purge(
     outbox: &mut Outbox,
     purge: &Purge,
@@ -206,7 +218,8 @@ pub(crate) fn purge(
 }
 
 impl Edit {
-    /// Works until the table ends, the limit is reached, or `go_on` says no. Also returns why the first row was kept.
+    /// Changes the matching rows until the table ends, the limit is reached, or `go_on` returns false. Returns the
+    /// changes, and the error for the first row that could not be changed.
     fn run(
         &self,
         outbox: &mut Outbox,
@@ -217,7 +230,8 @@ impl Edit {
             return Ok((changes, None));
         }
         let began = outbox.now()?;
-        // On no rows first: what fails here is not the fault of a row, and a dry run shows it too.
+        // The statement first runs on no rows. An error here, such as a missing privilege, cannot be caused by a row,
+        // and a dry run reports it too.
         self.query(&[], true, began, 0).rows(outbox).map_err(|error| if_denied(error, self.grant))?;
         let mut cursor = FilterCursor::open(outbox, self.selection.clone(), began)?;
         while let Some(mut rows) = cursor.next(outbox)? {
@@ -232,9 +246,11 @@ impl Edit {
                 let Some(&row) = parts.split(part) else { continue };
                 why_kept.get_or_insert(error.after(&format!("kept row {row}")));
                 changes.kept += 1;
-                // Otherwise such rows could use up the limit of every run.
+                // A kept row does not count towards the limit. Otherwise the same rows could use up the limit of every
+                // run.
                 cursor.left += 1;
-                // A page of them takes seconds, and a relay must not wait that long.
+                // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds,
+                // and a relay must not wait that long.
                 if !go_on(&changes) {
                     changes.matched -= rows.iter().filter(|it| **it > row).count() as u64;
                     return Ok((Changes { stopped_at: Some(row), ..changes }, why_kept));
@@ -248,7 +264,8 @@ impl Edit {
         Ok((changes, why_kept))
     }
 
-    /// Changes these rows, or returns the error that one of them causes.
+    /// Changes `rows` and adds the counts to `changes`. Returns `Ok(Some(error))` if one of the rows makes the
+    /// statement fail.
     fn change(
         &self,
         outbox: &mut Outbox,
@@ -258,7 +275,8 @@ impl Edit {
     ) -> Result<Option<Error>> {
         let mut answer = self.query(rows, true, began, changes.changed).attempt(outbox)?;
         if answer.is_err() && rows.len() == 1 && self.statement != sql::operate::PURGE {
-            // The damaged value may be the old `last_error`, which can go.
+            // The damaged value may be the old `last_error`. That column is overwritten anyway, so the statement is
+            // tried again without reading it.
             answer = self.query(rows, false, began, changes.changed).attempt(outbox)?;
         }
         for counts in answer.iter().flatten() {

@@ -1,4 +1,5 @@
-//! What a replay keeps in the database: its checkpoint, and the lock on its queue. The outbox's rows are never written.
+//! Stores a replay's checkpoint in the database, and holds the advisory lock that allows only one replay to a queue.
+//! This file never writes the outbox's rows.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,24 +19,25 @@ use crate::shell;
 const WHAT: &str = "keeping the replay's checkpoint";
 const LOCKING: &str = "holding the replay's lock";
 
-/// How often the lock is renewed. No single wait of a replay may be longer.
+/// The lock is renewed at this interval. A replay must therefore never block for longer than this.
 pub(crate) const RENEWAL: Duration = Duration::from_secs(1);
 
-/// How far a replay has come.
+/// The saved progress of a replay, from which an interrupted replay continues.
 #[derive(Default)]
 pub(crate) struct Checkpoint {
-    /// What is left to do.
+    /// The part of the table that remains to be replayed.
     pub(crate) span: Span,
     pub(crate) refused: u64,
     pub(crate) held_back: u64,
     pub(crate) held_keys: BTreeSet<String>,
 }
 
-/// One replay's place in the checkpoint table. It writes only while it holds the queue's lock, so a dry run never does.
+/// Reads and writes one replay's row in the checkpoint table. The store writes only while it holds the lock on the
+/// queue. A dry run does not take that lock, and so writes nothing.
 pub(crate) struct CheckpointStore {
     pub(crate) outbox: Outbox,
     key: Values<'static>,
-    /// Its open transaction holds no snapshot and no row.
+    /// The session that holds the advisory lock. Its open transaction holds no snapshot and locks no row.
     lock: Option<DatabaseSession>,
     renewed: Instant,
     has_table: bool,
@@ -51,7 +53,7 @@ impl CheckpointStore {
         Self { outbox, key, lock: None, renewed: Instant::now(), has_table: false }
     }
 
-    /// Returns false if another replay holds the lock.
+    /// Takes the lock on the queue. Returns false if another replay holds the lock.
     pub(crate) fn lock(&mut self) -> Result<bool> {
         let database = &self.outbox.database;
         let mut session = SessionOpener::default().open(database)?;
@@ -68,7 +70,8 @@ impl CheckpointStore {
         Ok(is_ours)
     }
 
-    /// Renews the lock if it is this old, and fails if it is lost. The server takes it away after `claim_max_idle`.
+    /// Renews the lock if its last renewal was at least `age` ago, and fails if the lock is lost. The server ends the
+    /// lock's session once it has been idle for `claim_max_idle`.
     pub(crate) fn keep_lock(&mut self, age: Duration) -> Result<()> {
         let Some(lock) = self.lock.as_mut().filter(|_| self.renewed.elapsed() >= age) else { return Ok(()) };
         self.renewed = Instant::now();
@@ -77,7 +80,8 @@ impl CheckpointStore {
         })
     }
 
-    /// Comes before the first write. Fails if the role may not use the table.
+    /// Reads the replay's checkpoint, if there is one. Call this before the first write. Fails if the role lacks
+    /// privileges on the checkpoint table.
     pub(crate) fn load(&mut self) -> Result<Option<Checkpoint>> {
         let table = quoted_replays(self.outbox.table());
         let denied = Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
@@ -97,7 +101,7 @@ impl CheckpointStore {
         }))
     }
 
-    /// Creates the table if it is missing.
+    /// Saves the checkpoint, and first creates the checkpoint table if it is missing.
     pub(crate) fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
         if self.lock.is_some() && !self.has_table {
             let print = shell::outboxd("replay --print-schema", self.outbox.table());
@@ -118,14 +122,14 @@ impl CheckpointStore {
         self.write(sql::replay::FINISH, values![])
     }
 
-    /// Deletes the checkpoints of all replays to the queue, and gives up the lock.
+    /// Deletes the checkpoints of all replays to the queue, and releases the lock.
     pub(crate) fn forget_queue(&mut self) -> Result<()> {
         self.write(sql::replay::FORGET, values![]).map(|()| self.lock = None)
     }
 
     fn write(&mut self, statement: &str, parameters: Values<'static>) -> Result<()> {
         if self.lock.is_some() && self.has_table {
-            // Without the lock, the checkpoint may be another run's by now.
+            // The lock is checked before every write. If it was lost, the checkpoint may now belong to another replay.
             self.keep_lock(Duration::ZERO)?;
             Query::new(WHAT, statement, parameters.or(&self.key)).writing().rows(&mut self.outbox)?;
         }

@@ -1,4 +1,4 @@
-//! Which events an operator means.
+//! The conditions with which an operator selects events.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -21,16 +21,16 @@ pub enum Status {
 }
 
 impl Status {
-    /// All of them.
+    /// The list of all statuses.
     pub const ALL: [Self; 6] =
         [Self::Waiting, Self::Failed, Self::Published, Self::Dead, Self::Expired, Self::Skipped];
 
-    /// Reads a status, in upper or lower case. `None` is any other text.
+    /// Parses a status name, ignoring letter case. Returns `None` for any other text.
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|status| status.name().eq_ignore_ascii_case(text))
     }
 
-    /// As the table holds it.
+    /// Returns the status as it is stored in the table, such as `WAITING`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Waiting => "WAITING",
@@ -49,18 +49,18 @@ impl fmt::Display for Status {
     }
 }
 
-/// One event, as an operator names it.
+/// Identifies an event by its row id or by its event id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reference {
-    /// The row's number.
+    /// The value of the column `id`.
     Row(i64),
-    /// The event id.
+    /// The value of the column `event_id`.
     Event(String),
 }
 
 impl Reference {
-    /// Reads a row's number, which is digits only and within 64 bits; anything else is an event id. (A ULID of
-    /// digits alone has 26 of them.)
+    /// Parses `text` as a row id if it has only digits and fits into an `i64`, and otherwise as an event id. A ULID
+    /// that happens to have only digits is normally too large for a row id, because it has 26 of them.
     pub fn parse(text: &str) -> Self {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         match text.parse() {
@@ -79,17 +79,18 @@ impl fmt::Display for Reference {
     }
 }
 
-/// A moment in the past, as an operator names it.
+/// A time in the past, given either as an age or as an absolute time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum When {
-    /// So long before the command begins, by the database's clock.
+    /// The time that lies this long before the start of the command, by the database's clock.
     Ago(Duration),
-    /// This moment.
+    /// An absolute time.
     At(SystemTime),
 }
 
 impl When {
-    /// In seconds since 1970. `now` is the database's time, from [`Outbox::now`](crate::outbox::Outbox::now).
+    /// Returns the time in seconds since 1970. `now` is the database's time, from
+    /// [`Outbox::now`](crate::outbox::Outbox::now).
     pub fn epoch(self, now: f64) -> f64 {
         match self {
             Self::Ago(ago) => now - seconds(ago),
@@ -98,43 +99,45 @@ impl When {
     }
 }
 
-/// An event matches if it meets all conditions. The default matches every event.
+/// Selects events. An event matches if it meets all conditions that are set. The default filter matches every event.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// One of these events; none means any.
+    /// The event must be one of these. An empty list allows any event.
     pub events: Vec<Reference>,
-    /// Its type matches one of these; none means any.
+    /// The event's type must match one of these patterns. An empty list allows any type.
     pub event_types: Vec<Pattern>,
-    /// It has this ordering key.
+    /// The event must have this ordering key.
     pub ordering_key: Option<String>,
-    /// It has one of these statuses; none means any, or what a command says.
+    /// The event must have one of these statuses. An empty list allows any status, except that [`Retry`](super::Retry),
+    /// [`Skip`](super::Skip) and [`Purge`](super::Purge) then use their own defaults.
     pub statuses: Vec<Status>,
-    /// It was created at least so long ago, by the database's clock.
+    /// The event must have been created at least this long ago, by the database's clock.
     pub older_than: Option<Duration>,
-    /// It was created at most so long ago.
+    /// The event must have been created at most this long ago, by the database's clock.
     pub newer_than: Option<Duration>,
-    /// It was published then or later.
+    /// The event must have been published at or after this time.
     pub published_since: Option<When>,
-    /// It was published then or earlier.
+    /// The event must have been published at or before this time.
     pub published_until: Option<When>,
-    /// Its `last_error` contains this text, in which the case of ASCII letters is ignored; or it has the
-    /// [`Reason`](crate::event::Reason) that this text names, such as `unroutable`.
+    /// The event's `last_error` must contain this text, ignoring the case of ASCII letters. If the text is the name of
+    /// a [`Reason`](crate::event::Reason), such as `unroutable`, the events that failed for that reason match too.
     pub error: Option<String>,
 }
 
 impl Filter {
-    /// Whether it means every event.
+    /// Returns true if the filter has no condition, and so matches every event.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// This filter with only the statuses that a command takes; with its `usual` ones if the filter names none.
+    /// Returns a copy of this filter that keeps only the statuses in `taken`. If the filter names no status, the copy
+    /// gets the command's default statuses, `usual`.
     pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Self {
         let asked = if self.statuses.is_empty() { usual } else { &self.statuses };
         Self { statuses: asked.iter().copied().filter(|it| taken.contains(it)).collect(), ..self.clone() }
     }
 
-    /// The smallest index that holds all matching rows, as `sql::operate::PAGE` names it.
+    /// Returns the smallest index that covers all matching rows, by the name that `sql::operate::PAGE` uses for it.
     pub(super) fn index(&self) -> &'static str {
         let only =
             |among: &[Status]| !self.statuses.is_empty() && self.statuses.iter().all(|it| among.contains(it));
@@ -150,7 +153,8 @@ impl Filter {
         (!self.statuses.is_empty()).then(|| self.statuses.iter().map(|status| status.name()).collect())
     }
 
-    /// Its parameters of `sql::operate::PAGE`. `rows` are the rows of its events; `now` is in seconds since 1970.
+    /// Returns the filter as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events` refers to,
+    /// and `now` is the database's time in seconds since 1970.
     pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Values<'static> {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
         values![
@@ -170,7 +174,8 @@ impl Filter {
     }
 }
 
-/// A pattern of event types as a LIKE pattern. Only `*` is special.
+/// Converts a pattern of event types to an SQL LIKE pattern. `*` becomes `%`, and LIKE's special characters are
+/// escaped.
 fn like(pattern: &Pattern) -> String {
     pattern.to_string().replace('\\', r"\\").replace('%', r"\%").replace('_', r"\_").replace('*', "%")
 }

@@ -1,4 +1,4 @@
-//! Listing events, without their payloads. Reads only.
+//! Lists events, without their payloads. This file only reads.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -10,57 +10,62 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, filled, values};
 
-/// The columns whose values may be unreadable: those of a list, and those that only `show` reads.
+/// These columns may hold unreadable values. `list` reads the columns in `LISTED`, and `show` also reads those in
+/// `SHOWN`.
 const LISTED: [&str; 5] = ["event_id", "event_type", "ordering_key", "status", "last_error"];
 const SHOWN: [&str; 4] = ["exchange", "routing_key", "headers", "payload"];
 
-/// Stands for a text that cannot be read. Like a text with bytes that are not UTF-8, it holds U+FFFD.
+/// This text is shown in place of a value that cannot be read. It contains U+FFFD, the character that also replaces
+/// bytes that are not UTF-8.
 const UNREADABLE: &str = "\u{FFFD}(unreadable)";
 
-/// Which events to list.
+/// The arguments of [`Outbox::list`].
 #[derive(Debug, Clone)]
 pub struct List {
-    /// Which.
+    /// Selects the events to list.
     pub filter: Filter,
-    /// At most so many.
+    /// The maximum number of events to return.
     pub limit: u64,
-    /// The highest ids first.
+    /// If this is true, the events with the highest ids come first.
     pub newest: bool,
-    /// Only rows after this one (before it, where the highest ids come first): [`Listing::next_after`] of the list before.
+    /// The list starts after the row with this id, in the order that `newest` chooses. To get the next page, pass the
+    /// [`Listing::next_after`] of the previous page.
     pub after: Option<i64>,
 }
 
-/// An event in a list. U+FFFD in a text marks what cannot be read.
+/// One event in a [`Listing`]. In its texts, U+FFFD marks a value or bytes that cannot be read.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Listed {
-    /// The row's number.
+    /// The row id.
     pub id: i64,
-    /// The message id.
+    /// The event id, which is published as the message id. It is truncated to 256 characters.
     pub event_id: String,
-    /// What happened.
+    /// The event type, truncated to 256 characters.
     pub event_type: String,
-    /// What it belongs to.
+    /// The ordering key, if the event has one.
     pub ordering_key: Option<String>,
-    /// As stored; empty for null.
+    /// The status as it is stored, or an empty string if it is null.
     pub status: String,
-    /// How often it was refused.
+    /// The number of failed attempts that count towards `max_failures`.
     pub fail_count: u64,
-    /// When it was created, in UTC.
+    /// The time at which the event was created, in UTC.
     pub created_at: Option<String>,
-    /// How long ago that was, by the database's clock; none when it is to come.
+    /// The time since the event was created, by the database's clock. It is `None` if `created_at` is in the future.
     pub age: Option<Duration>,
-    /// When it is due, in UTC; when it was given up, of a SKIPPED or EXPIRED one.
+    /// The time at which the event is due, in UTC. For a SKIPPED or EXPIRED event, this is the time at which it got
+    /// that status.
     pub available_at: Option<String>,
-    /// Why its last attempt did not end in a confirm; at most 1,000 characters.
+    /// The reason why the last attempt was not confirmed, truncated to 1,000 characters.
     pub last_error: Option<String>,
 }
 
-/// Events in the order that was asked for.
+/// The result of [`Outbox::list`].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Listing {
-    /// The events.
+    /// The matching events, in the requested order.
     pub events: Vec<Listed>,
-    /// Where the next list goes on, when the limit and not the table's end stopped this one.
+    /// The value of [`List::after`] for the next page, if this list reached its limit. It is `None` if the table ended
+    /// first.
     pub next_after: Option<i64>,
 }
 
@@ -77,7 +82,8 @@ pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
     Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
 }
 
-/// Returns the matching event with the highest id. Reads one page of the table at least, and begins none after `until`.
+/// Returns the matching event with the highest id. The search reads at least one page of the table, and begins no
+/// further page after the time `until`.
 pub(crate) fn newest_match(outbox: &mut Outbox, filter: Filter, until: Instant) -> Result<Option<Listed>> {
     let selection = Selection {
         what: "looking for events",
@@ -99,7 +105,7 @@ pub(crate) fn newest_match(outbox: &mut Outbox, filter: Filter, until: Instant) 
     Ok(None)
 }
 
-/// Reads these rows, in this order.
+/// Reads the events with the ids `rows`, in the given order.
 pub(crate) fn listed(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Listed>> {
     let query = |ids, unreadable| Query::new("listing events", sql::show::LIST, values![ids, unreadable]);
     let partly = |outbox: &mut Outbox, row, _| {
@@ -129,7 +135,8 @@ fn try_columns(
 }
 
 impl Listed {
-    /// Reads the columns of the part `listed`.
+    /// Builds an event from a result row with the columns of the SQL part `listed`. `unreadable` names the columns that
+    /// could not be read.
     pub(super) fn read(row: &Fields, unreadable: &[&str]) -> Result<Self> {
         let text = |name, most| text(row, name, most, unreadable);
         Ok(Self {
@@ -147,13 +154,14 @@ impl Listed {
     }
 }
 
-/// Reads at most so many characters of a column of the part `text`.
+/// Returns the first `most` characters of the column `name`, which the SQL part `text` has selected as bytes. Returns
+/// [`UNREADABLE`] if the column is listed in `unreadable`.
 pub(crate) fn text(row: &Fields, name: &str, most: usize, unreadable: &[&str]) -> Result<Option<String>> {
     let bytes = if unreadable.contains(&name) { Some(UNREADABLE.as_bytes()) } else { row.get(name)? };
     Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).chars().take(most).collect()))
 }
 
-/// Returns the status of each of these rows. A row that is gone, or has none of our statuses, is left out.
+/// Returns the status of each row in `ids`. A row that was deleted, or has an unknown status, is left out.
 pub(crate) fn statuses(outbox: &mut Outbox, ids: &[i64]) -> Result<HashMap<i64, Status>> {
     let mut statuses = HashMap::new();
     if ids.is_empty() {

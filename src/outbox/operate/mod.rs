@@ -1,7 +1,7 @@
-//! What an operator does with events by hand: list, show, retry, skip, purge. Each change is made in short
-//! transactions of bounded batches, along the table in id order, and leaves out the rows that a relay is sending.
+//! The operator's commands on events: list, show, retry, skip and purge. A command that changes events goes through the
+//! table in id order, with one short transaction for each batch. It skips the rows that a relay is sending.
 //!
-//! If the process dies, finished batches stay done. Running the command again does the rest.
+//! If the process dies, the committed batches stay committed. Running the command again changes the remaining rows.
 //!
 //! `api.rs` lists the public methods.
 

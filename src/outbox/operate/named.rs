@@ -21,7 +21,7 @@ pub(super) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64
         .collect()
 }
 
-/// The rows of each of these events, the lowest first.
+/// Returns the row ids of each of `events`, in ascending order.
 pub(crate) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<Vec<i64>>> {
     if events.is_empty() {
         return Ok(Vec::new());
@@ -41,7 +41,8 @@ pub(crate) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<V
     Ok(rows)
 }
 
-/// The possible meanings of a name. Any text may be an event id, even one with a prefix.
+/// Returns the events that `name` could refer to. Any text may be an event id, even a text that begins with `row:` or
+/// `event:`.
 fn readings(name: &str) -> Vec<Reference> {
     let number = |text: &str| text.parse().ok().map(Reference::Row);
     let event = |text: &str| Some(Reference::Event(text.into()));
@@ -53,7 +54,8 @@ fn readings(name: &str) -> Vec<Reference> {
     event(name).into_iter().chain(other).collect()
 }
 
-/// The rows of a name, unless its meanings lead to different rows.
+/// Returns the rows that `name` refers to. `found` holds the rows of each possible meaning of the name. Fails if two
+/// meanings lead to different rows.
 fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> {
     found.retain(|(_, rows)| !rows.is_empty());
     let first = found.first().map(|(_, rows)| rows.clone()).unwrap_or_default();
@@ -70,7 +72,8 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
         .with_remedy(format!("say {ways}")))
 }
 
-/// An unambiguous name for one meaning. If an event id is itself `row:1`, row 1 is named `row:+1`.
+/// Returns a name that refers only to `reading`, for the error about an ambiguous `name`. If some event has the event
+/// id `row:1`, then row 1 is written as `row:+1`.
 fn way(name: &str, reading: &Reference, row: i64) -> String {
     let way = match reading {
         Reference::Row(id) => format!("{ROW}{id}"),
@@ -88,7 +91,7 @@ mod tests {
         let row = Reference::Row;
         let event = |id: &str| Reference::Event(id.into());
         let refused = |text: &str| Err(text.to_string());
-        // The name, the rows of its readings, and what comes of it.
+        // Each case has a name, the rows that each of its meanings finds, and the expected result.
         let cases = [
             ("1", vec![(event("1"), vec![]), (row(1), vec![])], Ok(vec![])),
             ("1", vec![(event("1"), vec![]), (row(1), vec![1])], Ok(vec![1])),

@@ -1,4 +1,4 @@
-//! PUBLISHED events, as audit and replay find and fetch them. Reads only, and locks nothing.
+//! Finds and fetches PUBLISHED events for audit and replay. This file only reads, and locks no row.
 
 use std::ops::RangeInclusive;
 use std::time::UNIX_EPOCH;
@@ -18,17 +18,18 @@ use crate::outbox::sql::{self, values};
 
 const FETCHING: &str = "fetching events to replay";
 
-/// The part of the table that a walk covers.
+/// The part of the table that an audit or a replay searches.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Span {
-    /// What the filter's times count from, in seconds since 1970.
+    /// The start of the search, in seconds since 1970. The filter's relative times are counted back from it.
     pub(crate) began: f64,
     pub(crate) after: Option<i64>,
-    /// Later rows are left out, so that the walk ends although the table grows.
+    /// The id of the last row to search. Later rows are left out, so that the search ends even if the table keeps
+    /// growing.
     pub(crate) last: i64,
 }
 
-/// The lowest and the highest row id; none if the table is empty.
+/// Returns the range from the lowest to the highest row id, or `None` if the table is empty.
 pub(crate) fn id_range(outbox: &mut Outbox) -> Result<Option<RangeInclusive<i64>>> {
     let query = Query::new("looking at the table", sql::audit::ID_RANGE, values![]);
     let row = query.by_index().row(outbox)?;
@@ -37,7 +38,8 @@ pub(crate) fn id_range(outbox: &mut Outbox) -> Result<Option<RangeInclusive<i64>
 
 pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<FilterCursor> {
     let mut filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
-    // The page's own conditions would miss rows without a `published_at`.
+    // The time limits move from the filter to the SQL part `published_within`, because the filter's own conditions
+    // would miss the rows whose `published_at` is null.
     let own = values![
         since = filter.published_since.take().map(|it| it.epoch(span.began)),
         until = filter.published_until.take().map(|it| it.epoch(span.began)),
@@ -55,7 +57,7 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<F
     FilterCursor::open(outbox, selection, span.began)
 }
 
-/// Splits rows into runs of at most so many bytes. A larger row goes alone.
+/// Splits `rows` into consecutive batches of at most `bytes_max` bytes. A larger row gets a batch of its own.
 pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
     let query = Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]).by_index();
     let Ok(sized) = query.attempt(outbox)? else {
@@ -76,7 +78,8 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Re
     Ok(runs)
 }
 
-/// Fails if the outbox keeps no PUBLISHED events. Finding none would look like success then.
+/// Fails if the settings make the relay delete each event as soon as it is confirmed. An audit or a replay would then
+/// find no PUBLISHED event, which would look like success.
 pub(crate) fn require_history(config: &Settings) -> Result<()> {
     let what = "cannot know which events were published: with retention 0s, each is deleted at its confirm";
     let remedy = "set a longer retention; for events that are still there, add --retention none";
@@ -84,12 +87,12 @@ pub(crate) fn require_history(config: &Settings) -> Result<()> {
     if config.deletes_confirmed() { Err(error) } else { Ok(()) }
 }
 
-/// Those of these rows that are still PUBLISHED, in id order.
+/// Fetches the events among `rows` that are still PUBLISHED, in id order.
 pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
     let query = |ids| Query::new(FETCHING, sql::replay::FETCH, values![ids]);
     let unreadable = |outbox: &mut Outbox, row, bad: BadValue| {
         let Some(it) = listed(outbox, &[row])?.pop() else { return Ok(None) };
-        // Cut as in `{fetched}`.
+        // The key is truncated to the same length as in the SQL part `fetched`.
         let ordering_key = it.ordering_key.map(|key| key.chars().take(256).collect());
         let event = Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) };
         Ok(Some(Row { unreadable: Some(format!("its row cannot be read: {}", bad.why)), ..event.into() }))
@@ -99,7 +102,8 @@ pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
 }
 
 impl Filter {
-    /// A name for what this filter and `further` select. Checkpoints store it, so it must stay the same between versions.
+    /// Returns a hash of this filter's conditions and of the bytes in `further`. Checkpoints store the hash to identify
+    /// their selection of events, so it must stay the same between versions.
     pub(crate) fn selection(&self, further: impl IntoIterator<Item = u8>) -> String {
         let when = |when| match when {
             When::Ago(ago) => -ago.as_secs_f64(),
@@ -112,7 +116,7 @@ impl Filter {
             ([self.older_than, self.newer_than].map(|it| it.map(|age| age.as_secs_f64()))),
             ([self.published_since, self.published_until].map(|it| it.map(when))),
         ]);
-        // FNV-1a. The standard library's hash may change with the compiler.
+        // The hash is FNV-1a, because the standard library's hash may change between Rust versions.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         format!("{:016x}", conditions.to_string().bytes().chain(further).fold(0xcbf2_9ce4_8422_2325, step))
     }

@@ -1,5 +1,5 @@
 //! Runs a statement of an operator's command in a transaction of its own. A failure that is caused by one row is
-//! reported separately from other failures, so that the caller can find that row and go on.
+//! reported separately from other failures, so that the caller can find that row and continue with the others.
 
 use std::time::Duration;
 

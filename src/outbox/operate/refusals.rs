@@ -1,7 +1,8 @@
-//! Groups the dead and refused events by status, type and cause. Reads only.
+//! Groups the DEAD and FAILED events by status, type and cause of the error. This file only reads.
 //!
-//! A group consists of the events that its filter matches, so `retry` with that filter takes exactly the group. `--type`
-//! is a pattern and `--error` a part of the text, so one filter may match all events of another. Those form one group.
+//! A group consists of the events that its filter matches, so `retry` with that filter selects exactly the group.
+//! `--type` is a pattern and `--error` a substring, so one group's filter may match all events of another group. Two
+//! such groups are merged into one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -21,30 +22,30 @@ const EVENTS_MAX: u64 = 50_000;
 /// At most this many groups are described.
 const GROUPS_MAX: usize = 10;
 
-/// The statement cuts a type to this many characters, or bytes in a SQL_ASCII database.
+/// The SQL statement truncates an event type to this many characters, or bytes in a SQL_ASCII database.
 const TYPE_MAX: usize = 256;
 
-/// The dead and refused events.
+/// A summary of the DEAD and FAILED events.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Refusals {
     /// The largest groups, in descending size.
     pub(crate) groups: Vec<RefusalGroup>,
-    /// How many events are in none of these groups.
+    /// The number of events that are in none of these groups.
     pub(crate) others: u64,
-    /// Whether events were left unread, which makes each count a lower bound.
+    /// This is true if the query reached `EVENTS_MAX`, so each count is only a lower bound.
     pub(crate) more: bool,
 }
 
-/// The events that one `retry` command takes.
+/// A group of DEAD or FAILED events that one `retry` command selects.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RefusalGroup {
     pub(crate) filter: GroupFilter,
     pub(crate) count: u64,
-    /// How many of the events `retry` leaves, unless it is given a new deadline.
+    /// The number of events whose deadline has passed. `retry` skips these events unless it changes their deadline.
     pub(crate) past_deadline: u64,
     /// The last error of the group's oldest event.
     pub(crate) last_error: Option<String>,
-    /// Whether other events of the group have another last error.
+    /// This is true if some event of the group has a different last error than `last_error`.
     pub(crate) errors_differ: bool,
 }
 
@@ -52,13 +53,13 @@ pub(crate) struct RefusalGroup {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupFilter {
     pub(crate) is_dead: bool,
-    /// A pattern of types. It is empty for any type.
+    /// The pattern that the event type must match. An empty pattern allows any type.
     pub(crate) event_type: String,
-    /// A part of the last error. It is empty for any error.
+    /// The text that `last_error` must contain. An empty text allows any error.
     pub(crate) cause: String,
 }
 
-/// The events that agree in status, type and last error.
+/// The number of events that have the same status, type and last error.
 struct Counted {
     is_dead: bool,
     event_type: Option<String>,
@@ -131,18 +132,20 @@ impl RefusalGroup {
         if self.filter.is_dead { Status::Dead } else { Status::Failed }
     }
 
-    /// Returns the type, in which `*` stands for anything.
+    /// Returns the group's pattern of event types, in which `*` matches any text.
     pub(crate) fn event_type(&self) -> &str {
         if self.filter.event_type.is_empty() { "*" } else { &self.filter.event_type }
     }
 
-    /// Returns the reason in words for an operator.
+    /// Returns the group's last error for display. If the events have different errors, the text says that it is an
+    /// example.
     pub(crate) fn reason(&self) -> String {
         let example = self.last_error.as_deref().unwrap_or("no reason given");
         if self.errors_differ { format!("for example {example}") } else { example.into() }
     }
 
-    /// Returns a note on the events that `retry` would leave, if there are any.
+    /// Returns a hint for the operator if `retry` would skip some of the group's events because their deadline has
+    /// passed.
     pub(crate) fn deadline_note(&self) -> Option<String> {
         let count = self.past_deadline;
         (count > 0).then(|| format!("{count} past the deadline: add --expires-in TIME or --no-deadline"))
@@ -174,7 +177,7 @@ impl GroupFilter {
         Self { is_dead: row.is_dead, event_type, cause }
     }
 
-    /// Decides as `sql::operate::PAGE` does.
+    /// Returns true if the events in `row` match this filter. The result must agree with `sql::operate::PAGE`.
     fn matches(&self, row: &Counted) -> bool {
         let has_type = || match Pattern::parse(&self.event_type) {
             Ok(pattern) => row.event_type.as_deref().is_some_and(|stored| pattern.matches(stored)),
@@ -188,7 +191,7 @@ impl GroupFilter {
     }
 }
 
-/// Whether a character is printed as an escape, or stands for bytes that are not UTF-8.
+/// Returns true if `c` would be printed as an escape sequence, or replaces bytes that are not UTF-8.
 fn is_unprintable(c: char) -> bool {
     text::is_hidden(c) || c == char::REPLACEMENT_CHARACTER
 }

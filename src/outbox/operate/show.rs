@@ -1,4 +1,5 @@
-//! Everything about one event, and why it is or is not due. Reads only, but for a lock that is gone at once.
+//! Reads all details of one event, and finds out why it is or is not due. This file changes no row. It locks the
+//! event's row for a moment, to learn whether a relay is sending it.
 
 use super::filter::Reference;
 use super::list::{Listed, text};
@@ -16,62 +17,64 @@ use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::sql::{self, quoted_table, values};
 use crate::route::RouteTable;
 
-/// Which event to show.
+/// The arguments of [`Outbox::show`].
 #[derive(Debug, Clone)]
 pub struct Show {
-    /// Which.
+    /// The event to show.
     pub event: Reference,
-    /// Whether to fetch its payload.
+    /// If this is true, the event's payload is fetched too.
     pub payload: bool,
 }
 
-/// An event with everything that the table says about it.
+/// All details of one event, as [`Outbox::show`] returns them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Shown {
-    /// What a list shows.
+    /// The fields that [`Outbox::list`] also returns.
     pub listed: Listed,
-    /// When it was last sent or refused, in UTC.
+    /// The time of the last attempt to send the event, in UTC.
     pub last_retried_at: Option<String>,
-    /// Its deadline, in UTC.
+    /// The event's deadline, in UTC.
     pub expired_at: Option<String>,
-    /// When the broker confirmed it, in UTC.
+    /// The time at which the broker confirmed the event, in UTC.
     pub published_at: Option<String>,
     /// The message's headers.
     pub headers: Headers,
-    /// Overrides the route's exchange.
+    /// The exchange that the row names in place of the route's exchange.
     pub exchange: Option<String>,
-    /// Overrides the route's routing key.
+    /// The routing key that the row names in place of the route's routing key.
     pub routing_key: Option<String>,
-    /// In bytes; none when the payload is null or cannot be read (see [`Outbox::unreadable`]).
+    /// The size of the payload in bytes, or `None` if the payload is null or cannot be read (see
+    /// [`Outbox::unreadable`]).
     pub payload_length: Option<u64>,
-    /// The payload's bytes, when they were asked for.
+    /// The payload, if [`Show::payload`] requested it.
     pub payload: Option<Vec<u8>>,
-    /// Why it is or is not due now.
+    /// The reason why the event is or is not due now.
     pub standing: Standing,
 }
 
-/// Where a message goes.
+/// The destination of a message in RabbitMQ.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Way {
-    /// Empty for the default exchange.
+    /// The name of the exchange. It is empty for the default exchange.
     pub exchange: String,
-    /// Its routing key.
+    /// The message's routing key.
     pub routing_key: String,
-    /// Whether it is refused when no queue is bound for it.
+    /// If this is true, the broker returns the message when it cannot route it to any queue.
     pub mandatory: bool,
 }
 
 impl Shown {
-    /// Where it goes by these routes.
+    /// Returns the exchange and the routing key with which the event would be published under `routing`.
     ///
     /// # Errors
-    /// Why it cannot be sent.
+    /// Returns the reason as a text if the event cannot be sent.
     pub fn way(&self, routing: &config::Routing) -> std::result::Result<Way, String> {
         let Message { exchange, routing_key, mandatory, .. } = self.message(&routing.clone().into())?;
         Ok(Way { exchange, routing_key, mandatory })
     }
 
-    /// Its message. If the route has a `body`, the payload must have been fetched.
+    /// Builds the message that the relay would publish for this event. If the route has a `body`, the payload must have
+    /// been fetched.
     pub(crate) fn message(&self, routing: &RouteTable) -> std::result::Result<Message, String> {
         let listed = &self.listed;
         let created_at =
@@ -98,7 +101,7 @@ impl Shown {
 pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
     let mut rows = rows_of(outbox, std::slice::from_ref(&show.event))?.concat();
     if let (true, Reference::Row(id)) = (rows.is_empty(), &show.event) {
-        // `Reference::parse` takes an event id that is a number for a row's.
+        // `Reference::parse` reads every number as a row id. No row has this id, so the number is tried as an event id.
         rows = rows_of(outbox, &[Reference::Event(id.to_string())])?.concat();
     }
     let Some(&id) = rows.first() else { return Ok(None) };
@@ -118,11 +121,12 @@ pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
     found.first().map_or(Ok(None), |head| alone(outbox, head.get("id")?, false))
 }
 
-/// The earlier event of its key that holds a row back: one that cannot be claimed, or the first while it is being sent.
+/// Returns the earlier event with the same ordering key that holds back the row `id`. That is the first event that
+/// cannot be claimed now, or else the key's first event if a relay is sending it.
 fn blocker(outbox: &mut Outbox, id: i64) -> Result<Option<Shown>> {
     let parameters = values![id];
     let query = Query::new("looking at an event's key", sql::show::KEY_BLOCKER, parameters);
-    // A damaged key cannot be compared with others.
+    // A damaged ordering key makes the query fail. No blocker is reported in that case.
     let Some(earlier) = query.by_index().attempt(outbox)?.unwrap_or_default().pop() else {
         return Ok(None);
     };
@@ -133,7 +137,7 @@ fn blocker(outbox: &mut Outbox, id: i64) -> Result<Option<Shown>> {
     }
 }
 
-/// One row by itself, without regard to the other events of its key.
+/// Reads the row `id` and finds out whether it is due, ignoring the other events with the same ordering key.
 fn alone(outbox: &mut Outbox, id: i64, payload: bool) -> Result<Option<Shown>> {
     let mut unreadable = Vec::new();
     let found = match show_query(outbox, id, payload, &[]).attempt(outbox)? {

@@ -1,4 +1,4 @@
-//! Transactions and replication slots that hold vacuum back. Reads only.
+//! Finds the transactions and replication slots that keep vacuum from removing dead rows. This file only reads.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,35 +11,36 @@ use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, bigint, from_row, seconds, values};
 
-/// Something that keeps vacuum from removing dead rows.
+/// A session, prepared transaction or replication slot that keeps vacuum from removing dead rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldSnapshot {
-    /// `session`, `prepared transaction` or `replication slot`.
+    /// The kind of the snapshot's holder: `session`, `prepared transaction` or `replication slot`.
     pub kind: String,
-    /// The process id, or the name of the transaction or the slot.
+    /// The process id of the session, or the name of the prepared transaction or the replication slot.
     pub name: String,
-    /// The session's application; none when it says none.
+    /// The session's `application_name`, if it has one.
     pub application: Option<String>,
-    /// How long it has been there; none when that is not visible to us.
+    /// The age of the snapshot, or `None` if the server does not show it to this role.
     pub age: Option<Duration>,
-    /// Transactions that began since.
+    /// The number of transactions that have begun since the snapshot was taken.
     pub transactions: u64,
-    /// What a session is doing, such as `idle in transaction`; none when that is not visible to us.
+    /// The session's state, such as `idle in transaction`, or `None` if the server does not show it to this role.
     pub state: Option<String>,
 }
 
-/// An old snapshot, and how sure it is that it holds vacuum back.
+/// An old snapshot, with flags that say how certain it is that the snapshot holds up vacuum.
 pub(crate) struct SnapshotHolder {
     pub(crate) snapshot: OldSnapshot,
-    /// False for a session whose time is hidden and that has no old transaction id. It may have only just begun.
+    /// This is false for a session whose start time is hidden from the role and that has no old transaction id. Such a
+    /// session may have only just begun.
     pub(crate) is_certain: bool,
-    /// False if the snapshot may be old only because of another open transaction.
+    /// This is false if the snapshot may be old only because another transaction is still open.
     is_own: bool,
 }
 
 impl SnapshotHolder {
-    /// The snapshots that the library reports. It leaves out those that another open transaction accounts for, because
-    /// an [`OldSnapshot`] cannot say that it may be harmless.
+    /// Returns the snapshots that the public API reports. A snapshot that may be old only because of another open
+    /// transaction is left out, because [`OldSnapshot`] has no field to mark it as possibly harmless.
     pub(in crate::outbox) fn own(holders: Vec<Self>) -> Vec<OldSnapshot> {
         holders.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
     }
@@ -60,7 +61,7 @@ impl SnapshotHolder {
 }
 
 impl Outbox {
-    /// As [`Outbox::old_snapshots`], with the sessions that are only a possible cause.
+    /// Works like [`Outbox::old_snapshots`], but also returns the sessions that are only a possible cause.
     pub(crate) fn snapshot_holders(
         &mut self,
         age: Duration,
@@ -83,23 +84,23 @@ pub(in crate::outbox) fn read_holders(
     client.rows(sql::status::OLD_SNAPSHOTS, least)?.iter().map(holder).collect()
 }
 
-/// A snapshot is old when vacuum had to wait for it for this long.
+/// A snapshot counts as old once it has held up vacuum for this long.
 pub const SNAPSHOT_AGE: Duration = Duration::from_secs(5 * 60);
 
-/// A snapshot whose time is not visible is old after this many transactions.
+/// A snapshot whose age is not visible counts as old after this many transactions.
 pub const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
 
-/// The kind of snapshot that a session has.
+/// The value of [`OldSnapshot::kind`] for a session.
 const SESSION: &str = "session";
 
 impl OldSnapshot {
-    /// Such as `session 4711 (psql)`.
+    /// Describes the holder of the snapshot, such as `session 4711 (psql)`.
     fn owner(&self) -> String {
         let application = self.application.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
         format!("{} {}{application}", self.kind, self.name)
     }
 
-    /// What ends it.
+    /// Returns advice for the operator, with the SQL statement that releases the snapshot.
     pub fn remedy(&self) -> String {
         let name = self.name.replace('\'', "''");
         match self.kind.as_str() {
@@ -111,7 +112,7 @@ impl OldSnapshot {
 }
 
 impl fmt::Display for OldSnapshot {
-    /// What it does, and whose it is.
+    /// Writes a warning that says which harm the snapshot does, who holds it, and how old it is.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, transactions, .. } = self;
         let owner = self.owner();

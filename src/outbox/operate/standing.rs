@@ -1,4 +1,4 @@
-//! Why an event is or is not due, in words. the part `due` decides it. Pure.
+//! Explains in words why an event is or is not due. The SQL part `due` makes the decision. This file does no I/O.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,59 +8,59 @@ use super::list::Listed;
 use crate::config::OnDead;
 use crate::text;
 
-/// What keeps an event from being sent now, if anything does.
+/// The reason why an event can or cannot be sent now.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Standing {
-    /// Nothing: the next poll takes it.
+    /// The event is due, and the next poll will claim it.
     Due,
-    /// Another session holds its row.
+    /// Another session has locked the event's row, normally a relay that is sending the event.
     Sending,
-    /// WAITING, and younger than `min_age`.
+    /// The event is WAITING and younger than `min_age`.
     Young(Moment),
-    /// Its last attempt failed, and the next is due later.
+    /// The last attempt to send the event failed, and the next attempt is not due yet.
     BackingOff(Moment),
-    /// Its due time is to come.
+    /// The event's `available_at` is in the future.
     Scheduled(Moment),
-    /// An event of its key comes first.
+    /// The event waits for an earlier event with the same ordering key.
     HeldBack {
-        /// That event's row.
+        /// The row id of the earlier event.
         id: i64,
-        /// Its status, as stored.
+        /// The status of the earlier event, as it is stored.
         status: String,
-        /// Why it is not sent itself.
+        /// The reason why the earlier event has not been published yet.
         because: Box<Standing>,
     },
-    /// It is not sent any more; the next poll says so in its row.
+    /// The event will not be sent, and the next poll will mark it as EXPIRED or DEAD.
     Ending {
-        /// What it becomes.
+        /// The status that the event will get.
         status: Status,
-        /// Why.
+        /// The reason for the new status, such as `it is older than max_age`.
         because: String,
     },
-    /// DEAD: a person decides.
+    /// The event is DEAD, and waits for an operator to retry or skip it.
     Dead {
-        /// The row, for the commands to type.
+        /// The event's row id, which is shown in the suggested `retry` and `skip` commands.
         id: i64,
-        /// Whether it holds its key back.
+        /// This is true if the event holds back the later events with the same ordering key.
         blocks_key: bool,
     },
-    /// PUBLISHED, EXPIRED or SKIPPED.
+    /// The event is PUBLISHED, EXPIRED or SKIPPED.
     Finished(Status),
-    /// A status that is none of ours: it is left alone.
+    /// The event has a status that outboxd does not know, so relays ignore it.
     Foreign(String),
 }
 
-/// A moment to come.
+/// The future time at which an event becomes due.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Moment {
-    /// In UTC.
+    /// The time in UTC.
     pub at: String,
-    /// How long until then; none when it never comes.
+    /// The time that remains until `at`, or `None` if that time never comes.
     pub left: Option<Duration>,
 }
 
 impl Standing {
-    /// From an event's status and the `state` that the database has found for it.
+    /// Derives the standing from the event's status and from the `state` that the SQL part `due` has computed.
     pub(super) fn of(event: &Listed, state: &str, due: Moment, on_dead: OnDead) -> Self {
         let ending = |status, because: &str| Self::Ending { status, because: because.into() };
         let blocks_key = event.ordering_key.is_some() && on_dead == OnDead::Block;
@@ -80,22 +80,23 @@ impl Standing {
         }
     }
 
-    /// Whether a relay will claim it, now or later.
+    /// Returns true if a relay will claim the event, now or later.
     pub(super) fn awaits_claim(&self) -> bool {
         !matches!(self, Self::Finished(_) | Self::Foreign(_) | Self::Dead { .. } | Self::Sending)
     }
 
-    /// Whether it may be sent now.
+    /// Returns true if the event may be sent now.
     pub fn is_due(&self) -> bool {
         matches!(self, Self::Due)
     }
 
-    /// Whether it keeps the events of its key that follow from being sent, until its time comes or a person decides.
+    /// Returns true if the event holds back the later events with the same ordering key, until it becomes due or an
+    /// operator retries or skips it.
     pub fn blocks_key(&self) -> bool {
         matches!(self, Self::BackingOff(_) | Self::Scheduled(_) | Self::Dead { blocks_key: true, .. })
     }
 
-    /// One word for programs.
+    /// Returns the variant's name for machine-readable output, such as `backing_off`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Due => "due",
@@ -111,7 +112,8 @@ impl Standing {
         }
     }
 
-    /// The sentence for people. `at_table` follows each command in it, as [`crate::shell::at`] makes it.
+    /// Returns the explanation for an operator. `at_table` is the `--table` flag from [`crate::shell::at`], and is
+    /// appended to each command that the explanation suggests.
     #[doc(hidden)]
     pub fn sentence(&self, at_table: &str) -> String {
         match self {

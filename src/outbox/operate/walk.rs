@@ -1,4 +1,4 @@
-//! The walk that the commands share: it finds the matching rows, page by page.
+//! Finds the rows that match a filter, by reading the table page by page. The operator's commands share this search.
 
 use super::filter::Filter;
 use super::named::rows_of;
@@ -7,50 +7,51 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Values, bigint, filled, values};
 
-/// Most rows that one statement looks at.
+/// One statement examines at most this many rows, which form a page.
 const PAGE_ROWS: u64 = 5_000;
 
-/// Most matches that one page yields.
+/// One page returns at most this many matching rows.
 const BATCH_ROWS: u64 = 1_000;
 
-/// What a command looks for.
+/// The rows that a command searches for, and the order and limits of the search.
 #[derive(Clone, Default)]
 pub(super) struct Selection {
-    /// What the command does, for errors.
+    /// The name of the operation in error messages, such as `listing events`.
     pub(super) what: &'static str,
     pub(super) filter: Filter,
     pub(super) after: Option<i64>,
-    /// The walk ends at this row, although the table grows.
+    /// The search ends at the row with this id, even if the table keeps growing.
     pub(super) last: Option<i64>,
     pub(super) limit: Option<u64>,
-    /// The highest ids first.
+    /// If this is true, the search goes from the highest id to the lowest.
     pub(super) newest: bool,
-    /// A further condition in SQL.
+    /// An SQL condition that a row must meet in addition to `filter`.
     pub(super) applies: Option<&'static str>,
-    /// A condition in SQL. A full page without a match ends the walk if all of its rows meet it.
+    /// An SQL condition that ends the search early. The search ends at a full page that has no match and whose rows all
+    /// meet this condition.
     pub(super) ends: Option<&'static str>,
-    /// Whether rows past their deadline are reported as such.
+    /// If this is true, the matching rows that are past their deadline are also listed in `FilterCursor::overdue`.
     pub(super) leaves_overdue: bool,
     pub(super) own: Values<'static>,
 }
 
-/// How far a search has come.
+/// The position of a search through the table.
 #[derive(Default)]
 pub(crate) struct FilterCursor {
     selection: Selection,
     filter: Values<'static>,
     page_rows: u64,
-    /// The last row that was looked at.
+    /// The id of the last row that was examined.
     pub(crate) after: Option<i64>,
-    /// Matches left until the limit.
+    /// The number of matches that may still be returned before the limit is reached.
     pub(super) left: u64,
-    /// Those of the last page's matches that are past their deadline.
+    /// The ids of the last page's matching rows that are past their deadline.
     pub(super) overdue: Vec<i64>,
     is_at_end: bool,
 }
 
 impl FilterCursor {
-    /// `now` is the database's time, in seconds since 1970.
+    /// Starts a search. `now` is the database's time, in seconds since 1970.
     pub(super) fn open(outbox: &mut Outbox, selection: Selection, now: f64) -> Result<Self> {
         let rows = rows_of(outbox, &selection.filter.events)?.concat();
         let filter = selection.filter.parameters(rows, now);
@@ -62,8 +63,8 @@ impl FilterCursor {
         self.is_at_end || self.left == 0 || self.selection.last.is_some_and(|last| self.after >= Some(last))
     }
 
-    /// The next page's matches. If a condition meets a value that cannot be read, the page shrinks until it holds only that
-    /// row, which then does not match.
+    /// Returns the ids of the next page's matching rows, or `None` if the search is done. If an unreadable value makes
+    /// the query fail, the page shrinks until it holds only that row, which then counts as not matching.
     pub(crate) fn next(&mut self, outbox: &mut Outbox) -> Result<Option<Vec<i64>>> {
         if self.is_done() {
             return Ok(None);
@@ -99,7 +100,8 @@ impl FilterCursor {
             after = self.after,
             page_rows = bigint(self.page_rows),
             matches_max = bigint(batch),
-            // The index of keys makes the page itself compare keys, and a page of one row must not fail.
+            // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
+            // fails on a damaged key, and such a page must not fail.
             index = if self.page_rows > 1 { filter.index() } else { "primary" },
             leaves_overdue = *leaves_overdue
         ];
@@ -113,7 +115,8 @@ impl FilterCursor {
         self.left = self.left.saturating_sub(matched);
         self.is_at_end = is_last && !is_full;
         self.after = if is_full { rows.last().copied() } else { page_last }.or(self.after);
-        // Where every row matches, a page longer than a batch would be read twice.
+        // After a full batch, the next page is only as long as a batch. If every row matches, the rest of a longer page
+        // would be read twice.
         self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };
     }
 }
@@ -125,7 +128,8 @@ mod tests {
     #[test]
     fn a_walk_ends_with_the_table_or_at_its_limit() {
         let cases = [
-            // The limit; the page's last row, length and matches; then is_done, after and left.
+            // Each case has the limit, the page's last row id, its length, its number of matches, and the expected
+            // `(is_done, after, left)`.
             (9000, None, 0, 0, (true, 0, 9000)),
             (9000, Some(7000), 5000, 3, (false, 7000, 8997)),
             (9000, Some(7000), 4999, 3, (true, 7000, 8997)),

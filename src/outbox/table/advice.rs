@@ -1,4 +1,4 @@
-//! Collects what is wrong with a complete table, each flaw with its remedy. Reads only.
+//! Collects the flaws of a table that has all columns, each with its remedy. This file only reads.
 
 use postgres::Client;
 
@@ -15,16 +15,16 @@ use crate::outbox::sql::{self, Run, quoted_table, values};
 const WHAT: &str = "looking at the table";
 
 impl Outbox {
-    /// One sentence for each flaw that is quick to find: times without a zone, missing or unusable indexes, a status that
-    /// the table does not take, row security.
+    /// Returns one sentence for each flaw of the table that is quick to find: timestamps without a time zone, missing
+    /// or unusable indexes, a status that the table rejects, and row security that hides events.
     ///
     /// # Errors
-    /// The database cannot be reached, refuses, or does not hold the table.
+    /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
         Ok(self.findings()?.iter().map(Finding::to_string).collect())
     }
 
-    /// An error among them means that no event is sent.
+    /// Returns the flaws that are quick to find. If one of the findings is an error, the relay can send no event.
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
         self.flaws(Depth::Quick)
     }
@@ -38,22 +38,22 @@ impl Outbox {
     }
 }
 
-/// Like [`Outbox::advice`], and also looks at constraints and the append function.
+/// Works like [`Outbox::advice`], and also checks the table's constraints and the append function.
 ///
 /// # Errors
-/// As [`Outbox::advice`].
+/// Fails in the same cases as [`Outbox::advice`].
 #[doc(hidden)]
 pub fn advice(database: &Database) -> Result<Vec<String>> {
     let mut outbox = Outbox::with(&Settings { database: database.clone(), ..Settings::defaults() });
     Ok(outbox.flaws(Depth::Full)?.iter().map(Finding::to_string).collect())
 }
 
-/// How closely to look.
+/// Chooses how thoroughly the table is checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// For `run`, `once` and `status`.
+    /// Runs only the cheap checks, for the commands `run`, `once` and `status`.
     Quick,
-    /// For `init` and `check`.
+    /// Runs all checks, for the commands `init` and `check`.
     Full,
 }
 
@@ -75,7 +75,8 @@ pub(crate) fn flaws(
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
             for flaw in check::flaws(client, &shape, config.max_failures)? {
-                // A relay that has come this far still sends some events.
+                // A quick check reports these flaws only as warnings. The table has passed the check that every new
+                // session runs, so the relay can still send some events.
                 let state = if depth == Depth::Quick { State::Warning } else { flaw.state };
                 flaws.push(Finding { text: format!("table {table}: {}", flaw.text), state, ..flaw });
             }

@@ -18,7 +18,8 @@ use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
 
-/// The shortest `last_error` that holds the relay's marks, in characters.
+/// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
+/// cut off.
 const LAST_ERROR_MIN: usize = 64;
 
 const APPEND_FAILS: &str = "the append function and outboxd enqueue fail";
@@ -61,7 +62,7 @@ pub(super) fn refuse(table: &TableName, findings: impl IntoIterator<Item = Findi
     if texts.is_empty() { Ok(()) } else { Err(no_outbox(table, &texts.join("; "), &remedies.join("; "))) }
 }
 
-/// The part of the product that needs a write. The variants are ordered from most to least important.
+/// The part of outboxd that needs a write to succeed. The variants are ordered from most to least important.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Need {
     Relay,

@@ -1,26 +1,26 @@
-//! The statements that make or complete a table, with its name filled in. Pure.
+//! Builds the statements that create or complete a table, with the table's name filled in. This file does no I/O.
 
 use crate::config::TableName;
 
 use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, without_comments};
 
-/// Creates the table, or adds the columns that it lacks.
+/// This SQL creates the table, or adds the columns that an existing table lacks.
 pub(super) const COLUMNS: &str = schema!("0014_event_outbox");
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
 const INDEXES: &str = concat!(schema!("0002_indexes"), "\n", schema!("0016_due"));
 
-/// How the names of our indexes end, in the order of their statements.
+/// The suffixes of the names of outboxd's indexes, in the same order as their statements in the schema files.
 pub(super) const INDEX_SUFFIXES: [&str; 8] =
     ["unfinished", "keys", "held", "refused", "due", "expiring", "event_id", "event_text"];
 
-/// Creates the table with its indexes.
+/// Returns the SQL that creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
     named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table)
         + &autovacuum(table)
 }
 
-/// Sets the autovacuum parameters of the table, or of each of its partitions.
+/// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
 pub(super) fn autovacuum(table: &TableName) -> String {
     named(
         &format!("\n{}\n", sql::init::UNTUNED.replace("{statement}", &AUTOVACUUM.replace("{table}", "%s"))),
@@ -28,12 +28,12 @@ pub(super) fn autovacuum(table: &TableName) -> String {
     )
 }
 
-/// Builds one index without blocking writers. Cannot run in a transaction.
+/// Returns the statement that builds one index without blocking writers. It cannot run inside a transaction.
 pub(super) fn index_create(table: &TableName, suffix: &str) -> String {
     named(&index_statement(suffix), table)
 }
 
-/// An index's columns and predicate.
+/// Returns the part of an index's statement that follows the table name: the columns and the predicate.
 pub(super) fn index_definition(suffix: &str) -> String {
     index_statement(suffix).split_once("{table}").unwrap_or_default().1.into()
 }
@@ -48,20 +48,21 @@ pub(super) fn index_drop(table: &TableName, suffix: &str) -> String {
     filled(sql::init::INDEX_DROP, &[("index", &quoted_index(table, suffix))])
 }
 
-/// An index's quoted name, in the table's schema.
+/// Returns the quoted name of an index, in the table's schema.
 pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
     quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, suffix) })
 }
 
-/// Creates the table's schema, if its name has one.
+/// Returns the statement that creates the table's schema, or an empty string if the table's name has no schema.
 pub(super) fn schema_create(table: &TableName) -> String {
     let create = |schema: &String| filled(sql::init::SCHEMA_CREATE, &[("schema", &quoted(schema))]) + "\n";
     table.schema.as_ref().map(create).unwrap_or_default()
 }
 
-/// The statement for the table's full name. If the schema is not known, the server fills it in when the SQL is applied.
+/// Returns the SQL that `statement` builds for the schema-qualified table name. If `table` has no schema, the SQL is
+/// wrapped in a DO block, in which the server fills in the schema.
 pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> String) -> String {
-    // No identifier holds a NUL.
+    // A NUL is a safe placeholder for the schema, because no identifier can contain one.
     const UNKNOWN: &str = "\0";
     if table.schema.is_some() {
         return statement(table);
@@ -78,16 +79,17 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
     ) + "\n"
 }
 
-/// A dollar quote that does not occur in the table's name: `$word$`, else `$word1$`, and so on.
+/// Returns the first of the dollar quotes `$word$`, `$word1$`, `$word2$` and so on that does not occur in the table's
+/// name.
 pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
     let name = quoted_table(table);
     let quotes = (1..).map(|n| format!("${word}{n}$"));
     let mut quotes = std::iter::once(format!("${word}$")).chain(quotes);
-    // No name is long enough to hold all of them.
+    // The search always succeeds, because a table's name is too short to contain every candidate.
     quotes.find(|quote| !name.contains(quote.as_str())).unwrap_or_default()
 }
 
-/// Fills in the names of the table and its indexes.
+/// Replaces the placeholders in `text` with the names of the table and its indexes.
 pub(super) fn named(text: &str, table: &TableName) -> String {
     let (name, literal) = (quoted_table(table), literal(table));
     let indexes = INDEX_SUFFIXES.map(|it| (format!("index_{it}"), quoted(&suffixed(table, it))));
@@ -97,7 +99,8 @@ pub(super) fn named(text: &str, table: &TableName) -> String {
     filled(&text.replace("$do$", &dollar_quote("do", table)), &values)
 }
 
-/// The table's quoted name as a string constant, whatever `standard_conforming_strings` is.
+/// Returns the table's quoted name as an SQL string constant, which is valid with any value of
+/// `standard_conforming_strings`.
 fn literal(table: &TableName) -> String {
     format!("E'{}'", quoted_table(table).replace('\\', "\\\\").replace('\'', "''"))
 }

@@ -1,4 +1,5 @@
-//! The functions that `init` makes: their names, their texts, and whether the database has the current ones.
+//! Builds the names and definitions of the SQL functions that `init` creates, and checks whether the database has their
+//! current versions.
 
 use postgres::Client;
 
@@ -10,45 +11,46 @@ use super::{Queried, init_command};
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
 
-/// The quotes around a function's body.
+/// The dollar quote that encloses a function's body in the schema files.
 const BODY: &str = "$body$";
 
-/// The append functions of earlier releases. They are never replaced: such a release's `init` would try to put its own
-/// back, and fail in an application that does not own it.
+/// The append functions of earlier releases, which count as current and are never replaced. Otherwise the `init` of
+/// such a release would try to restore its own version, and fail if the application's role does not own the function.
 const EARLIER_APPENDS: [&str; 2] = [schema!("0004_append"), schema!("0013_append")];
 
-/// A function that `init` makes beside the table.
+/// An SQL function that `init` creates in the table's schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Function {
     Append,
     LockKeys,
     AppendOrdered,
-    /// Only for a `bytea` payload. An overload of `Append` would make grants that name it ambiguous.
+    /// This function exists only if the payload column is `bytea`. It has its own name, because an overload of `Append`
+    /// would be ambiguous in a grant that names the function without its arguments.
     AppendBytes,
-    /// Only for `init --notify`. It comes with the trigger that calls it.
+    /// Only `init --notify` creates this function, together with the trigger that calls it.
     Notify,
 }
 
-/// What bears the name of one of our functions.
+/// The state of one of outboxd's SQL functions in the database.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FunctionState {
     Current,
-    /// An earlier release did not make it. Writers that use nothing newer work.
+    /// The function is missing, as it is on a table that an earlier release created. Plain appends work without it.
     Earlier,
     Missing,
     Outdated,
-    /// Somebody else's function.
+    /// A function with this name exists, but is not outboxd's function for this table.
     Foreign,
 }
 
 impl Function {
-    /// The functions of a table whose payload is of this type.
+    /// Returns the functions that `init` creates for a table with this payload type, apart from `Notify`.
     pub(super) fn all(payload: PayloadType) -> impl Iterator<Item = Self> {
         let bytes = (payload == PayloadType::BYTEA).then_some(Self::AppendBytes);
         [Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
     }
 
-    /// Its quoted name, in the table's schema.
+    /// Returns the function's quoted name, in the table's schema.
     pub(crate) fn name(self, table: &TableName) -> String {
         let (suffix, short) = match self {
             Self::Append => ("append", "append"),
@@ -60,13 +62,14 @@ impl Function {
         let name = match suffixed(table, suffix) {
             _ if table.name == "event_outbox" && self != Self::Notify => format!("outbox_{suffix}"),
             whole if whole.starts_with(&table.name) => whole,
-            // The more of a long name is cut, the more tables would share a function's name.
+            // A long table name is truncated to make room for the suffix. The short suffix keeps more of the name, so
+            // that two tables are less likely to get the same function name.
             _ => suffixed(table, short),
         };
         quoted_table(&TableName { schema: table.schema.clone(), name })
     }
 
-    /// The SQL that makes it.
+    /// Returns the SQL that creates the function.
     pub(super) fn create(self, table: &TableName, payload: PayloadType) -> String {
         self.fill(&self.text().replace(BODY, &dollar_quote("body", table)), table, payload)
     }
@@ -93,7 +96,8 @@ impl Function {
     fn fill(self, text: &str, table: &TableName, payload: PayloadType) -> String {
         let quoted = quoted_table(table);
         let (payload_type, payload_value) = match self {
-            // Fails if the column has become text, which would silently take the bytes in hex.
+            // The `coalesce` fails if the payload column was changed to text. Without it, a text column would silently
+            // store the bytes in hex.
             Self::AppendBytes => ("bytea", format!("coalesce(payload, (null::{quoted}).payload)")),
             _ => ("text", payload.of_text.into()),
         };
@@ -111,7 +115,8 @@ impl Function {
         )
     }
 
-    /// `table` must have its schema.
+    /// Compares the function in the database with the definition that `init` would create. `table` must include its
+    /// schema.
     pub(super) fn state(
         self,
         client: &mut Client,
@@ -126,7 +131,7 @@ impl Function {
             return Ok(if is_needed { FunctionState::Missing } else { FunctionState::Earlier });
         };
         let (found, has_path): (&str, bool) = (row.try_get("body")?, row.try_get("has_path")?);
-        // The first release printed SQL that names the table without its schema.
+        // A function may name the table without its schema, as the SQL that the first release prints does.
         let bare = TableName { schema: None, ..table.clone() };
         let is_made_by = |text: &str| {
             let body = |table| self.fill(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
@@ -144,14 +149,16 @@ impl Function {
     }
 }
 
-/// Migration tools indent a function's body, change its line endings, or strip its comments.
+/// Returns true if two function bodies differ only in indentation, line endings, blank lines and comment lines.
+/// Migration tools often change those.
 fn is_same_code(one: &str, other: &str) -> bool {
     let is_code = |line: &&str| !line.is_empty() && !line.starts_with("--");
     let [one, other] = [one, other].map(|it| it.lines().map(str::trim).filter(is_code));
     one.eq(other)
 }
 
-/// The first function that does not work; else those that an earlier release did not make.
+/// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
+/// functions which plain appends do not need, if there are any.
 pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Finding>> {
     let (init, mut earlier) = (init_command(&shape.table), Vec::new());
     for function in Function::all(shape.payload()) {
@@ -178,7 +185,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
         .then(|| Finding::warning("append", what, format!("as the table's owner, run {init}"))))
 }
 
-/// An application's own function with the name of the append function.
+/// Returns a warning if the application has a function of its own with the same name as the append function.
 pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Finding>> {
     let ours = Function::Append.signature(&home.table);
     let rows = client.rows(sql::table::FUNCTION_OVERLOAD, values![signature = &ours])?;
@@ -211,7 +218,8 @@ mod tests {
         assert_eq!(Function::Append.name(&table(&"é".repeat(31))).len(), 2 + 63);
     }
 
-    /// The indexes tell tables apart by the first 52 bytes of their names.
+    /// Two tables can share a schema if their names differ within the first 52 bytes, because their indexes then get
+    /// different names.
     #[test]
     fn long_tables_that_can_share_a_schema_share_no_function() {
         let [a, b] = ["a", "b"].map(|last| table(&("x".repeat(51) + last)));

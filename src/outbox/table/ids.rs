@@ -1,4 +1,5 @@
-//! A table whose ids can repeat or be null. The relay finds rows by their id alone, so it cannot send such rows.
+//! Checks a table whose row ids can repeat or be null. The relay finds a row by its id alone, so it cannot send a row
+//! with a duplicate or null id.
 
 use postgres::Client;
 
@@ -9,11 +10,11 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
 
-/// What to do about unfinished rows with one id.
+/// The remedy for unfinished rows that share an id.
 pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; give the newer row a new id \
     (set id = default), then retry those that are DEAD";
 
-/// What lets two rows have one id.
+/// Returns a warning if no unique index keeps two rows from having the same id.
 pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
     let (id, table) = (shape.column("id")?, quoted_table(&shape.table));
     let (cause, fix) = match &id.child {
@@ -29,14 +30,14 @@ pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
     Some(Finding::warning("columns", what, format!("never use an id twice, or fix it with: {verb} {fix}")))
 }
 
-/// The unfinished rows that have no id of their own.
+/// Returns warnings about the unfinished rows whose id is null or shared with another row.
 pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
     if !shape.fit().loose_ids {
         return Ok(Vec::new());
     }
     let table = &shape.table;
     let question = filled(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
-    // A role that may not read the table hears of that elsewhere.
+    // An error is ignored here, because another check reports that the role may not read the table.
     let found = attempt(client, &question, values![])?.unwrap_or_default();
     let flaws = found.iter().map(|row| {
         let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
@@ -49,7 +50,8 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
     flaws.collect()
 }
 
-/// [`RENUMBER`] for a message. The text that is stored in a row names no files.
+/// Returns [`RENUMBER`] with the full `outboxd init` command line, for a message to the operator. The constant itself
+/// is stored in rows, and therefore has no flags that could name a file.
 pub(crate) fn renumber(table: Option<&TableName>) -> String {
     RENUMBER.replace("outboxd init", &crate::shell::command("init", table))
 }

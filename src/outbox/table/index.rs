@@ -1,4 +1,4 @@
-//! Which of our indexes the table lacks.
+//! Finds out which of outboxd's indexes are missing or unusable on the table.
 
 use postgres::Client;
 
@@ -9,7 +9,7 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
-/// What the definitions of our partial indexes hold, in the order of the schema.
+/// The fragments that the definition of each partial index must contain, in the order of `INDEX_SUFFIXES`.
 const PARTIAL: [&[&str]; 6] = [
     &["(id)", "'WAITING'", "'FAILED'"],
     &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'"],
@@ -19,28 +19,30 @@ const PARTIAL: [&[&str]; 6] = [
     &["(expired_at)", "available_at", "'WAITING'", "'FAILED'"],
 ];
 
-/// The suffixes of the indexes that let a poll skip scheduled events. Tables of earlier releases lack them.
+/// The suffixes of the indexes that let a poll skip scheduled events. A relay also works on a table without these
+/// indexes.
 pub(super) const DUE: [&str; 2] = ["due", "expiring"];
 
-/// What bears the name of one of our indexes.
+/// The state of one of outboxd's indexes in the database, which is looked up by its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum IndexState {
     Missing,
-    /// An interrupted build left it behind.
+    /// The index exists but is invalid, because its build was interrupted.
     Invalid,
     Usable,
-    /// An index of the table with another definition.
+    /// The table has an index with this name, but with another definition.
     Different,
-    /// Not an index of the table.
+    /// The name belongs to a relation that is not an index of this table.
     Foreign,
 }
 
-/// The suffixes of the partial indexes that every outbox needs.
+/// Returns the suffixes of the partial indexes that every outbox needs.
 pub(super) fn partial() -> Vec<&'static str> {
     INDEX_SUFFIXES.into_iter().take(PARTIAL.len() - DUE.len()).collect()
 }
 
-/// The suffixes of the indexes that only some uses need, and that the table has under no name.
+/// Returns the suffixes of the optional indexes that the table lacks. An equivalent index with another name counts as
+/// present.
 pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
     let row = client
@@ -92,7 +94,8 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
     Ok(flaws)
 }
 
-/// The server writes casts that depend on the columns' types, so only the pieces that matter are compared.
+/// Returns true if an index's `definition` contains all of `pieces`, and no other fragment that distinguishes outboxd's
+/// indexes. The whole text cannot be compared, because the server adds casts that depend on the column types.
 fn fits(pieces: &[&str], definition: &str) -> bool {
     let mut all = PARTIAL.concat().into_iter().chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
     definition.starts_with("btree (") && all.all(|it| definition.contains(it) == pieces.contains(&it))

@@ -17,21 +17,22 @@ use crate::config::TableName;
 use crate::error::{Error, Kind};
 use crate::shell;
 
-/// The client's own result. The caller that opened the transaction turns its error into ours.
+/// A result with the `postgres` crate's error. The caller that opened the transaction converts that error to an
+/// [`Error`].
 pub(crate) type Queried<T> = Result<T, postgres::Error>;
 
-/// The command that creates or completes the table.
+/// Returns the command line that creates or completes the table.
 pub(crate) fn init_command(table: &TableName) -> String {
     shell::outboxd("init", table)
 }
 
-/// The error for a table that is not there.
+/// Returns the error for a table that does not exist.
 pub(super) fn missing(table: &TableName) -> Error {
     Error::new(Kind::Configuration, format!("table {table} does not exist"))
         .with_remedy(format!("create it with: {}", init_command(table)))
 }
 
-/// The remedy for an event id that is longer than its column.
+/// Returns the remedy for an event id that is too long for its column.
 pub(crate) fn widen_event_id(table: &TableName) -> String {
     format!("widen event_id with: alter table {} alter event_id type text", super::sql::quoted_table(table))
 }

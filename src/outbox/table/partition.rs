@@ -1,4 +1,5 @@
-//! A partitioned outbox: building an index on it, and the flaws of its layout. Creates and drops no partition.
+//! Builds indexes on a partitioned outbox table, and finds flaws in its partitioning. This file never creates or drops
+//! a partition.
 
 use postgres::Client;
 
@@ -8,14 +9,16 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
 
-/// Builds one index beside writers, from wherever an earlier build stopped. If it `gives_up`, it removes it instead.
+/// Builds one index without blocking writers, and continues an interrupted build. If `gives_up` is true, the index is
+/// dropped instead.
 pub(super) fn index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
     let (index, definition) = (ddl::quoted_index(table, suffix), ddl::index_definition(suffix));
     let values = values![table = quoted_table(table), index, definition, gives_up];
     let mut done = Vec::new();
     loop {
         let steps: Vec<String> = client.value(&with_parts(sql::partition::INDEX_STEPS), values.clone())?;
-        // Steps that did not help must not go on for ever. The index then stays invalid, and a warning says so.
+        // If the same steps come up a second time, they did not help and the loop ends. The index then stays invalid,
+        // which a warning reports.
         if steps.is_empty() || done.contains(&steps) {
             return Ok(());
         }
@@ -32,7 +35,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
     for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
         let explain =
             filled(sql::partition::HOLDING, &[("table", &quoted), ("value", &format!("'{status}'"))]);
-        // A missing privilege or enum label is reported elsewhere.
+        // An error is ignored here, because other checks report a missing privilege or enum label.
         let Some(row) = attempt(client, &explain, values![])?.unwrap_or_default().pop() else { continue };
         let plan: &str = row.try_get(0)?;
         if !plan.contains("Relation Name") {

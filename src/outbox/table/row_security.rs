@@ -1,4 +1,5 @@
-//! Row security filters rows without an error, so a table that it hides looks empty. Reads only.
+//! Checks whether row security hides events from the role. PostgreSQL filters such rows without an error, so the table
+//! would only look empty. This file only reads.
 
 use postgres::{Client, Row};
 
@@ -9,17 +10,18 @@ use crate::error::finding::Finding;
 use crate::error::{Kind, Server};
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
-/// Whether the role's policies let all rows through for these commands. Runs in the caller's transaction.
+/// Returns true if the role's policies allow every row for the SQL `commands`. Runs in the caller's transaction.
 pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> Queried<bool> {
     Ok(filtering(client, &quoted_table(table), commands)?.is_none())
 }
 
-/// [`hidden_from`] a reader.
+/// Works like [`hidden_from`], for a role that only selects rows.
 pub(crate) fn hidden(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
     hidden_from(client, table, &["select"])
 }
 
-/// An error if these commands find no row, a warning if they may not find all. Runs in the caller's transaction.
+/// Returns an error finding if row security hides all rows from the SQL `commands`, and a warning if it may hide some.
+/// Runs in the caller's transaction.
 pub(crate) fn hidden_from(
     client: &mut Client,
     table: &TableName,
@@ -30,7 +32,8 @@ pub(crate) fn hidden_from(
     let (role, fix): (&str, &str) = (policies.try_get("role")?, policies.try_get("fix")?);
     let hides_all = filled(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
     let text = |hides| format!("row security {hides} rows of table {table} from role {role}");
-    // A policy can fail, as on a setting that only the application's sessions have.
+    // A policy that raises an error counts as hiding all rows. For example, it may read a setting that only the
+    // application's sessions have.
     let finds_none = attempt(client, &hides_all, values![table = &quoted])?.ok().is_none_or(is_true);
     if finds_none || !policies.try_get::<_, bool>("has_policy")? {
         return Ok(Some(
@@ -40,7 +43,7 @@ pub(crate) fn hidden_from(
     Ok(Some(Finding::warning("grants", text("may hide"), fix)))
 }
 
-/// The policies, unless they are known to let every row through.
+/// Returns the result of `sql::row_security::POLICIES`, or `None` if the role's policies are known to allow every row.
 fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> Queried<Option<Row>> {
     let Some(row) = client.rows(sql::row_security::POLICIES, values![table, commands])?.pop() else {
         return Ok(None);

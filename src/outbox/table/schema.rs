@@ -1,7 +1,8 @@
-//! `init`: creates the table and its functions, or adds what an existing table lacks.
+//! Implements `init`, which creates the table and its functions, or adds the parts that an existing table lacks.
 //!
-//! It first asks everything that could make it refuse. Then it makes the quick changes in one transaction, and the slow
-//! ones without blocking writers. Only one `init` works on a table at a time. If it dies, the next one goes on from there.
+//! `init` first runs every check that could reject the table. It then makes the quick changes in one transaction, and
+//! the slow changes without blocking writers. Only one `init` works on a table at a time. If it dies, the next `init`
+//! continues the work.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -21,21 +22,22 @@ use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 use crate::shell;
 
-/// The longest that an init may take in all: building indexes on a large table in use takes its time.
+/// The time limit for a whole `init`. It is long because building indexes on a large, busy table is slow.
 const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// What `init` did.
+/// The result of [`init`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Initialised {
-    /// The table is new.
+    /// The table did not exist, and was created.
     Created,
-    /// It was there, and got the columns, the indexes or the function that it lacked, or its sequence was advanced.
+    /// The table existed. `init` added missing columns, indexes, functions or autovacuum parameters, or advanced the id
+    /// sequence.
     Completed,
-    /// Nothing was missing.
+    /// The table existed, and `init` changed nothing.
     Unchanged,
 }
 
-/// The SQL that `init` would apply to a database without the table.
+/// Returns the SQL that [`init`] would run in a database that does not have the table yet.
 pub fn schema_sql(table: &TableName) -> String {
     let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {
@@ -44,16 +46,17 @@ pub fn schema_sql(table: &TableName) -> String {
     [ddl::schema_create(table), ddl::create(table), functions].join("\n")
 }
 
-/// The SQL that creates the trigger of `init --notify`.
+/// Returns the SQL that creates the trigger of `init --notify`, and the trigger's function.
 pub fn notify_sql(table: &TableName) -> String {
     Function::Notify.create(table, PayloadType::TEXT)
 }
 
-/// Creates the table, or completes it.
+/// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
 ///
 /// # Errors
-/// The database cannot be reached or refuses; the table is not an outbox; another session keeps
-/// it waiting for longer than an hour. The log says which.
+/// Fails if the database cannot be reached or returns an error, if the connection goes through a pooler, or if the
+/// existing table is not an outbox. Also fails if another session blocks `init` for over an hour; the log names that
+/// session.
 pub fn init(database: &Database) -> Result<Initialised> {
     apply(database, false)
 }
@@ -61,16 +64,16 @@ pub fn init(database: &Database) -> Result<Initialised> {
 /// Runs [`init`] on the database and table that `settings` name.
 ///
 /// # Errors
-/// As [`init`].
+/// Fails in the same cases as [`init`].
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
     init(&settings.database)
 }
 
-/// Like [`init`], and adds the trigger that notifies relays of commits. Not for writers that use two-phase
-/// commit: PostgreSQL refuses that after a NOTIFY.
+/// Works like [`init`], and adds the trigger that notifies relays of commits. Do not use it if writers use two-phase
+/// commit, because PostgreSQL cannot prepare a transaction that has run NOTIFY.
 ///
 /// # Errors
-/// As [`init`]; a function of the trigger's name is something else.
+/// Fails in the same cases as [`init`], and if an unrelated function already has the name of the trigger's function.
 pub fn init_notify(database: &Database) -> Result<Initialised> {
     apply(database, true)
 }
@@ -78,14 +81,15 @@ pub fn init_notify(database: &Database) -> Result<Initialised> {
 /// Runs [`init_notify`] on the database and table that `settings` name.
 ///
 /// # Errors
-/// As [`init_notify`].
+/// Fails in the same cases as [`init_notify`].
 pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
     init_notify(&settings.database)
 }
 
 fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     let mut session = match SessionOpener::default().open_with_pooler_marker(database) {
-        // A pooler may refuse the mark. A session without it is known as a pooler's, too.
+        // A pooler may reject the marker. `prepare_session` then finds that the session has no marker, and reports the
+        // pooler.
         Err(error) if error.kind() == Kind::Configuration => SessionOpener::default().open(database)?,
         opened => opened?,
     };
@@ -95,7 +99,8 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     })
 }
 
-/// Drops the remains of an earlier build, and builds the index unless it `gives_up`.
+/// Drops the invalid index that an interrupted build has left, if any. Then builds the index, unless `gives_up` is
+/// true.
 fn plain_index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
     if index::state(client, table, suffix)? == IndexState::Invalid {
         client.batch_execute(&ddl::index_drop(table, suffix))?;
@@ -103,7 +108,8 @@ fn plain_index(client: &mut Client, table: &TableName, suffix: &str, gives_up: b
     if gives_up { Ok(()) } else { client.batch_execute(&ddl::index_create(table, suffix)) }
 }
 
-/// Returns false if an optional index cannot hold the table's values, or the role may not add it: see [`upgrade`].
+/// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
+/// for it, or if it is one of `index::DUE` and the role may not create it. [`upgrade`] explains why that is no error.
 fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> {
     let (table, build) = (&home.table, if home.is_partitioned { partition::index } else { plain_index });
     let is_optional = !index::partial().contains(&suffix);
@@ -124,8 +130,9 @@ fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> 
     }
 }
 
-/// Returns whether it changed anything. Applications call `init` at their start, also with roles that may change nothing.
-/// That must go on working on the table of an earlier release.
+/// Runs optional `statements`, and returns true if it changed anything. A missing privilege is not an error.
+/// Applications call `init` at startup, some with a role that may change nothing, and that call must also succeed on a
+/// table that an earlier release created.
 fn upgrade(client: &mut Client, statements: &[String]) -> Queried<bool> {
     match client.batch_execute(&statements.join("\n")) {
         Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(false),
@@ -157,7 +164,7 @@ impl Init<'_> {
         let (functions, upgrades) = self.function_changes(&shape, &home)?;
         let changes = [self.table_changes(&shape, &home)?, functions].concat();
 
-        // The statements of one batch are one transaction.
+        // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
         self.patiently(|client| client.batch_execute(&changes.join("\n")))?;
         let is_upgraded = self.patiently(|client| upgrade(client, &upgrades))?;
         if !shape.exists() {
@@ -168,7 +175,8 @@ impl Init<'_> {
         self.patiently(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
         let mut is_changed = is_upgraded || !changes.is_empty();
         if !home.has_autovacuum {
-            // Each new partition lacks them, which must not fail an application's start.
+            // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
+            // whose role may not do so still starts.
             is_changed |= self.patiently(|client| upgrade(client, &[ddl::autovacuum(&home.table)]))?;
         }
         for suffix in indexes {
@@ -186,9 +194,10 @@ impl Init<'_> {
             .with_remedy("shorten such keys to 1024 bytes, then run init again"))
     }
 
-    /// Sets the session's limits, and waits for other inits.
+    /// Sets the session's time limits, and waits until no other `init` is working on the table.
     fn prepare_session(&mut self) -> Result<()> {
-        // A transaction pooler would hand the lock and the limits on to other clients, and no pooler tells its mode.
+        // A transaction pooler would pass the session's lock and time limits on to other clients. No pooler reveals its
+        // mode, so `init` rejects all poolers.
         if !self.patiently(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
             let print = self.command(" --print");
             return Err(Error::new(Kind::Configuration, "init reaches the database through a pooler")
@@ -250,7 +259,8 @@ impl Init<'_> {
         Ok(changes)
     }
 
-    /// The statements that are needed, and those that only add to what an earlier release made.
+    /// Returns two lists of statements that create functions. The first is required. The second is optional, and adds
+    /// the functions that plain appends do not need.
     fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<(Vec<String>, Vec<String>)> {
         let (table, payload) = (&home.table, shape.payload());
         let (mut changes, mut upgrades) = (Vec::new(), Vec::new());
@@ -278,7 +288,8 @@ impl Init<'_> {
             .with_remedy(format!("rename it, then run: {}", self.command("")))
     }
 
-    /// Does `work`, and again if it could not get its locks.
+    /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,
+    /// for up to `PATIENCE`.
     fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> Queried<T>) -> Result<T> {
         let (what, started) = (format!("init of table {}", self.table), Instant::now());
         let remedy = "run it as the role that owns the table, or may create it in its schema";

@@ -1,4 +1,5 @@
-//! The sequence that gives the table its ids. Logical replication and `copy` move rows and leave it behind.
+//! Checks the sequence that generates the table's row ids. Logical replication and `copy` add rows without advancing
+//! the sequence, which then falls behind the ids.
 
 use postgres::Client;
 
@@ -7,25 +8,26 @@ use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
-/// How a sequence stands to the table's ids.
+/// The state of the sequence that generates the table's row ids.
 pub(crate) struct Sequence {
     pub(crate) name: String,
-    /// Whether the role may read it. If not, nothing more is known.
+    /// This is true if the role may read the sequence. Otherwise `near_end`, `behind` and `advance` are `None`.
     pub(crate) is_readable: bool,
-    /// Whether its increment is negative.
+    /// This is true if the sequence's increment is negative.
     falls: bool,
-    /// How many ids a session takes at once.
+    /// The number of ids that a session reserves at once.
     cache: i64,
-    /// Its last value, if hardly any ids are left.
+    /// The sequence's last value, if the sequence is close to running out of ids.
     near_end: Option<i64>,
-    /// The table's highest id, if the sequence has not passed it.
+    /// The table's highest id, if the sequence has not yet passed that id.
     behind: Option<i64>,
-    /// The SQL that moves it past that id. `None` if it is ahead, or if that would leave hardly any ids.
+    /// The SQL that advances the sequence past the table's highest id. It is `None` if the sequence is already ahead,
+    /// or if advancing it would leave hardly any ids.
     pub(super) advance: Option<String>,
 }
 
 impl Sequence {
-    /// `None` if nothing is known to be wrong.
+    /// Returns a warning about the sequence's most serious problem, or `None` if no problem is known.
     pub(crate) fn finding(&self, table: &TableName) -> Option<Finding> {
         let (Self { name, cache, .. }, init) = (self, init_command(table));
         let (what, remedy) = match self {
@@ -62,7 +64,7 @@ impl Sequence {
     }
 }
 
-/// `None` if the ids come from elsewhere.
+/// Reads the state of the table's id sequence. Returns `None` if the ids do not come from a sequence.
 pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Sequence>> {
     let table = quoted_table(table);
     let rows = client.rows(sql::sequence::OF_TABLE, values![table = &table])?;

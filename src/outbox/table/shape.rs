@@ -1,6 +1,7 @@
-//! The table's columns, and whether a relay can work on them.
+//! Reads the table's columns, and checks whether a relay can work with them.
 //!
-//! Each session reads them once, so that a missing table or column is one clear line instead of an odd failure.
+//! Each session reads the columns once, so that a missing table or column causes one clear error, and not an obscure
+//! failure in a later statement.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ const TEXTS: &[&str] = &["text", "character varying", "character"];
 const TIMES: &[&str] = &["timestamp with time zone", "timestamp without time zone"];
 const INTEGERS: &[&str] = &["bigint", "integer", "smallint"];
 
-/// The columns of the pattern's original table, with the types that they may have. An empty list allows any.
+/// The columns that an existing table must have to count as an outbox, each with its allowed types. An empty list
+/// allows any type.
 const ORIGINAL: &[(&str, &[&str])] = &[
     ("id", INTEGERS),
     ("event_id", TEXTS),
@@ -31,7 +33,7 @@ const ORIGINAL: &[(&str, &[&str])] = &[
     ("fail_count", INTEGERS),
 ];
 
-/// The columns that `init` adds.
+/// The columns that `init` adds to an existing table, each with its allowed types.
 pub(super) const OURS: &[(&str, &[&str])] = &[
     ("ordering_key", TEXTS),
     ("headers", &["jsonb", "json"]),
@@ -42,18 +44,18 @@ pub(super) const OURS: &[(&str, &[&str])] = &[
     ("last_error", TEXTS),
 ];
 
-/// The names of all columns that a relay reads.
+/// Returns the names of all columns that a relay reads.
 pub(crate) fn column_names() -> Vec<&'static str> {
     ORIGINAL.iter().chain(OURS).map(|(name, _)| *name).collect()
 }
 
-/// What the payload column holds, and how SQL converts it.
+/// The type of the payload column, with the SQL expressions that convert its values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PayloadType {
     pub(crate) name: &'static str,
-    /// The column as something whose `octet_length` is that of the bytes published.
+    /// An SQL expression for the payload, whose `octet_length` is the number of bytes that are published.
     as_text: &'static str,
-    /// The text that an application appends, as a value of the column.
+    /// An SQL expression that converts an appended text payload to the column's type.
     pub(crate) of_text: &'static str,
 }
 
@@ -65,7 +67,7 @@ impl PayloadType {
     const JSONB: Self = Self { name: "jsonb", as_text: "payload::text", of_text: "payload::jsonb" };
 }
 
-/// A row of `sql::table::SHAPE`.
+/// One column of the table, as `sql::table::SHAPE` describes it.
 pub(super) struct Column {
     pub(super) name: String,
     /// The base type, without a length.
@@ -75,17 +77,19 @@ pub(super) struct Column {
     /// The base type with length and collation.
     pub(super) base: String,
     holds_words: bool,
-    /// Whether the type is an enum or a domain.
+    /// This is true if the type is an enum or a domain.
     pub(super) is_restricted: bool,
-    /// In characters.
+    /// The maximum length in characters, if the type has one.
     pub(super) length: Option<usize>,
-    /// The number of fractional digits that a time keeps, if its type says so.
+    /// The number of fractional digits of a timestamp column, if its type declares a precision.
     precision: Option<i32>,
     pub(super) is_not_null: bool,
-    /// Only for `id`: whether a unique index covers it alone, and a child table, whose rows that index does not cover.
+    /// This is true if the column is `id` and has a unique index on that column alone. `child` is also set only for
+    /// `id`. It names an inheriting table, whose rows the unique index does not cover.
     pub(super) is_unique: bool,
     pub(super) child: Option<String>,
-    /// Only for `available_at`.
+    /// This is true if the column is `available_at` and the table has the indexes that let a poll skip scheduled
+    /// events.
     has_due_indexes: bool,
     pub(super) is_generated: bool,
     pub(super) default: Option<String>,
@@ -105,24 +109,25 @@ impl Column {
         TIMES.contains(&self.kind.as_str())
     }
 
-    /// Returns the most by which the column rounds a time up or down, such as half a second for `timestamp(0)`.
+    /// Returns the maximum amount by which the column rounds a time, such as half a second for `timestamp(0)`.
     fn rounding(&self) -> Duration {
         match self.precision {
-            // The server's clock has six digits, so a column with six rounds nothing.
+            // The server's clock has six fractional digits, so only a lower precision causes rounding.
             Some(digits @ 0..6) => Duration::from_millis(500) / 10_u32.pow(digits.unsigned_abs()),
             _ => Duration::ZERO,
         }
     }
 }
 
-/// A table's columns. There are none if it does not exist.
+/// The columns of a table. The list is empty if the table does not exist.
 pub(crate) struct Shape {
     pub(super) table: TableName,
     pub(super) columns: Vec<Column>,
 }
 
 impl Shape {
-    /// Reads the columns, and refuses a table whose names or types are not an outbox's.
+    /// Reads the table's columns. Fails if the table exists but lacks a column of an outbox, or has one of the wrong
+    /// type.
     pub(crate) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
         let columns = within_limits(client, begin, "reading the table's columns", |client| {
             let rows = client.rows(sql::table::SHAPE, values![table = quoted_table(table)])?;
@@ -149,7 +154,7 @@ impl Shape {
         self.columns.iter().find(|it| it.name == name)
     }
 
-    /// The statuses that the table probably refuses.
+    /// Returns the statuses that the table probably rejects, because its enum or CHECK constraint does not list them.
     pub(super) fn unlisted(&self) -> &[String] {
         self.column("status").map_or(&[], |it| &it.unlisted)
     }
@@ -200,14 +205,14 @@ impl Shape {
     }
 }
 
-/// Where the table is or will be, and what kind of relation it is.
+/// The schema in which the table is or will be created, and the kind of relation that the table is.
 pub(super) struct Home {
-    /// With its schema, so that the search path does not matter.
+    /// The table's name with its schema, so that statements do not depend on the search path.
     pub(super) table: TableName,
     pub(super) has_schema: bool,
     pub(super) is_partitioned: bool,
     pub(super) has_autovacuum: bool,
-    /// Whether a trigger may change a row before the constraints see it.
+    /// This is true if a trigger may change an updated row before the constraints are checked.
     pub(super) rewrites_updates: bool,
     unsupported: Option<String>,
 }
@@ -224,7 +229,8 @@ impl Home {
         )
     }
 
-    /// `init` can complete plain and partitioned tables only.
+    /// Returns an error finding if the relation is neither a plain nor a partitioned table, because `init` can complete
+    /// only those.
     pub(super) fn flaw(&self) -> Option<Finding> {
         let kind = self.unsupported.as_ref()?;
         let what = format!("it is {kind}, which outboxd does not support");
@@ -233,7 +239,7 @@ impl Home {
 }
 
 fn or_adopt(table: &TableName) -> String {
-    // There, `--table` would name the relay's own outbox.
+    // `--table` is removed from the flags, because `outboxd adopt` would read it as the name of the relay's own outbox.
     let flags = shell::flags("adopt", None).replacen(&shell::at(table), "", 1);
     format!(", or relay from this one as it is: outboxd adopt {}{flags}", shell::word(&table.to_string()))
 }

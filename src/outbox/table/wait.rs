@@ -1,4 +1,4 @@
-//! How `init` waits on a busy database, and says for whom.
+//! Lets `init` wait for other sessions on a busy database, and logs which sessions it is waiting for.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,13 +12,14 @@ use crate::error::Result;
 use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{self, Run, quoted_table, values};
 
-/// The longest wait for another session. `sql::init::WAIT_LONG` has it too.
+/// `init` waits at most this long for another session. `sql::init::WAIT_LONG` sets the same limit on the server.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60 * 60);
 
-/// Between two tries.
+/// `init` sleeps this long before it checks again whether another session has finished.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
-/// Waits until the transactions that use the table now have ended. Asking for the lock again would stall writers each time.
+/// Waits until the transactions that currently use the table have ended. It polls for them, because requesting the
+/// table's lock again and again would stall writers each time.
 pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Instant) -> Queried<()> {
     let first = blockers(client, None, Some(table))?;
     first
@@ -34,7 +35,8 @@ pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Insta
     }
 }
 
-/// Logs whom the session `pid` waits for, until the result is dropped. Without a second session, `init` waits in silence.
+/// Starts a thread that logs which sessions block the session `pid`, until the returned sender is dropped. The thread
+/// needs a second session, and logs nothing if it cannot open one.
 pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
     let (guard, dropped) = bounded(0);
     let watch = move || -> Result<()> {

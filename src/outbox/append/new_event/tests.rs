@@ -1,4 +1,4 @@
-//! What an event takes, and what it refuses.
+//! Tests which values a `NewEvent` accepts and which it rejects.
 
 use serde_json::json;
 
@@ -22,7 +22,7 @@ fn headers_add_up() {
     let event = NewEvent::new("t").header("a", 1).header("b", "x").header("a", true);
     assert_eq!(event.headers, Some(json!({"a": true, "b": "x"})));
     assert_eq!(event.headers(json!({"c": null})).header("d", 1).headers, Some(json!({"c": null, "d": 1})));
-    // What is wrong stays wrong, and is refused.
+    // Adding a header does not repair headers that are not a JSON object, so the event is still rejected.
     assert!(NewEvent::new("t").headers(json!([])).header("a", 1).check().is_err());
 }
 
@@ -70,7 +70,7 @@ fn what_could_never_be_sent_is_refused_by_name() {
     assert_eq!(longest.check(), Ok(()));
 }
 
-/// What is checked here must never be refused by the encoding, however the route fills the rest.
+/// Headers that pass `NewEvent::check` must also pass `encode`, even with the longest event id and event type.
 #[test]
 fn the_largest_headers_still_fit_a_frame() {
     use crate::config::Config;
