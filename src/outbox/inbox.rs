@@ -90,7 +90,9 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
     transaction
         .changed(sql::inbox::FIRST_TIME, values![consumer, event_id])
         .map(|written| written == 1)
-        .map_err(|error| with_inbox_remedy(failure("looking into event_inbox", &error), &error, INIT))
+        .map_err(|error| {
+            with_inbox_remedy(failure("recording the event in event_inbox", &error), &error, INIT)
+        })
 }
 
 /// Deletes up to `limit` inbox rows that are older than `older_than`, and returns the number of deleted rows.
@@ -163,7 +165,7 @@ fn record_purge(client: &mut Client, older_than: Duration) -> Queried<SystemTime
             client.changed(sql::inbox::PURGE_RECORD, values![before])?;
         }
         Some(false) => log::warn!(
-            "an audit may call purged events missing: grant select, insert, update on event_inbox_purged"
+            "cannot record the purge, so an audit may report purged events as missing: grant select, insert, update on event_inbox_purged"
         ),
         None => {}
     }

@@ -77,8 +77,8 @@ impl Listener {
         self.session = None;
         let mut session = self.opening.open(&self.database)?;
         let table = self.database.table.clone();
-        let (channel, is_told) =
-            session.within_limits("beginning to listen", move |client| begin(client, &table))?;
+        let (channel, is_told) = session
+            .within_limits("starting to listen for notifications", move |client| begin(client, &table))?;
         self.channel = channel.ok_or_else(|| missing(&self.database.table))?;
         self.session = Some(session);
         Ok(is_told)
@@ -119,7 +119,7 @@ impl Listener {
     /// other clients.
     pub fn close(&mut self) {
         if let Some(mut session) = self.session.take() {
-            let what = "ending to listen";
+            let what = "running UNLISTEN";
             let ended = session.call_for(SLACK, what, move |client| {
                 client.batch_execute(sql::listen::END).map_err(|error| failure(what, &error))
             });

@@ -44,7 +44,7 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn server(&mut self) -> Result<ServerFacts> {
-        self.ask("asking the database about itself", |client| {
+        self.ask("reading the server's version and clock", |client| {
             let row = client.row(sql::inspect::SERVER, values![])?;
             let (round_trip, clock_ahead_s) = clock(client)?;
             let major = row.try_get::<_, i32>("version_number")? / 10_000;
@@ -57,7 +57,9 @@ impl Inspector {
     /// # Errors
     /// Fails if the server cannot be reached or accepts no writes. The error gives the reason.
     pub fn try_writing(&mut self) -> Result<()> {
-        self.ask("beginning to write", |client| client.batch_execute(sql::session::READ_WRITE))
+        self.ask("beginning a read-write transaction", |client| {
+            client.batch_execute(sql::session::READ_WRITE)
+        })
     }
 
     /// Fails if a commit would wait for a synchronous standby that is gone or does not answer. Commits nothing itself.
@@ -110,7 +112,7 @@ impl Inspector {
             Err(error) if error.kind() == Kind::Configuration => return Ok(false),
             Err(error) => return Err(error),
         };
-        session.within_limits("asking whether the session is the server's own", |client| {
+        session.within_limits("checking for a connection pooler", |client| {
             client.value(sql::session::DIRECT, values![])
         })
     }

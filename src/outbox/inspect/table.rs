@@ -176,7 +176,7 @@ impl Inspector {
         let (statements, claim) = (self.statements(), self.config.clone());
         let index = suffixed(&self.database.table, "unfinished");
         let values = values![table = quoted_table(&self.database.table), index = index.clone()];
-        let what = "asking how a claim would be done";
+        let what = "explaining the claim query";
         self.on_session(what, move |client, _| {
             // The transaction begins as a real claim does, because a claim's planner settings affect the plan.
             let begin = statements.of(sql::claim::BEGIN);

@@ -154,7 +154,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn now(&mut self) -> Result<f64> {
-        Query::new("asking for the time", sql::session::NOW, values![]).row(self)?.get("now")
+        Query::new("reading the database's clock", sql::session::NOW, values![]).row(self)?.get("now")
     }
 
     /// Returns the server's version, and whether the server is a standby.
@@ -162,7 +162,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn server(&mut self) -> Result<ServerInfo> {
-        let row = Query::new("asking the database about itself", sql::status::SERVER, values![]).row(self)?;
+        let row = Query::new("reading the server's version", sql::status::SERVER, values![]).row(self)?;
         Ok(ServerInfo { version: row.get("version")?, read_only: row.get("is_standby")? })
     }
 

@@ -163,7 +163,7 @@ pub(super) fn retry(
         ],
         ..Selection::default()
     };
-    let grant = Some("the role needs this, too: grant update (expired_at) on the table");
+    let grant = Some("to retry, the role needs another privilege: grant update (expired_at) on the table");
     Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }
         .run(outbox, go_on)
         .map(|it| it.0)
@@ -181,7 +181,7 @@ pub(super) fn skip(outbox: &mut Outbox, skip: &Skip, go_on: impl FnMut(&Changes)
     let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
     let own = values![reason, skipped = SKIPPED];
     let selection =
-        Selection { what: "giving events up", filter, limit: skip.limit, own, ..Selection::default() };
+        Selection { what: "skipping events", filter, limit: skip.limit, own, ..Selection::default() };
     Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }
         .run(outbox, go_on)
         .map(|it| it.0)
@@ -212,8 +212,9 @@ pub(crate) fn purge(
         own: values![age = seconds(purge.finished_before)],
         ..Selection::default()
     };
-    let grant =
-        Some("to purge, the role needs these: grant select, delete, update (last_error) on the table");
+    let grant = Some(
+        "to purge, the role needs these privileges: grant select, delete, update (last_error) on the table",
+    );
     Edit { selection, statement: sql::operate::PURGE, dry_run: purge.dry_run, grant }.run(outbox, go_on)
 }
 

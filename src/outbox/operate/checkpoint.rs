@@ -16,7 +16,7 @@ use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_replays, quoted_table, schema, values};
 use crate::shell;
 
-const WHAT: &str = "keeping the replay's checkpoint";
+const WHAT: &str = "accessing the replay's checkpoint";
 const LOCKING: &str = "holding the replay's lock";
 
 /// The lock is renewed at this interval. A replay must therefore never block for longer than this.
@@ -85,7 +85,9 @@ impl CheckpointStore {
     pub(crate) fn load(&mut self) -> Result<Option<Checkpoint>> {
         let table = quoted_replays(self.outbox.table());
         let denied = Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
-            .with_remedy(format!("the role needs this: grant select, insert, update, delete on {table}"));
+            .with_remedy(format!(
+                "the role needs these privileges: grant select, insert, update, delete on {table}"
+            ));
         match Query::new(WHAT, sql::replay::TABLE, values![table]).row(&mut self.outbox)?.get("is_usable")? {
             Some(true) => self.has_table = true,
             Some(false) => return Err(denied),

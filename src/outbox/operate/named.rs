@@ -69,7 +69,7 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
     });
     let ways = ways.collect::<Vec<_>>().join(", or ");
     Err(Error::new(Kind::Invalid, format!("{name} is the name of two events"))
-        .with_remedy(format!("say {ways}")))
+        .with_remedy(format!("use {ways}")))
 }
 
 /// Returns a name that refers only to `reading`, for the error about an ambiguous `name`. If some event has the event

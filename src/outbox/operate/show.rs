@@ -116,8 +116,9 @@ pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
 
 pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
     let key = values![key];
-    let found =
-        Query::new("looking for the head of a key", sql::show::KEY_HEAD, key).by_index().rows(outbox)?;
+    let found = Query::new("looking for the first event of an ordering key", sql::show::KEY_HEAD, key)
+        .by_index()
+        .rows(outbox)?;
     found.first().map_or(Ok(None), |head| alone(outbox, head.get("id")?, false))
 }
 
@@ -151,7 +152,11 @@ fn alone(outbox: &mut Outbox, id: i64, payload: bool) -> Result<Option<Shown>> {
     let mut shown = read(row, &unreadable, outbox.config.on_dead)?;
     if shown.standing.awaits_claim() && row.get("may_lock")? {
         let id = values![id];
-        if Query::new("asking for a row's lock", sql::show::ROW_LOCK, id).writing().rows(outbox)?.is_empty() {
+        if Query::new("checking whether an event's row is locked", sql::show::ROW_LOCK, id)
+            .writing()
+            .rows(outbox)?
+            .is_empty()
+        {
             shown.standing = Standing::Sending;
         }
     }

@@ -104,9 +104,11 @@ impl OldSnapshot {
     pub fn remedy(&self) -> String {
         let name = self.name.replace('\'', "''");
         match self.kind.as_str() {
-            SESSION => format!("end it with: select pg_terminate_backend({name})"),
-            "replication slot" => format!("if nobody needs it: select pg_drop_replication_slot('{name}')"),
-            _ => format!("end it with: rollback prepared '{name}'"),
+            SESSION => format!("end the session with: select pg_terminate_backend({name})"),
+            "replication slot" => format!(
+                "if the slot is no longer needed, drop it with: select pg_drop_replication_slot('{name}')"
+            ),
+            _ => format!("end the transaction with: rollback prepared '{name}'"),
         }
     }
 }

@@ -127,7 +127,7 @@ impl Standing {
                 because.sentence(at_table)
             ),
             Self::Ending { status, because } => {
-                format!("not sent any more: {because}; the next poll marks it {status}")
+                format!("will not be sent: {because}; the next poll marks it {status}")
             }
             Self::Dead { id, blocks_key } => {
                 let blocks = if *blocks_key { " and holds its key back" } else { "" };
@@ -138,9 +138,9 @@ impl Standing {
             }
             Self::Finished(status) => format!("finished: {status}"),
             Self::Foreign(status) if status.is_empty() => {
-                "left alone: it has no status; WAITING sends it".into()
+                "ignored: it has no status; set its status to WAITING to have it sent".into()
             }
-            Self::Foreign(status) => format!("left alone: its status {status:?} is none of outboxd's"),
+            Self::Foreign(status) => format!("ignored: its status {status:?} is unknown to outboxd"),
         }
     }
 }
@@ -186,7 +186,7 @@ mod tests {
             ("FAILED", "at_limit", "the next poll marks it DEAD"),
             ("DEAD", "due", "dead: fix the cause, then outboxd retry --id row:7 --table t,"),
             ("PUBLISHED", "expired", "finished: PUBLISHED"),
-            ("waiting", "due", "none of outboxd's"),
+            ("waiting", "due", "is unknown to outboxd"),
             ("", "due", "it has no status"),
         ] {
             let sentence = standing(status, state, None, OnDead::Block).sentence(" --table t");

@@ -123,7 +123,7 @@ fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
     let (roles, tables): (Option<&str>, &str) = (row.try_get("roles")?, row.try_get("tables")?);
     Ok(roles.map(|roles| {
         let text = format!(
-            "table {table} is open to {roles}: any role, or a web API's visitors, may read or write events"
+            "table {table} is open to {roles}: any database role, or any visitor of a web API, may read or write events"
         );
         Finding::warning("grants", text, format!("revoke all on {tables} from {roles}"))
     }))

@@ -50,7 +50,8 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
 
 /// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
 pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Result<()> {
-    let found = within_limits(client, begin, "asking what the table takes", |it| flaws(it, shape, 1))?;
+    let found =
+        within_limits(client, begin, "checking which values the table accepts", |it| flaws(it, shape, 1))?;
     refuse(&shape.table, found)
 }
 
@@ -179,7 +180,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
     if shape.last_error_max() < LAST_ERROR_MIN {
         flaws.push(Finding::warning(
             "columns",
-            format!("column last_error takes fewer than {LAST_ERROR_MIN} characters, so a duplicate may not be marked as one"),
+            format!("column last_error holds fewer than {LAST_ERROR_MIN} characters, so a duplicate may not be marked as one"),
             format!("fix it with: alter table {table} alter last_error type text"),
         ));
     }
@@ -342,7 +343,7 @@ fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass
         Need::Retry => ("columns", "outboxd retry fails".into()),
         Need::Skip => ("columns", "outboxd skip fails".into()),
     };
-    let unless = if may_pass { ", unless a trigger or the application makes the row fit" } else { "" };
+    let unless = if may_pass { ", unless a trigger or the application makes the row valid" } else { "" };
     let what = format!("column {columns}: {cause}, so {effect}{unless}");
     Some(Finding::warning(item, what, remedy).fatal_if(need == Need::Relay && !may_pass))
 }

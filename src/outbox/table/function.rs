@@ -194,7 +194,7 @@ pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Findi
     let what = format!(
         "function {theirs} shares its name with outboxd's, so a call may be ambiguous or reach the wrong one"
     );
-    Ok(Some(Finding::warning("append", what, "rename it, and its calls")))
+    Ok(Some(Finding::warning("append", what, "rename the application's function, and update its callers")))
 }
 
 #[cfg(test)]

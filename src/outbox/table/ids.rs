@@ -42,7 +42,10 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
     let flaws = found.iter().map(|row| {
         let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
             Some(id) => (format!("that share the id {id}"), renumber(Some(table))),
-            None => ("with a null id".into(), "give each an id, and the column a default".into()),
+            None => (
+                "with a null id".into(),
+                "give each of these rows an id, and give the column id a default".into(),
+            ),
         };
         let count: i64 = row.try_get("count")?;
         Ok(Finding::warning("events", format!("table {table}: rows {which} are not sent ({count})"), remedy))

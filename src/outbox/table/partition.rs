@@ -41,7 +41,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
         if !plan.contains("Relation Name") {
             warn(
                 format!("no partition takes an event that becomes {status} now"),
-                "add one, or a default one",
+                "add a partition for that status, or a default partition",
             );
         } else if matches!(status, "WAITING" | "FAILED" | "DEAD") {
             plans += plan;
@@ -51,10 +51,15 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
     if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
         let what =
             format!("dropping a partition of a range, such as {name}, takes its unfinished events along");
-        warn(what, "drop none with WAITING, FAILED or DEAD events, or partition by status (docs/scaling.md)");
+        warn(
+            what,
+            "never drop a partition that holds WAITING, FAILED or DEAD events, or partition by status (docs/scaling.md)",
+        );
     }
     if let Some(name) = row.try_get::<_, Option<&str>>("unindexed")? {
-        let what = format!("no index of partition {name} begins with id, so a lookup reads all of it");
+        let what = format!(
+            "no index of partition {name} begins with id, so a lookup by id reads the whole partition"
+        );
         warn(what, &format!("fix it with: create index on {quoted} (id)"));
     }
     Ok(flaws)

@@ -191,7 +191,7 @@ impl Init<'_> {
         let Some(row) = row else { return Ok(()) };
         let what = format!("table {}: the ordering_key of row {row} is too long for an index", self.table);
         Err(Error::new(Kind::Configuration, what)
-            .with_remedy("shorten such keys to 1024 bytes, then run init again"))
+            .with_remedy("shorten every ordering_key to at most 1024 bytes, then run init again"))
     }
 
     /// Sets the session's time limits, and waits until no other `init` is working on the table.
@@ -292,7 +292,8 @@ impl Init<'_> {
     /// for up to `PATIENCE`.
     fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> Queried<T>) -> Result<T> {
         let (what, started) = (format!("init of table {}", self.table), Instant::now());
-        let remedy = "run it as the role that owns the table, or may create it in its schema";
+        let remedy =
+            "run it as the role that owns the table, or as a role that may create tables in its schema";
         let failed = |error| failure_needing(&what, &error, remedy);
         let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {

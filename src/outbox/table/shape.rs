@@ -138,7 +138,7 @@ impl Shape {
         if !shape.exists() || reasons.is_empty() {
             return Ok(shape);
         }
-        let remedy = format!("name another one with --table{}", or_adopt(table));
+        let remedy = format!("name another table with --table{}", or_adopt(table));
         Err(no_outbox(table, &reasons.join("; "), &remedy))
     }
 
@@ -241,5 +241,8 @@ impl Home {
 fn or_adopt(table: &TableName) -> String {
     // `--table` is removed from the flags, because `outboxd adopt` would read it as the name of the relay's own outbox.
     let flags = shell::flags("adopt", None).replacen(&shell::at(table), "", 1);
-    format!(", or relay from this one as it is: outboxd adopt {}{flags}", shell::word(&table.to_string()))
+    format!(
+        ", or relay from this table without changing it: outboxd adopt {}{flags}",
+        shell::word(&table.to_string())
+    )
 }

@@ -46,7 +46,7 @@ pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
             let found = session.within_limits("looking at locks", move |it| blockers(it, Some(pid), None))?;
             for (_, who) in found.iter().filter(|it| !known.contains(*it)) {
                 log::warn!(
-                    "init waits for {who} to end its transaction; readers and writers go on meanwhile"
+                    "init waits for {who} to end its transaction; readers and writers are not blocked"
                 );
             }
             (opened, known) = (Some(session), found);
