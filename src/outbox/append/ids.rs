@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_rise_in_each_thread_and_none_comes_twice() {
+    fn generated_ids_increase_in_each_thread_and_are_unique_across_threads() {
         let threads: Vec<_> =
             (0..4).map(|_| thread::spawn(|| (0..5_000).map(|_| next()).collect::<Vec<_>>())).collect();
         let mut all = HashSet::new();

@@ -266,7 +266,7 @@ mod tests {
 
     /// PostgreSQL limits a protocol message to 1 GiB, and every field of an event counts towards that limit.
     #[test]
-    fn what_goes_at_once_is_bounded_by_all_bytes_and_by_rows() {
+    fn one_append_statement_is_limited_in_rows_and_in_total_bytes() {
         let small = NewEvent::new("t");
         assert_eq!(at_once(&vec![small.clone(); ROWS_MAX + 1]), ROWS_MAX);
         let large = "x".repeat(1_000_000);

@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_is_known_by_its_index() {
+    fn only_an_index_scan_with_the_exact_name_counts_as_using_the_index() {
         for (line, expected) in [
             ("        ->  Index Scan using event_outbox_unfinished on event_outbox outbox", true),
             ("  ->  Index Scan using \"event_outbox_unfinished\" on event_outbox outbox", true),

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_the_same_to_the_database() {
+    fn a_type_pattern_becomes_an_escaped_like_pattern() {
         for (pattern, expected) in
             [("order.*", "order.%"), ("a_b%", r"a\_b\%"), (r"a\*", r"a\\%"), ("*", "%"), ("plain", "plain")]
         {
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_told_from_events() {
+    fn only_digits_that_fit_an_i64_are_parsed_as_a_row_id() {
         for (text, expected) in [
             ("7", Reference::Row(7)),
             ("9223372036854775807", Reference::Row(i64::MAX)),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_an_index_holds_is_looked_for_there() {
+    fn a_filter_uses_the_smallest_index_that_covers_its_statuses() {
         use Status::{Dead, Failed, Published, Waiting};
         let cases: [(&[Status], bool, &str); 6] = [
             (&[], false, "primary"),

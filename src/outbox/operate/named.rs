@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_means_one_event_or_is_refused() {
+    fn a_name_that_matches_two_different_events_is_rejected() {
         let row = Reference::Row;
         let event = |id: &str| Reference::Event(id.into());
         let refused = |text: &str| Err(text.to_string());

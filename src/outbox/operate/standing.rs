@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_case_has_its_sentence() {
+    fn the_explanation_of_an_event_says_why_it_is_or_is_not_due() {
         let standing = |status: &str, state, key: Option<&str>, on_dead| {
             let event = Listed {
                 id: 7,

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_walk_ends_with_the_table_or_at_its_limit() {
+    fn a_search_stops_at_the_end_of_the_table_or_at_its_limit() {
         let cases = [
             // Each case has the limit, the page's last row id, its length, its number of matches, and the expected
             // `(is_done, after, left)`.

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn every_placeholder_is_filled_in_but_none_in_the_name() {
+    fn placeholders_are_replaced_in_the_sql_but_not_inside_the_table_name() {
         let plain = all_of(&table("zz"));
         for start in ["{table", "{payload", "{index", "{concurrently"] {
             assert!(!plain.contains(start), "{start}");
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dollar_quote_does_not_end_within_the_name() {
+    fn the_chosen_dollar_quote_does_not_occur_in_the_table_name() {
         for (name, expected) in
             [("t", "$do$"), ("a$do$b", "$do1$"), ("$do$.$do1$$do2$", "$do3$"), ("$d$o$", "$do$")]
         {

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_function_is_named_after_its_table() {
+    fn the_append_function_is_named_after_its_table() {
         for (of, expected) in [
             ("event_outbox", r#""outbox_append""#),
             ("app.event_outbox", r#""app"."outbox_append""#),
@@ -221,13 +221,13 @@ mod tests {
     /// Two tables can share a schema if their names differ within the first 52 bytes, because their indexes then get
     /// different names.
     #[test]
-    fn long_tables_that_can_share_a_schema_share_no_function() {
+    fn tables_with_long_similar_names_get_different_function_names() {
         let [a, b] = ["a", "b"].map(|last| table(&("x".repeat(51) + last)));
         assert!(Function::all(PayloadType::BYTEA).all(|it| it.name(&a) != it.name(&b)));
     }
 
     #[test]
-    fn every_placeholder_is_filled() {
+    fn the_sql_of_a_function_has_no_placeholder_left() {
         for function in Function::all(PayloadType::BYTEA) {
             let text = function.create(&table("app.t"), PayloadType::BYTEA);
             assert!(

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_index_is_known_by_its_columns_and_statuses() {
+    fn an_index_definition_matches_only_with_the_expected_columns_and_statuses() {
         let unfinished = "btree (id) WHERE (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text]))";
         let cast = "btree (id) WHERE ((status)::text = ANY ((ARRAY['WAITING'::character varying, 'FAILED'::character varying])::text[]))";
         let keys = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])))";

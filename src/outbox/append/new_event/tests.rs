@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn payloads_come_in_several_forms() {
+fn a_payload_can_be_given_as_text_utf8_bytes_or_json() {
     let event = |payload: NewPayload| NewEvent::new("t").payload(payload).payload_text().map(str::to_owned);
     assert_eq!(NewEvent::new("t").payload_text(), Ok("{}"));
     for payload in
@@ -18,7 +18,7 @@ fn payloads_come_in_several_forms() {
 }
 
 #[test]
-fn headers_add_up() {
+fn header_sets_one_header_and_headers_replaces_all() {
     let event = NewEvent::new("t").header("a", 1).header("b", "x").header("a", true);
     assert_eq!(event.headers, Some(json!({"a": true, "b": "x"})));
     assert_eq!(event.headers(json!({"c": null})).header("d", 1).headers, Some(json!({"c": null, "d": 1})));
@@ -27,7 +27,7 @@ fn headers_add_up() {
 }
 
 #[test]
-fn what_could_never_be_sent_is_refused_by_name() {
+fn an_unsendable_event_is_rejected_with_an_error_that_names_the_field() {
     let new = || NewEvent::new("t");
     let long = |length: usize| "x".repeat(length);
     let day = Duration::from_secs(24 * 60 * 60);
@@ -72,7 +72,7 @@ fn what_could_never_be_sent_is_refused_by_name() {
 
 /// Headers that pass `NewEvent::check` must also pass `encode`, even with the longest event id and event type.
 #[test]
-fn the_largest_headers_still_fit_a_frame() {
+fn the_largest_accepted_headers_fit_into_an_amqp_frame() {
     use crate::config::Config;
     use crate::event::{Event, Headers, Payload};
     use crate::message::encode;
