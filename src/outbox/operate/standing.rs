@@ -1,4 +1,4 @@
-//! Explains in words why an event is or is not due. The SQL part `due` makes the decision. This file does no I/O.
+//! Explains in words why an event is or is not due. The SQL part `state` makes the decision. This file does no I/O.
 
 use std::fmt;
 use std::time::Duration;
@@ -60,7 +60,7 @@ pub struct Moment {
 }
 
 impl Standing {
-    /// Derives the standing from the event's status and from the `state` that the SQL part `due` has computed.
+    /// Derives the standing from the event's status and from the `state` that the SQL part of that name computes.
     pub(super) fn of(event: &Listed, state: &str, due: Moment, on_dead: OnDead) -> Self {
         let ending = |status, because: &str| Self::Ending { status, because: because.into() };
         let blocks_key = event.ordering_key.is_some() && on_dead == OnDead::Block;
