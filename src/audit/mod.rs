@@ -122,7 +122,7 @@ impl Audit {
 
     fn refusal(&self, handled: &str, flags: &str) -> Error {
         Error::new(Kind::Configuration, format!("consumer {:?} has handled {handled}", self.consumer))
-            .with_remedy(format!("say which events are meant for it, with {flags}"))
+            .with_remedy(format!("say which events are meant for this consumer, with {flags}"))
     }
 }
 

@@ -18,7 +18,7 @@ use crate::shell;
 
 const WHAT: &str = "reading event_inbox";
 
-const GRANT: &str = "the role needs this: grant select on event_inbox, event_inbox_purged";
+const GRANT: &str = "the role needs these privileges: grant select on event_inbox, event_inbox_purged";
 
 /// Most rows that one statement reads.
 const PAGE_ROWS: i64 = 2_000;

@@ -108,8 +108,9 @@ fn selection(replay: &Replay) -> Result<String> {
     let Replay { queue, filter, rows, rate, .. } = replay;
     // The broker strips line ends when it is asked for a queue, but not when it routes.
     if queue.is_empty() || queue.len() > SHORT_STRING_MAX || queue.contains(['\0', '\r', '\n']) {
-        let what =
-            format!("the queue's name must have 1 to {SHORT_STRING_MAX} bytes, and no NUL or line end");
+        let what = format!(
+            "the queue's name must have 1 to {SHORT_STRING_MAX} bytes, and contain no NUL or line break"
+        );
         return Err(Error::new(Kind::Invalid, what));
     }
     if rate.is_some_and(|rate| !(0.001..).contains(&rate)) {
@@ -122,7 +123,8 @@ fn selection(replay: &Replay) -> Result<String> {
 /// Fails, and deletes the queue's checkpoints: the messages that they count are gone with it.
 fn no_queue<T>(store: &mut CheckpointStore, Replay { queue, .. }: &Replay, why: &str) -> Result<T> {
     store.forget_queue()?;
-    let remedy = "check its name, or have the consumer declare it; the next replay starts from the beginning";
+    let remedy =
+        "check the queue's name, or have the consumer declare it; the next replay starts from the beginning";
     Err(Error::new(Kind::Configuration, format!("replaying to queue {queue:?} failed: {why}"))
         .with_remedy(remedy))
 }
@@ -347,8 +349,9 @@ impl ReplayRun<'_> {
                             "events of over {HELD_KEYS_MAX} keys were refused; row {}: {why}",
                             event.id
                         );
-                        return Err(Error::new(Kind::Configuration, what)
-                            .with_remedy("fix the cause and add --restart, or go on with --on-dead skip"));
+                        return Err(Error::new(Kind::Configuration, what).with_remedy(
+                            "fix the cause and add --restart, or continue with --on-dead skip",
+                        ));
                     }
                     checkpoint.held_keys.extend(key);
                     replayed.refused += 1;

@@ -29,7 +29,7 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
 /// Fails if the path exists and is not a regular file.
 fn may_replace(path: &Path) -> io::Result<()> {
     match fs::metadata(path) {
-        Ok(there) if !there.is_file() => Err(io::Error::other("what is there is not a file")),
+        Ok(there) if !there.is_file() => Err(io::Error::other("the path exists and is not a regular file")),
         _ => Ok(()),
     }
 }
@@ -71,7 +71,7 @@ mod tests {
         write(&path, "a 2\nb{c=\"d\"} 3\nbc 4\n").unwrap();
         let mut old = String::new();
         (&before).read_to_string(&mut old).unwrap();
-        assert_eq!(old, "a 1\n", "who has it open reads on in the old one");
+        assert_eq!(old, "a 1\n", "a reader that opened the old file must still see the old text");
         assert_eq!((last_value(&path, "a"), last_value(&path, "b")), (Some(2.0), None));
         assert_eq!((last_value(&path, "bc"), last_value(folder, "a")), (Some(4.0), None));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
@@ -82,7 +82,7 @@ mod tests {
         let socket = folder.join("socket");
         let _kept = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         let error = write(&socket, "").unwrap_err();
-        assert!(error.ends_with("failed: what is there is not a file"), "{error}");
+        assert!(error.ends_with("failed: the path exists and is not a regular file"), "{error}");
         assert_eq!(
             (fs::metadata(&socket).unwrap().is_file(), fs::read_dir(folder).unwrap().count()),
             (false, 2)

@@ -79,7 +79,7 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
         all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it, table)));
     }
     if let Some(why) = numbers.not_gathered.as_ref().filter(|_| !numbers.database.is_down()) {
-        all.push(events::see(format!("a part of the backlog is not known: {why}"), "status", table));
+        all.push(events::see(format!("a part of the backlog could not be read: {why}"), "status", table));
     }
     all
 }

@@ -86,8 +86,8 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
         let (hint, exit) = match error.kind() {
             // These may be temporary: another relay is stopping, or the network is starting.
             ErrorKind::AddrInUse => (": another program, or another relay, listens there", Exit::Unavailable),
-            ErrorKind::AddrNotAvailable => (": this machine does not have it", Exit::Unavailable),
-            ErrorKind::PermissionDenied => (": take a port above 1023", Exit::Denied),
+            ErrorKind::AddrNotAvailable => (": this machine does not have that address", Exit::Unavailable),
+            ErrorKind::PermissionDenied => (": use a port above 1023", Exit::Denied),
             _ => ("", Exit::Configuration),
         };
         print::error(format_args!("listening on metrics_addr {addr} failed: {error}{hint}"));
@@ -96,7 +96,7 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     log::info!("metrics, health and the status page are at http://{bound}/");
     if !bound.ip().is_loopback() {
         log::warn!(
-            "metrics_addr {bound} is open to others: anyone who reaches it can read everything that is shown"
+            "metrics_addr {bound} is open to others: anyone who can connect to it can read the metrics and the status page"
         );
     }
     Ok(listener)
@@ -129,6 +129,6 @@ fn reply(path: &str, deployment: &Deployment, numbers: &Numbers) -> Reply {
         },
         "/healthz" => verdict(health::illness(numbers, deployment.silence_max, Instant::now())),
         "/readyz" => verdict(health::unreadiness(numbers, &deployment.table)),
-        _ => Reply::plain(404, "there are /, /metrics, /healthz and /readyz"),
+        _ => Reply::plain(404, "not found; the paths are /, /metrics, /healthz and /readyz"),
     }
 }

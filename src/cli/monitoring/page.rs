@@ -103,11 +103,11 @@ impl Page<'_> {
                 h1 { "outboxd" }
                 span { (table) " → " (broker) }
                 span { "version " (env!("CARGO_PKG_VERSION")) }
-                span.now { (clock(self.now, self.now)) " UTC, every " (REFRESH_S) "s" }
+                span.now { (clock(self.now, self.now)) " UTC, reloads every " (REFRESH_S) "s" }
             }
             @for finding in findings { (banner(finding)) }
             @if findings.iter().any(|it| it.state != State::Ok) { p.faint.note {
-                "If this relay has its URLs from the environment, the commands need the same variables."
+                "If this relay reads its URLs from environment variables, the commands on this page need the same variables."
             } }
             div.cards {
                 (self.server("Broker", broker, self.numbers.node.as_deref(), &self.numbers.broker))
@@ -166,7 +166,7 @@ impl Page<'_> {
     fn backlog(&self) -> Markup {
         let Some(figures) = &self.numbers.figures else {
             let why = if self.numbers.not_gathered.is_some() { "could not be" } else { "has not been" };
-            return html! { h2 { "Backlog" } p.faint { "The table " (why) " looked at yet." } };
+            return html! { h2 { "Backlog" } p.faint { "The table " (why) " read yet." } };
         };
         let age = figures.looked.elapsed();
         let known = |it: Option<u64>| it.map_or("not known".into(), count);
@@ -260,7 +260,7 @@ impl Page<'_> {
         html! {
             h2 { "Blocked keys" }
             ul.rows { @for (head, is_new) in with_new_causes(&blocked.heads) { (self.blocked_key(head, is_new)) } }
-            @if blocked.more { p.more { "There are more than were looked at." } }
+            @if blocked.more { p.more { "There may be more blocked keys than were counted." } }
             @else if left > 0 { p.more { "And " (count(left)) " more." } }
         }
     }

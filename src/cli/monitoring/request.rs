@@ -43,8 +43,12 @@ pub(super) enum HttpHead {
 pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
-    let too_large =
-        || HttpHead::Wrong(Reply::plain(431, "the request's head is over 16 KiB, or has too many headers"));
+    let too_large = || {
+        HttpHead::Wrong(Reply::plain(
+            431,
+            "the request's headers are over 16 KiB, or there are too many of them",
+        ))
+    };
     match request.parse(bytes) {
         Ok(Status::Partial) if bytes.len() >= HEAD_MAX => too_large(),
         Ok(Status::Partial) => HttpHead::Partial,
@@ -53,19 +57,22 @@ pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
             if is_local && !hosts.all(|it| is_loopback(it.value)) {
                 return HttpHead::Wrong(Reply::plain(
                     421,
-                    "the Host must be localhost, or the address itself",
+                    "the Host header must be localhost or a loopback address",
                 ));
             }
             let path = path(request.path.unwrap_or_default()).to_owned();
             match request.method {
                 Some("GET") => HttpHead::Get { path, head_only: false },
                 Some("HEAD") => HttpHead::Get { path, head_only: true },
-                _ => HttpHead::Wrong(Reply::plain(405, "only GET and HEAD: nothing can be changed here")),
+                _ => HttpHead::Wrong(Reply::plain(
+                    405,
+                    "only GET and HEAD are allowed; this server is read-only",
+                )),
             }
         }
         Err(Error::TooManyHeaders) => too_large(),
-        Err(Error::Version) => HttpHead::Wrong(Reply::plain(505, "only HTTP/1.1 and HTTP/1.0")),
-        Err(_) => HttpHead::Wrong(Reply::plain(400, "this is no HTTP request")),
+        Err(Error::Version) => HttpHead::Wrong(Reply::plain(505, "only HTTP/1.1 and HTTP/1.0 are supported")),
+        Err(_) => HttpHead::Wrong(Reply::plain(400, "the request is not valid HTTP")),
     }
 }
 

@@ -206,7 +206,7 @@ fn respond(head: &[u8], is_local: bool, answer: &impl Fn(&str) -> Reply) -> Opti
         HttpHead::Get { path, head_only } => {
             // A panic while rendering must not end the server.
             let reply = catch_unwind(AssertUnwindSafe(|| answer(&path)));
-            let reply = reply.unwrap_or_else(|_| Reply::plain(500, "a bug: see the log"));
+            let reply = reply.unwrap_or_else(|_| Reply::plain(500, "internal error in outboxd; see its log"));
             Some(request::response(&reply, head_only))
         }
     }

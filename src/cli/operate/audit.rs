@@ -30,27 +30,31 @@ const METRICS_FILE: &str = "audit_metrics_file";
 
 pub(super) fn command() -> Command {
     let command = filter::command("audit", &["retention"])
-        .about("List the published events that a consumer's inbox does not have")
-        .arg(valued("consumer", "consumer", "NAME").required(true).help("its name in event_inbox"))
+        .about("List the PUBLISHED events that are missing from a consumer's inbox table")
+        .arg(
+            valued("consumer", "consumer", "NAME")
+                .required(true)
+                .help("the consumer's name, as stored in the table event_inbox"),
+        )
         .arg(inbox_url::flag())
         .arg(
             valued(GRACE, "grace", "TIME")
                 .value_parser(filter::duration)
-                .help("events published within this time are still on their way [1m]"),
+                .help("events published this recently do not count as missing yet [1m]"),
         )
         .arg(filter::after())
         .arg(filter::json())
         .arg(
             valued(METRICS_FILE, "metrics-file", "FILE")
                 .value_parser(value_parser!(PathBuf))
-                .help("write the counts for the textfile collector"),
+                .help("write the counts to FILE, for the Prometheus textfile collector"),
         );
     filter::flags_except(command, &["id", "status", "older-than", "newer-than", "error"])
         .arg(
             valued(ROUTING_KEY, "routing-key", "KEY")
                 .action(ArgAction::Append)
                 .help_heading("Which events")
-                .help("with this routing key, * and # stand for anything; may be repeated"),
+                .help("only events with this routing key; * and # are wildcards; may be repeated"),
         )
         .mut_arg("filter_limit", |arg| arg.help("stop after N missing events"))
         .after_help(examples(
@@ -133,7 +137,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     let examples = Vec::from_iter(audited.other_examples.iter().cloned()).join(", ");
     let left_out = [
         (on_their_way, format!("on their way, published within the last {grace} (--grace)")),
-        (not_known, "not known, older than the inbox or than the first such event in it (--since)".into()),
+        (not_known, "not known, older than the inbox or than its first event of that type (--since)".into()),
         (other, format!("of another type or destination, such as {examples} (--type, --routing-key)")),
     ];
     let parts =
@@ -148,19 +152,19 @@ fn warn(audit: &Audit, audited: &Audited) {
     for (count, doubt) in [
         (
             audited.new_keys,
-            "with new routing keys as other, but they may be missing: the consumer handles many keys; name its binding, such as --routing-key '#'",
+            "with new routing keys as not meant for this consumer, but they may be missing, because it handles many keys; name its binding, such as --routing-key '#'",
         ),
         (
             unproven,
-            "as missing that follow no handled event of their type and destination; was the queue bound then?",
+            "as missing, although the consumer has handled no earlier event of their type and destination; was the queue bound then?",
         ),
         (
             maybe_purged,
-            "from before the inbox's oldest row as missing; if it was purged without a record since then, they may have been handled",
+            "from before the inbox's oldest row as missing; if the inbox was purged without a record since then, they may have been handled",
         ),
         (
             maybe_missing,
-            "from before the inbox's oldest row as not known; if it was not purged since then, they are missing, and --since lists them",
+            "from before the inbox's oldest row as not known; if the inbox was not purged since then, they are missing, and --since lists them",
         ),
     ] {
         if count > 0 {
@@ -232,16 +236,32 @@ fn write_metrics(path: &Path, consumer: &str, audited: Option<&Audited>) -> std:
     let gauges = [
         (
             "success",
-            "Whether the last audit came to a result.",
+            "1 if the last audit came to a result; 0 if it failed or needs --routing-key.",
             Some(u64::from(audited.is_some_and(|it| it.new_keys == 0))),
         ),
-        ("timestamp_seconds", "When the last audit ended.", UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs())),
+        (
+            "timestamp_seconds",
+            "Unix time at which the last audit ended.",
+            UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs()),
+        ),
         ("missing_events", "Published events that the consumer never handled.", count(|it| it.missing)),
         ("expired_events", "Missing events that are past their deadline.", count(|it| it.expired)),
         ("handled_events", "Published events that are in the consumer's inbox.", count(|it| it.handled)),
-        ("on_their_way_events", "Unhandled events within the grace.", count(|it| it.on_their_way)),
-        ("not_known_events", "Unhandled events older than the evidence.", count(|it| it.not_known)),
-        ("other_events", "Unhandled events of another type or destination.", count(|it| it.other)),
+        (
+            "on_their_way_events",
+            "Unhandled events that were published too recently (--grace) to count as missing.",
+            count(|it| it.on_their_way),
+        ),
+        (
+            "not_known_events",
+            "Events without an inbox row that cannot be judged, mostly because they are older than the inbox.",
+            count(|it| it.not_known),
+        ),
+        (
+            "other_events",
+            "Events that were not checked, because the consumer has handled none of their type and destination.",
+            count(|it| it.other),
+        ),
     ];
     let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let families = gauges.into_iter().filter_map(|(name, help, value)| {

@@ -37,7 +37,7 @@ pub(super) struct Performed<'a> {
 
 /// Adds the flags that all three commands have.
 pub(super) fn flags(command: Command) -> Command {
-    command.arg(switch("dry-run", "change nothing, say what would be changed")).arg(filter::json())
+    command.arg(switch("dry-run", "show what would be changed, and change nothing")).arg(filter::json())
 }
 
 /// Runs `change`, which gets the filter with its names resolved and whether it is a dry run. `done` is the command's past tense.
@@ -66,7 +66,9 @@ pub(super) fn perform<'a>(
     });
     drop(progress);
     if result.is_err() && changed > 0 {
-        print::error(format_args!("{done} {changed} events before it failed; the rest is as it was"));
+        print::error(format_args!(
+            "{done} {changed} events before the command failed; the rest is unchanged"
+        ));
     }
     let changes = result?;
     // Which events were left is known only if the examples hold all that matched.

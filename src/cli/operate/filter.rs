@@ -24,32 +24,37 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
     let time = |id, long| flag(id, long, "TIME").value_parser(duration);
     let moment = |id, long| flag(id, long, "TIME").value_parser(when);
     let all = [
-        many(flag("filter_id", "id", "ID")).help("by row id, event id, row:ID or event:ID; may be repeated"),
+        many(flag("filter_id", "id", "ID"))
+            .help("a row id or an event id (or row:ID, event:ID); may be repeated"),
         many(flag("filter_type", "type", "TYPE").value_parser(Pattern::parse))
-            .help("of this type, * stands for anything; may be repeated"),
-        flag("filter_key", "key", "KEY").help("with this ordering key"),
+            .help("only events of this type; * matches any text; may be repeated"),
+        flag("filter_key", "key", "KEY").help("only events with this ordering key"),
         many(flag("filter_status", "status", "STATUS").value_parser(status).value_delimiter(','))
-            .help("with this status, or one of several: dead,failed"),
-        time("filter_older_than", "older-than").help("created at least this long ago"),
-        time("filter_newer_than", "newer-than").help("created at most this long ago"),
+            .help("only events with this status, or with one of a list such as dead,failed"),
+        time("filter_older_than", "older-than")
+            .help("only events created at least this long ago, such as 30m or 7d"),
+        time("filter_newer_than", "newer-than").help("only events created at most this long ago"),
         moment("filter_since", "since")
-            .help("published then or later: an age such as 2h, or 2026-01-31T12:00:00Z"),
-        moment("filter_until", "until").help("published then or earlier"),
+            .help("only events published since TIME: 2h (ago) or 2026-01-31T12:00:00Z"),
+        moment("filter_until", "until")
+            .help("only events published up to TIME, which is written as for --since"),
         flag("filter_error", "error", "TEXT")
-            .help("with this text in the last error (any case), or this reason: unroutable"),
+            .help("text in the last error (any case), or a failure reason such as unroutable"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
-            .help("at most N events"),
+            .help("stop after N events"),
     ];
     command.args(all.into_iter().filter(|arg| !unwanted.contains(&arg.get_long().unwrap_or_default())))
 }
 
 pub(super) fn json() -> Arg {
-    switch("json", "print JSON")
+    switch("json", "print the result as JSON")
 }
 
 pub(super) fn after() -> Arg {
-    valued("after", "after", "ID").value_parser(row).help("continue after this row id")
+    valued("after", "after", "ID")
+        .value_parser(row)
+        .help("continue an earlier run after the row with this id")
 }
 
 pub(super) fn rate() -> Arg {
@@ -57,7 +62,7 @@ pub(super) fn rate() -> Arg {
 }
 
 pub(super) fn all() -> Arg {
-    switch("all", "select all events; required without a filter").help_heading("Which events")
+    switch("all", "select all eligible events; required if no filter is given").help_heading("Which events")
 }
 
 /// Returns the argument that names events without `--id`, as `show` does.
@@ -71,7 +76,7 @@ pub(super) fn ids() -> Arg {
         .action(ArgAction::Set)
         .allow_negative_numbers(true)
         .conflicts_with_all(["filter_id", "all"])
-        .help("these events, as with --id")
+        .help("the row ids or event ids of the events, as with --id")
 }
 
 /// What the user has to be told about the names that were typed.
@@ -134,8 +139,11 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> cra
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
         if outbox.list(&List { filter, limit: 1, newest: true, after: None })?.events.is_empty() {
             let (text, table) = (pattern.to_string(), outbox.table());
-            let hint =
-                if text.contains('#') { "; # is no wildcard here, and * matches dots too" } else { "" };
+            let hint = if text.contains('#') {
+                "; # is no wildcard in --type: use *, which also matches dots"
+            } else {
+                ""
+            };
             print::error(format_args!("warning: --type {text:?} matches no event in {table}{hint}"));
         }
     }

@@ -18,7 +18,7 @@ pub(super) fn command() -> Command {
     let command = filter::command("list", &[]).about("List events, without their payloads");
     filter::flags_except(command, &[])
         .arg(filter::after())
-        .arg(switch("newest", "the highest row ids first"))
+        .arg(switch("newest", "list the newest events (the highest row ids) first"))
         .arg(filter::json())
         .after_help(examples(
             "outboxd list --status dead",

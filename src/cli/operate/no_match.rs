@@ -88,7 +88,7 @@ impl Flag {
         };
         match self {
             Self::Type => format!(
-                "it takes one type, in which letter case matters and * is the only wildcard; {}",
+                "it takes one type, which is case-sensitive and has * as its only wildcard; {}",
                 has("type", Some(&event.event_type))
             ),
             Self::Key => {

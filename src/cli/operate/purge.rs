@@ -15,11 +15,12 @@ use crate::outbox::{self, Listed, Outbox, PURGEABLE};
 use crate::text;
 
 pub(super) fn command() -> Command {
-    let command = filter::command("purge", &["retention"]).about(
-        "Delete finished events: published, expired and skipped ones, dead ones only by --status dead",
-    );
+    let command = filter::command("purge", &["retention"])
+        .about("Delete old PUBLISHED, EXPIRED and SKIPPED events; DEAD ones only with --status dead");
     let command = filter::flags_except(command, &["newer-than", "since", "until"])
-        .mut_arg("filter_older_than", |arg| arg.help("finished at least this long ago"));
+        .mut_arg("filter_older_than", |arg| {
+            arg.help("only events finished at least this long ago; overrides --retention")
+        });
     change::flags(command).after_help(examples(
         "outboxd purge --older-than 30d",
         "outboxd purge --older-than 90d --status dead --limit 10000 --dry-run",
@@ -33,8 +34,10 @@ pub(super) fn purge(
 ) -> Result<Exit, Error> {
     let mut filter = filter::read(asked);
     // Here the age counts from when the event was finished.
-    let ageless =
-        Error::new(Kind::Invalid, "purge: say how old, with --older-than TIME or the setting retention");
+    let ageless = Error::new(
+        Kind::Invalid,
+        "purge: say how old the events must be, with --older-than TIME or the setting retention",
+    );
     let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
     let cutoff = cutoff(outbox.now()?, finished_before);
@@ -57,6 +60,6 @@ fn why_left(event: &Listed) -> String {
     match event.status.as_str() {
         "WAITING" | "FAILED" => "it is not finished; skip it first".into(),
         "DEAD" => "it is DEAD: add --status dead".into(),
-        status => format!("it is {status}, and not for so long, or another condition does not fit"),
+        status => format!("it is {status}, but it is newer than the cutoff, or another filter excludes it"),
     }
 }

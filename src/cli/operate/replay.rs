@@ -29,20 +29,27 @@ pub(super) fn command() -> Command {
     let own =
         ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead", "retention"];
     let command = filter::command("replay", &own)
-        .about("Send published events again, to one queue alone")
-        .arg(valued("to", "to", "QUEUE").required_unless_present("print-schema").help("the queue"))
-        .arg(filter::rate().help("rate limit, in events per second"))
+        .about("Send PUBLISHED events again, to one queue only")
+        .arg(
+            valued("to", "to", "QUEUE")
+                .required_unless_present("print-schema")
+                .help("the queue that receives the events; it must exist"),
+        )
+        .arg(filter::rate().help("send at most N events per second"))
         .arg(switch("allow-nonempty", "start even if the queue holds messages"))
-        .arg(switch("no-deadline", "send them without their deadline, even if it has passed"))
-        .arg(switch("restart", "ignore the checkpoint of an interrupted run"))
-        .arg(switch("dry-run", "send nothing, say what would be sent"))
-        .arg(switch("print-schema", "print the SQL of the checkpoint table").conflicts_with("to"))
+        .arg(switch("no-deadline", "send events without their deadline, even if it has passed"))
+        .arg(switch("restart", "start from the beginning instead of resuming an interrupted replay"))
+        .arg(switch("dry-run", "count the events that would be sent, and send nothing"))
+        .arg(
+            switch("print-schema", "print the SQL that creates the table for replay's checkpoints")
+                .conflicts_with("to"),
+        )
         .arg(filter::json());
     let ids = valued("ids", "ids", "FILE").value_parser(value_parser!(PathBuf)).conflicts_with("filter_id");
     filter::flags_except(command, &["status", "older-than", "newer-than", "error", "limit"])
         .arg(
             ids.help_heading("Which events")
-                .help("the output of audit --json, one id a line, or CSV; - is standard input"),
+                .help("only the events in FILE (audit --json, one id per line, or CSV); - is stdin"),
         )
         .after_help(examples(
             "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
@@ -126,7 +133,7 @@ fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
         (Err(error), Some(sent)) if !replay.dry_run => {
             // These errors say themselves how to go on.
             let next = if error.kind() == Kind::Configuration { "" } else { "; the same command resumes it" };
-            print::error(format_args!("sent {} before it failed{next}", events(sent)));
+            print::error(format_args!("sent {} before the replay failed{next}", events(sent)));
         }
         _ => {}
     }
@@ -161,18 +168,18 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
     let (word, why) = match stopped {
         Stopped::QueueNotEmpty(count) => (
             "queue_not_empty",
-            format!("still holds messages ({count}), and those are not missing yet: wait, or add --allow-nonempty"),
+            format!("still holds messages ({count}), which a replay might duplicate: wait until it is empty, or add --allow-nonempty"),
         ),
         Stopped::QueueHidden => (
             "queue_hidden",
-            "may hold messages; the broker does not tell this user: give it a permission on the queue, or add \
+            "may hold messages, but the broker hides its length: give the user a permission on the queue, or add \
              --allow-nonempty"
                 .into(),
         ),
-        Stopped::AnotherReplay => ("another_replay", "is being filled by another replay: wait for its end".into()),
+        Stopped::AnotherReplay => ("another_replay", "is being filled by another replay: wait until that replay has ended".into()),
         Stopped::QueueFull => (
             "queue_full",
-            "took nothing for publish_timeout; it is full or not available: the same command resumes the replay".into(),
+            "accepted no message within publish_timeout; it is full or not available: the same command resumes the replay".into(),
         ),
         Stopped::Asked => ("other", "did not get all events: the same command resumes the replay".into()),
     };

@@ -26,8 +26,10 @@ pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
 /// name is given up at `until`.
 pub(super) fn missing(outbox: &mut Outbox, name: &str, until: Instant) -> String {
     let hint = match Status::parse(name) {
-        Some(status) => format!("; events of that status are --status {}", status.name().to_lowercase()),
-        None if name == "all" => "; retry and skip take --all".into(),
+        Some(status) => {
+            format!("; to select events of that status, use --status {}", status.name().to_lowercase())
+        }
+        None if name == "all" => "; to retry or skip all events, use --all".into(),
         None if !holds_password(name) && is_key(outbox, name, until) => {
             let list = shell::outboxd(&format!("list --key {}", shell::word(name)), outbox.table());
             format!("; it is an ordering key, see: {}", print::one_line(&list))

@@ -23,17 +23,20 @@ const ABOUT_SKIPPED: &str = "\
 
 pub(super) fn command() -> Command {
     let command = filter::command("retry", &[])
-        .about("Make events due again: dead ones and those that back off, or as --status says");
+        .about("Make DEAD and FAILED events due again now; --status selects other statuses");
     let command = filter::flags_except(command, &[])
         .arg(filter::ids())
         .arg(filter::all())
-        .arg(filter::rate().help("rate limit, in events per second"))
+        .arg(filter::rate().help("spread the events' due times, so that N become due per second"))
         .arg(
             valued("retry_expires_in", "expires-in", "TIME")
                 .value_parser(filter::duration)
-                .help("their new deadline, from when they are due"),
+                .help("give each event a new deadline, this long after it becomes due"),
         )
-        .arg(switch("no-deadline", "remove their deadline").conflicts_with("retry_expires_in"));
+        .arg(
+            switch("no-deadline", "remove the events' deadlines, so that they do not expire")
+                .conflicts_with("retry_expires_in"),
+        );
     let examples = examples(
         "outboxd retry --status dead --type 'order.*' --dry-run",
         "outboxd retry --status published --since 2026-01-31T10:00:00Z --until 2026-01-31T12:00:00Z",
@@ -52,8 +55,8 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     if let Some(until) = filter.published_until {
         let now = outbox.now()?;
         let (since, until) = (filter.published_since.map(|it| it.epoch(now)), until.epoch(now));
-        refuse_if(until > now, "--until: is still to come; expected a moment before now")?;
-        refuse_if(since >= Some(until), "--until: is not after --since, so no event can be meant")?;
+        refuse_if(until > now, "--until: this time is still to come; expected a time in the past")?;
+        refuse_if(since >= Some(until), "--until: this time is not after --since, so no event can match")?;
     }
     let verb = ("retry", "retried");
     let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));
@@ -94,7 +97,7 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
         Some(Status::Failed) if !unnamed(Status::Failed) || statuses.is_empty() => {
             format!("it was made due already; see: {show}")
         }
-        _ => format!("it is {}, and another condition does not fit", event.status),
+        _ => format!("it is {}, but another filter excludes it", event.status),
     }
 }
 
@@ -103,19 +106,19 @@ fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
     let is_unfiltered = filter.is_empty() && !all;
     refuse_if(
         is_unfiltered,
-        "retry: say which events, or --all for every dead one and every one that backs off",
+        "retry: say which events to retry, or use --all for every DEAD event and every FAILED event that is backing off",
     )?;
     filter::refuse(filter, &RETRY_STATUSES, "such events cannot be retried")?;
     let has = |status| filter.statuses.contains(&status);
     let is_futile = has(Status::Expired) && deadline == Deadline::Keep;
     refuse_if(
         is_futile,
-        "--status expired: they would expire again; give --expires-in TIME or --no-deadline",
+        "--status expired: these events would expire again; give --expires-in TIME or --no-deadline",
     )?;
     let is_bounded = filter.published_since.is_some() && matches!(filter.published_until, Some(When::At(_)));
     refuse_if(
         has(Status::Published) && !is_bounded && filter.events.is_empty(),
-        "--status published: say from when, with --since TIME, and to when, with --until and a moment before now, \
-         such as 2026-01-31T12:00:00Z, so that what is sent again is not found again; or which, with --id",
+        "--status published: name the events with --id; or give the start with --since TIME, and the end with --until and a moment \
+         in the past, such as 2026-01-31T12:00:00Z, so that a second run does not send the same events again",
     )
 }

@@ -36,9 +36,9 @@ pub(super) fn command() -> Command {
                 .value_name("ID")
                 .required(true)
                 .allow_negative_numbers(true)
-                .help("the row id or the event id; or row:ID or event:ID, which say which it is"),
+                .help("the event's row id or event id; write row:ID or event:ID if a number could be either"),
         )
-        .arg(switch("payload", "print its payload, too"))
+        .arg(switch("payload", "also print the event's payload"))
         .arg(filter::json())
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }

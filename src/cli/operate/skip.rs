@@ -13,16 +13,19 @@ use crate::outbox::{self, Changes, Listed, Outbox, SKIPPABLE};
 
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])
-        .about("Mark unfinished events SKIPPED, so that they are not published; retry undoes it");
+        .about("Mark WAITING, FAILED or DEAD events SKIPPED, so they are not sent; retry undoes it");
     let command = filter::flags_except(command, &["since", "until"])
         .arg(filter::ids())
         .arg(filter::all())
         .arg(
-            switch("head", "only the key's first unfinished one, if it blocks the others")
+            switch("head", "only the event that blocks the ordering key given with --key")
                 .requires("filter_key")
                 .help_heading("Which events"),
         )
-        .arg(valued("reason", "reason", "TEXT").help("the reason, stored in last_error"));
+        .arg(
+            valued("reason", "reason", "TEXT")
+                .help("why the events are skipped; stored in their last_error column"),
+        );
     change::flags(command).after_help(examples(
         "outboxd skip --key order-7 --head --reason 'cancelled by hand'",
         "outboxd skip --status dead --error NO_ROUTE --dry-run",
@@ -38,7 +41,10 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         "skip: put the ids before --reason, and quote a reason of several words",
     )?;
     let is_unfiltered = filter.is_empty() && !asked.get_flag("all");
-    report::refuse_if(is_unfiltered, "skip: say which events, or --all for every unfinished one")?;
+    report::refuse_if(
+        is_unfiltered,
+        "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
+    )?;
     filter::refuse(&filter, &SKIPPABLE, "such events are finished")?;
     let verb = ("skip", "skipped");
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
@@ -58,7 +64,7 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
 fn why_left(event: &Listed) -> String {
     match event.status.as_str() {
         status @ ("PUBLISHED" | "EXPIRED" | "SKIPPED") => format!("it is finished: {status}"),
-        status => format!("it is {status}, and another condition does not fit"),
+        status => format!("it is {status}, but another filter excludes it"),
     }
 }
 

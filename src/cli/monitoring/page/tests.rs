@@ -203,9 +203,9 @@ fn each_command_names_the_table_unless_it_is_the_usual_one() {
 #[test]
 fn a_table_that_could_not_be_looked_at_is_not_said_to_be_waited_for() {
     let mut numbers = numbers();
-    assert!(html(&deployment(), &numbers).contains("has not been looked at yet"));
+    assert!(html(&deployment(), &numbers).contains("has not been read yet"));
     numbers.not_gathered = Some("refused".into());
-    assert!(html(&deployment(), &numbers).contains("could not be looked at yet"));
+    assert!(html(&deployment(), &numbers).contains("could not be read yet"));
 }
 
 /// It loads nothing, and runs nothing.
@@ -217,7 +217,7 @@ fn the_page_needs_nothing_from_elsewhere() {
     for part in ["src=", "@import", "url(", "http://", "https://", "<script", "onclick", "<form", "<button"] {
         assert!(!page.contains(part), "{part}");
     }
-    assert_eq!(page.matches("href=").count(), 1, "the icon that there is none of");
+    assert_eq!(page.matches("href=").count(), 1, "the only link must be the empty icon");
     assert_eq!(page.matches("<svg").count(), 3);
     assert!(page.len() < 64 * 1024);
 }

@@ -13,7 +13,8 @@ const VARIABLE: &str = "INBOX_URL";
 const FILE_VARIABLE: &str = "INBOX_URL_FILE";
 
 pub(super) fn flag() -> Arg {
-    valued(VARIABLE, "inbox-url", "URL").help("the inbox's database, if not the outbox's [INBOX_URL]")
+    valued(VARIABLE, "inbox-url", "URL")
+        .help("database of the inbox, if not the outbox's database [INBOX_URL]")
 }
 
 /// The inbox's database, if one is named. No problem repeats the URL.
@@ -27,7 +28,9 @@ pub(super) fn read(
     let flag = filter::one::<String>(asked, VARIABLE).inspect(|url| warn_of_password(url));
     let (source, url) = match (flag, variable(VARIABLE), variable(FILE_VARIABLE)) {
         (Some(url), ..) => ("--inbox-url", Ok(Secret::new(url))),
-        (None, Some(_), Some(_)) => (FILE_VARIABLE, Err("INBOX_URL is set, too; which one is meant?".into())),
+        (None, Some(_), Some(_)) => {
+            (FILE_VARIABLE, Err("INBOX_URL is set, too; unset one of the two".into()))
+        }
         (None, Some(url), None) => (VARIABLE, url.to_str().map(Secret::new).ok_or("is not UTF-8".into())),
         (None, None, Some(path)) => (FILE_VARIABLE, Secret::from_file(path).map_err(|it| why(&it))),
         (None, None, None) => return Ok(None),

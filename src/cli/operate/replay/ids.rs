@@ -19,8 +19,7 @@ const BATCH: usize = 900;
 /// How many of those that are not found are named.
 const NOT_FOUND_SHOWN: u64 = 10;
 
-const FORMS: &str =
-    "give one id a line, or columns under a header with event_id; to audit or list, add --json";
+const FORMS: &str = "give one id per line, or columns under a header with event_id; if the input comes from audit or list, add --json there";
 
 #[derive(Default)]
 pub(super) struct FoundRows {

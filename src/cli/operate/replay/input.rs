@@ -72,7 +72,7 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
             each(InputEvent { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
         }
     }
-    header.map(drop).ok_or_else(|| refusal("the input is empty, as after a command that failed"))
+    header.map(drop).ok_or_else(|| refusal("the input is empty; it may come from a command that failed"))
 }
 
 fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
@@ -82,7 +82,9 @@ fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Err
     let read = json.deserialize_map(&mut document).and_then(|selection| json.end().map(|()| selection));
     read.map_err(|error| match document.failed {
         Some(error) => error,
-        None if error.is_eof() => refusal("the input is cut off, as after an audit that was killed"),
+        None if error.is_eof() => {
+            refusal("the input is cut off; the audit that wrote it may have been killed")
+        }
         None => refusal(format!("this is not the output of audit --json: {:.200}", error.to_string())),
     })
 }
@@ -140,7 +142,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                 "next_after" => {
                     if let Some(after) = fields.next_value::<Option<i64>>()? {
                         print::error(format_args!(
-                            "warning: the input is one page, and there may be more: list them with --after {after}"
+                            "warning: the input is only one page of events, and there may be more: list them with --after {after}"
                         ));
                     }
                 }

@@ -30,7 +30,8 @@ impl Header {
     pub(super) fn id(&self, line: &str) -> Result<String, &'static str> {
         let cells = cells(line, self.separator);
         let id = cells.get(self.column).filter(|it| cells.len() == self.separators + 1 && !it.is_empty());
-        id.map(|id| format!("{}{id}", self.prefix)).ok_or("it has no id, or other columns than the header")
+        id.map(|id| format!("{}{id}", self.prefix))
+            .ok_or("it has no id, or its number of columns differs from the header's")
     }
 }
 
