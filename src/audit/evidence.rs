@@ -1,22 +1,26 @@
-//! What the handled events prove: which events reach a consumer, and since when. Pure. Times are seconds since 1970 on the
-//! outbox's clock.
+//! Infers from a consumer's handled events which events reach the consumer, and since when. This file does no I/O.
+//! Times are seconds since 1970 on the clock of the outbox's database.
 //!
-//! An event that is wrongly called missing gets replayed to a consumer that should not have it, so doubt means "not known".
+//! An event that is wrongly reported as missing would be replayed to a consumer that should not get it. So a doubtful
+//! event counts as "not known".
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::route::Pattern;
 
-/// Claims are settled side by side. An event may be marked PUBLISHED up to this long before one that was sent earlier.
+/// Claims commit concurrently, so an event may be marked PUBLISHED up to this many seconds before an event that was
+/// sent earlier.
 const SETTLE_SECONDS: f64 = 60.0;
 
-/// A purge that leaves no record is taken to spare the rows of the last day.
+/// The inbox may have been purged without a record in `event_inbox_purged`. The audit assumes that such a purge keeps
+/// the rows of the last day.
 pub(super) const KEPT_SECONDS: f64 = 24.0 * 3600.0;
 
-/// The most combinations of type and destination that are remembered.
+/// The audit remembers at most this many combinations of event type and destination.
 pub(super) const DESTINATIONS_MAX: usize = 100_000;
 
-/// A consumer that has handled one type under so many routing keys is probably bound with a wildcard.
+/// If a consumer has handled one event type under at least this many routing keys, its queue is probably bound with a
+/// wildcard.
 const MANY_KEYS: usize = 20;
 
 /// An exchange and a routing key.
@@ -28,14 +32,15 @@ pub(super) struct Publication {
     pub(super) id: i64,
     pub(super) event_type: String,
     pub(super) destination: ExchangeAndKey,
-    /// Whether its type alone decides the destination.
+    /// Whether the event's type alone decides its exchange and routing key.
     pub(super) is_routed_by_type: bool,
     pub(super) created: f64,
-    /// Infinite if the row does not say.
+    /// When the event was published. This is infinite if the row has no valid time or no event id.
     pub(super) published: f64,
 }
 
-/// The earliest of some handled events. The queue was bound by then, however long the event waited in it.
+/// The earliest event in a group of handled events. The consumer's queue must have been bound when this event was
+/// published, however long the event then waited in the queue.
 #[derive(Debug, Clone, Copy)]
 struct First {
     id: i64,
@@ -43,12 +48,13 @@ struct First {
     received: f64,
 }
 
-/// What is known of a consumer, from the operator and from its inbox.
+/// The facts about which events reach a consumer. They come from the operator's filters and from the consumer's inbox.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     types: Vec<Pattern>,
     routing_keys: Vec<Pattern>,
-    /// No unrecorded purge is assumed after this time. None if the operator has named a beginning.
+    /// The audit assumes that no unrecorded purge deleted inbox rows newer than this time. This is `None` if the
+    /// operator has set the start with `--since`.
     kept_since: Option<f64>,
     /// When the inbox's oldest row was written.
     pub(super) oldest: f64,
@@ -72,7 +78,8 @@ impl First {
         } else {
             (other, self)
         };
-        // A replay needs no binding, so it proves none.
+        // A replayed event goes straight to the queue, so it does not prove that the queue was bound when the event was
+        // first published.
         let is_replayed =
             old.id < new.id && old.received > new.received && old.published < new.published - SETTLE_SECONDS;
         if is_replayed { new } else { Self { received: old.received.min(new.received), ..old } }
@@ -86,9 +93,10 @@ impl Evidence {
         Self { types, routing_keys, kept_since, oldest: f64::INFINITY, ..Self::default() }
     }
 
-    /// Adds a handled event. Returns false beyond [`DESTINATIONS_MAX`].
+    /// Records a handled event. Returns false once there are more than [`DESTINATIONS_MAX`] combinations of type and
+    /// destination.
     pub(super) fn add(&mut self, event: &Publication, received: f64) -> bool {
-        // A retry moves the time of publication.
+        // `retry` can publish an event again after it was received, so the earlier of the two times is used.
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |it| it.earlier(new)));
         let key = self.key(event);
@@ -104,7 +112,8 @@ impl Evidence {
         self.first_of.len() <= DESTINATIONS_MAX
     }
 
-    /// The type is taken out of the routing key, so that `eu.order.paid` can speak for `eu.order.refunded`.
+    /// Returns the type and destination under which an event is grouped. The type is removed from the routing key, so
+    /// that `eu.order.paid` and `eu.order.refunded` count as the same destination.
     fn key(
         &self,
         Publication { event_type, destination: (exchange, key), .. }: &Publication,
@@ -113,7 +122,8 @@ impl Evidence {
         (event_type.clone(), (exchange.clone(), key))
     }
 
-    /// The types that were handled; none if no handled event is in the outbox.
+    /// Returns the event types that the consumer has handled, or `None` if none of its handled events is still in the
+    /// outbox.
     pub(super) fn handled_types(&self) -> Option<BTreeSet<String>> {
         self.first.map(|_| self.first_of.keys().map(|it| it.0.clone()).collect())
     }
@@ -123,7 +133,8 @@ impl Evidence {
         fits(&self.types, &event.event_type) && fits(&self.routing_keys, &words(&event.destination.1))
     }
 
-    /// Whether an event that was asked for goes to this consumer. What the operator has named needs no proof.
+    /// Returns whether an event that matches the operator's filters is routed to this consumer. Types and routing keys
+    /// that the operator has named are trusted; the rest is inferred from the handled events.
     pub(super) fn is_routed_here(&self, event: &Publication) -> bool {
         let key = self.key(event);
         match (self.types.is_empty(), self.routing_keys.is_empty()) {
@@ -134,7 +145,8 @@ impl Evidence {
         }
     }
 
-    /// Whether its key may only be a new one. Where each order has its own, no handled event speaks for a lost order.
+    /// Returns whether the event may be routed to this consumer although no handled event has its routing key. If, say,
+    /// each order has its own routing key, a lost order's key never appears in the inbox.
     pub(super) fn may_be_routed_here(&self, event: &Publication) -> bool {
         self.routing_keys.is_empty()
             && self.keys_of_type.get(&event.event_type).is_some_and(|keys| *keys >= MANY_KEYS)
@@ -144,7 +156,8 @@ impl Evidence {
                 || self.first.is_some_and(|it| it.precedes(event)))
     }
 
-    /// Whether a handled event of the same type and destination was published before this one, or together with it.
+    /// Returns whether a handled event of the same type and destination was published before this event, or together
+    /// with it.
     pub(super) fn proves(&self, event: &Publication) -> bool {
         let follows_first = self.first.is_some_and(|it| it.precedes(event));
         let own = self.first_of.get(&self.key(event));
@@ -156,30 +169,33 @@ impl Evidence {
         if !self.types.is_empty() || !self.routing_keys.is_empty() {
             return follows_first || event.published >= self.oldest;
         }
-        // If retention took all handled events before a gap, those right after it stand in for them.
+        // The outbox's retention may have deleted all handled events from before a run of lost events. Then the first
+        // events that were handled after that run count as proof that the queue was bound.
         let ends_gap = (self.first.zip(self.first_of.get(&self.key(event))))
             .is_some_and(|(first, own)| own.published <= first.published + SETTLE_SECONDS);
         self.proves(event) || (ends_gap && !follows_first && event.published >= self.oldest)
     }
 
-    /// Whether the event came after the binding, and after each recorded purge.
+    /// Returns whether the event was published after the consumer's queue was bound, and after every recorded purge of
+    /// the inbox.
     fn reaches(&self, event: &Publication) -> bool {
         // A consumer may handle an event before it is marked PUBLISHED, but not before it is created.
         let follows_purge = self.purged.is_none_or(|purged| event.created.min(event.published) >= purged);
         event.published.is_finite() && follows_purge && (self.kept_since.is_none() || self.was_bound(event))
     }
 
-    /// Whether the inbox would have a row for this event, had it been handled.
+    /// Returns whether the inbox would still have a row for this event if the consumer had handled it.
     pub(super) fn covers(&self, event: &Publication) -> bool {
         self.reaches(event) && self.kept_since.is_none_or(|it| earliest_receipt(event) >= self.oldest.min(it))
     }
 
-    /// Whether the event was either never handled, or lost its row to an unrecorded purge. The two look alike.
+    /// Returns whether the event may predate the inbox's oldest row. The audit then cannot tell whether the event was
+    /// never handled, or an unrecorded purge deleted its inbox row.
     pub(super) fn doubts(&self, event: &Publication) -> bool {
         self.reaches(event) && earliest_receipt(event) < self.oldest
     }
 
-    /// About how far back the inbox reaches.
+    /// Returns the approximate time from which the inbox shows whether an event was handled.
     pub(super) fn since(&self) -> f64 {
         let first =
             self.first.map_or(self.oldest, |it| it.published.max(self.kept_since.unwrap_or(f64::MIN)));
@@ -187,12 +203,13 @@ impl Evidence {
     }
 }
 
-/// A consumer may handle an event shortly before it is marked PUBLISHED.
+/// Returns the earliest time at which the consumer can have handled the event, which may be shortly before the event
+/// was marked PUBLISHED.
 fn earliest_receipt(event: &Publication) -> f64 {
     event.created.max(event.published - SETTLE_SECONDS).min(event.published)
 }
 
-/// Brackets each word of a routing key, so that a wildcard can stand for any number of whole words.
+/// Wraps each word of a routing key in marker characters, so that the wildcard `#` matches only whole words.
 fn words(routing_key: &str) -> String {
     format!("\u{2}{}\u{3}", routing_key.replace('.', "\u{3}\u{2}"))
 }
@@ -205,7 +222,7 @@ mod tests {
         Publication { id, created, published, ..Publication::default() }
     }
 
-    /// Row 10 was published at this time, and received at 1000.
+    /// Returns evidence with one handled event: row 10, published at `published` and received at time 1000.
     fn evidence(published: f64, kept_since: f64) -> Evidence {
         let mut evidence = Evidence { oldest: 1000.0, ..Evidence::new(&[], &[], Some(kept_since)) };
         evidence.add(&event(10, 0.0, published), 1000.0);
@@ -234,7 +251,8 @@ mod tests {
             (None, event(9, 0.0, 500.0), false),
             (None, event(9, 0.0, 501.0), true),
             (None, event(11, 0.0, 499.0), true),
-            // The first one was scheduled: higher ids were published long before it.
+            // Row 11 was published long before row 10, as happens if row 10 was scheduled. Its higher id proves
+            // nothing.
             (None, event(11, 0.0, 100.0), false),
             (Some(900.0), event(11, 899.0, 1001.0), false),
             (Some(900.0), event(11, 900.0, 901.0), true),

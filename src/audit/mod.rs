@@ -1,4 +1,4 @@
-//! Audit: compares the PUBLISHED events with a consumer's inbox, page by page. Reads only.
+//! The audit compares the PUBLISHED events with a consumer's inbox, page by page. It never writes to either table.
 
 mod evidence;
 mod reader;
@@ -22,68 +22,79 @@ use reader::{InboxReader, report_hidden};
 
 const WHAT: &str = "auditing events";
 
-/// How many types and routing keys of other events are named.
+/// An audit keeps at most this many examples of the type and routing key of events that it counts as `other`.
 const EXAMPLES: usize = 3;
 
 /// The end of the year 9999, in seconds since 1970.
 const TIME_MAX: f64 = 253_402_300_799.0;
 
-/// Which events to look for in whose inbox. Start with [`Audit::new`], then set fields.
+/// The options of an audit: the consumer, and the events to look for in its inbox. Start with [`Audit::new`], then set
+/// fields.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Audit {
-    /// The name that the consumer gives to [`first_time`](crate::inbox::first_time).
+    /// The consumer's name, as it passes it to [`first_time`](crate::inbox::first_time).
     pub consumer: String,
-    /// The events that are meant for it. Without types, the types of which it has handled some. Statuses are ignored.
+    /// Selects the events that the consumer should have received. If the filter names no event types, the audit uses
+    /// the types that the consumer has handled before. The filter's statuses are ignored.
     pub filter: Filter,
-    /// The routing keys that are meant for it; `*` stands for anything, `#` for any number of words. Without any, those
-    /// of the events that it has handled. An event's routing key comes from the routes, so audit through [`Outbox::with`]
-    /// or [`Relay::outbox`](crate::relay::Relay::outbox); an outbox from [`Outbox::new`] does not know them.
+    /// The routing keys that the consumer should receive; `*` matches any text, and `#` any number of words. If this is
+    /// empty, the audit uses the routing keys of the events that the consumer has handled. An event's routing key comes
+    /// from the routes, so audit through [`Outbox::with`] or [`Relay::outbox`](crate::relay::Relay::outbox); an outbox
+    /// from [`Outbox::new`] does not know the routes.
     pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
     pub inbox: Option<Database>,
-    /// An event that was published within this time is still on its way. One minute by default.
+    /// An unhandled event that was published this recently counts as on its way, not as missing. The default is one
+    /// minute.
     pub grace: Duration,
-    /// Only rows after this one: [`Audited::next_after`] of an audit that ended early.
+    /// If set, only rows with a higher id are checked. To continue an audit that ended early, set this to its
+    /// [`Audited::next_after`].
     pub after: Option<i64>,
-    /// Ends after so many missing events.
+    /// If set, the audit ends once it has found this many missing events.
     pub limit: Option<u64>,
 }
 
-/// What an audit has found. Each row that was checked is handled, missing, on its way or not known.
+/// The result of an audit. Each event that was checked counts as handled, missing, on its way or not known.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Audited {
-    /// The filter's patterns, or the types of which the consumer has handled some.
+    /// The event types that were audited: the filter's patterns, or else the types that the consumer has handled
+    /// before.
     pub types: Vec<String>,
-    /// In the inbox.
+    /// The number of events that are in the inbox.
     pub handled: u64,
-    /// Not in the inbox, although they should be.
+    /// The number of events that should be in the inbox but are not.
     pub missing: u64,
-    /// Those of the missing that are past their deadline.
+    /// The number of missing events whose deadline has passed.
     pub expired: u64,
-    /// Not in the inbox, and published within the grace.
+    /// The number of events that are not in the inbox yet, but were published within [`Audit::grace`].
     pub on_their_way: u64,
-    /// Not in the inbox, and from before [`known_since`](Self::known_since) or the first handled event of their type and
-    /// destination; or without a readable id or time.
+    /// The number of events that the audit cannot judge. Such an event is not in the inbox, but is older than
+    /// [`known_since`](Self::known_since) or than the first handled event of its type and destination. Events whose id
+    /// or time cannot be read count here too.
     pub not_known: u64,
-    /// Not checked, because the consumer has handled no event of their type and destination.
+    /// The number of events that were not checked, because the consumer has handled no event of their type and
+    /// destination.
     pub other: u64,
-    /// Those of the others that are probably missing, because the consumer seems to be bound with a wildcard.
+    /// The number of events in `other` that are probably missing, because the consumer's queue seems to be bound with a
+    /// wildcard.
     pub(crate) new_keys: u64,
     pub(crate) other_examples: BTreeSet<String>,
-    /// Those of the missing that follow no handled event of their type and destination.
+    /// The number of missing events with no earlier handled event of their type and destination. The consumer's queue
+    /// may not have been bound yet when they were published.
     pub(crate) unproven: u64,
-    /// Those of the missing from before the inbox's oldest row. An unrecorded purge may have taken their rows.
+    /// The number of missing events that are older than the inbox's oldest row. They may have been handled, if a purge
+    /// that left no record deleted their inbox rows.
     pub maybe_purged: u64,
-    /// Those of the not known that are missing unless the inbox was purged without a record. They count as missing if
-    /// the filter's `published_since` reaches back to them.
+    /// The number of events in `not_known` that are in fact missing, unless a purge that left no record deleted their
+    /// inbox rows. They are counted in `missing` instead if the filter's `published_since` reaches back to them.
     pub maybe_missing: u64,
-    /// How far back the inbox reaches, by the outbox's clock.
+    /// The time from which the inbox shows whether an event was handled, by the clock of the outbox's database.
     pub known_since: Option<SystemTime>,
     /// The outbox's lowest row id. Nothing is known about events that were purged from it.
     pub first_row: Option<i64>,
-    /// Where to go on; none once the audit has reached its end.
+    /// The value for [`Audit::after`] that continues this audit, or `None` if the audit has reached its end.
     pub next_after: Option<i64>,
 }
 
@@ -91,29 +102,30 @@ pub struct Audited {
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Missing {
-    /// The row's number.
+    /// The id of the event's row in the outbox table.
     pub id: i64,
-    /// The message id.
+    /// The event id, which is also the AMQP message id.
     pub event_id: String,
-    /// What happened.
+    /// The event's type, such as `order.paid`.
     pub event_type: String,
-    /// What it belongs to.
+    /// The event's ordering key, if it has one.
     pub ordering_key: Option<String>,
-    /// When it was published.
+    /// When the event was published, or `None` if its row has no valid time.
     pub published_at: Option<SystemTime>,
-    /// Whether its deadline has passed.
+    /// Whether the event's deadline has passed.
     pub expired: bool,
 }
 
 impl Audit {
-    /// An audit of this consumer, with the defaults.
+    /// Returns an audit of this consumer, with default options.
     pub fn new(consumer: impl Into<String>) -> Self {
         let (consumer, grace) = (consumer.into(), Duration::from_secs(60));
         let (filter, routing_keys) = Default::default();
         Self { consumer, filter, routing_keys, inbox: None, grace, after: None, limit: None }
     }
 
-    /// A name that is the same whenever this audit is repeated, whatever it finds.
+    /// Returns a name for the events that this audit selects. The name depends only on the options, not on what the
+    /// audit finds, so a replay can use it to find its checkpoint again.
     pub fn selection(&self) -> String {
         let after = self.after.into_iter().flat_map(i64::to_le_bytes);
         let keys = self.routing_keys.iter().flat_map(|key| [0].into_iter().chain(key.bytes()));
@@ -127,12 +139,12 @@ impl Audit {
 }
 
 impl Audited {
-    /// How many rows were checked.
+    /// Returns the number of events that were checked.
     pub fn checked(&self) -> u64 {
         self.handled + self.missing + self.on_their_way + self.not_known
     }
 
-    /// Returns whether the event is missing.
+    /// Adds an event that is not in the inbox to the counts, and returns whether it counts as missing.
     fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) -> bool {
         if !evidence.is_routed_here(event) {
             self.other += 1;
@@ -158,12 +170,13 @@ impl Audited {
 impl Outbox {
     /// Finds the PUBLISHED events that a consumer's [inbox](crate::inbox) does not have, in id order. It locks no row.
     ///
-    /// After each page, `go_on` gets that page's missing events, at most 1,000, and the counts so far. It may end the audit.
+    /// After each page, `go_on` is called with that page's missing events (at most 1,000) and the counts so far. If it
+    /// returns false, the audit ends.
     ///
     /// # Errors
-    /// A database cannot be reached, refuses, or lacks its table. `Kind::Configuration` if the inbox has no row of the
-    /// consumer, if no types are given and none can be found, or if `retention` is zero in this outbox's settings.
-    /// `Kind::Denied` if row security hides all rows.
+    /// Fails if a database cannot be reached, rejects a query, or lacks its table. The error is `Kind::Configuration`
+    /// if the inbox has no row of the consumer, if no event types are given and none can be found, or if `retention` is
+    /// zero in this outbox's settings. It is `Kind::Denied` if row security hides all rows.
     pub fn audit(
         &mut self,
         audit: &Audit,
@@ -207,7 +220,7 @@ fn run(
         rows.retain(|(_, it)| evidence.is_asked_for(it));
         let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
         if handled.len() < rows.len() {
-            // A purge may have run since the last page.
+            // The inbox may have been purged since the last page, which would make handled events look missing.
             evidence.purged = inbox.purged()?;
             audited.known_since = time(evidence.since());
         }
@@ -232,7 +245,8 @@ fn run(
     Ok(Audited { next_after: None, ..audited })
 }
 
-/// Goes through the consumer's inbox once, and looks its events up in the outbox.
+/// Reads all of the consumer's inbox rows and looks their events up in the outbox, to learn which events the consumer
+/// receives, and since when.
 fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64) -> Result<Evidence> {
     let kept_since = audit.filter.published_since.is_none().then_some(now - KEPT_SECONDS);
     let mut evidence = Evidence::new(&audit.filter.event_types, &audit.routing_keys, kept_since);
@@ -253,7 +267,7 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
     }
 }
 
-/// Reads these rows. One with a damaged value is counted as `unreadable`.
+/// Reads the outbox rows with these ids. A row with a damaged value is left out, and counted in `unreadable`.
 fn publications(
     outbox: &mut Outbox,
     ids: &[i64],
@@ -280,7 +294,8 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
     };
     let (exchange, routing_key) = (text(row, "exchange", 256, &[])?, text(row, "routing_key", 256, &[])?);
     let (event_type, ordering_key) = (missing.event_type.clone(), missing.ordering_key.clone());
-    // No binding depends on an event id, so all events get the same one here.
+    // All events get the same dummy event id here. A routing key may contain the event id, but no queue is bound to a
+    // single id, so such keys must compare as equal.
     let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
     let route = routing.route(&event_type);
     let destination = route.address(&event).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Reads one consumer's inbox on a session of its own. Its times are converted to the outbox's clock.
+//! Reads one consumer's inbox on a separate database session, and converts the inbox's times to the clock of the
+//! outbox's database.
 
 use std::collections::{HashMap, HashSet};
 
@@ -20,18 +21,18 @@ const WHAT: &str = "reading event_inbox";
 
 const GRANT: &str = "the role needs these privileges: grant select on event_inbox, event_inbox_purged";
 
-/// Most rows that one statement reads.
+/// One query reads at most this many inbox rows.
 const PAGE_ROWS: i64 = 2_000;
 
 pub(super) struct InboxReader<'a> {
     session: DatabaseSession,
     audit: &'a Audit,
-    /// The database, for errors.
+    /// A description of the inbox's database, for error messages.
     place: String,
-    /// By how many seconds the outbox's clock is ahead.
+    /// The number of seconds by which the outbox's clock is ahead of the inbox's clock.
     skew: f64,
     records_purges: bool,
-    /// The last event id that was read.
+    /// The last event id that was read. The next page starts after it.
     after: String,
 }
 
@@ -49,14 +50,16 @@ impl<'a> InboxReader<'a> {
             report_hidden(hidden, "handled events would count as missing")?;
         }
         if audit.inbox.is_some() {
-            // In this order, the time between the two answers can only move events to "not known".
+            // The inbox's clock is read first, so the delay between the two queries can only overstate the skew. That
+            // may turn a missing event into "not known", but never the reverse.
             let theirs: f64 = reader.ask(|client| client.value(sql::session::NOW, values![]))?;
             reader.skew = outbox.now()? - theirs;
         }
         Ok(reader)
     }
 
-    /// The next event ids, each with the time when it was handled. Fails if the consumer has no row at all.
+    /// Returns the next page of event ids from the inbox, each with the time when it was handled. Fails if the consumer
+    /// has no row at all.
     pub(super) fn next_page(&mut self) -> Result<HashMap<String, f64>> {
         let (consumer, after) = (self.audit.consumer.clone(), self.after.clone());
         let rows = self
@@ -77,14 +80,14 @@ impl<'a> InboxReader<'a> {
         rows.into_iter().map(Fields).map(read).collect()
     }
 
-    /// Those of these events that the consumer has handled.
+    /// Returns the ids among `event_ids` that are in the consumer's inbox.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
         let parameters = values![consumer = self.audit.consumer.clone(), event_ids];
         self.ask(|client| client.value::<Vec<String>>(sql::inbox::HANDLED, parameters))
             .map(HashSet::from_iter)
     }
 
-    /// Up to when the inbox was purged, as far as that was recorded.
+    /// Returns the time up to which inbox rows were purged, or `None` if no purge was recorded.
     pub(super) fn purged(&mut self) -> Result<Option<f64>> {
         if !self.records_purges {
             return Ok(None);
@@ -110,7 +113,8 @@ impl<'a> InboxReader<'a> {
     }
 }
 
-/// Row security that hides only some rows may be meant, as for one tenant's audit.
+/// Fails if row security hides all rows of a table. If it may hide only some rows, this just logs a warning, because
+/// that may be intended, as in the audit of one tenant.
 pub(super) fn report_hidden(hidden: Option<Finding>, effect: &str) -> Result<()> {
     match hidden {
         Some(it) if it.is_error() => return Err(Error::new(Kind::Denied(Server::Database), it.to_string())),

@@ -1,4 +1,4 @@
-//! Replay: sends PUBLISHED events again, to one queue alone. The outbox's rows stay as they are.
+//! A replay sends PUBLISHED events again, to one queue only. It does not change the outbox's rows.
 //!
 //! ```no_run
 //! use outboxd::outbox::Audit;
@@ -7,7 +7,7 @@
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
-//! // Give the audit and the replay the relay's own settings, so that all three go by the same routes.
+//! // Give the audit and the replay the relay's own settings, so that all three use the same routes.
 //! let settings = config.builder().toml(&std::fs::read_to_string("outboxd.toml")?)?.build()?;
 //!
 //! let (audit, mut rows) = (Audit::new("billing"), Rows::default());
@@ -38,103 +38,114 @@ use crate::outbox::{Filter, checkpoint, published};
 
 pub use rows::Rows;
 
-/// Which events to send to which queue. Start with [`Replay::to`], then set fields.
+/// The options of a replay: the events to send, and the queue to send them to. Start with [`Replay::to`], then set
+/// fields.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Replay {
-    /// The queue. It must exist.
+    /// The name of the queue that receives the events. The queue must exist.
     pub queue: String,
-    /// Which PUBLISHED events; all by default. Statuses are ignored.
+    /// Selects the PUBLISHED events to send; the default selects all. The filter's statuses are ignored.
     pub filter: Filter,
-    /// Only these rows. They take the place of the filter's `events`.
+    /// If set, only these rows are sent, and the filter's `events` are ignored.
     pub rows: Option<Rows>,
-    /// At most so many events a second; at least 0.001.
+    /// The rate limit, in events per second. It must be at least 0.001. `None` means no limit.
     pub rate: Option<f64>,
-    /// Begins although the queue holds messages.
+    /// If true, the replay starts even if the queue already holds messages.
     pub allow_nonempty: bool,
-    /// Sends events without their deadline, even if it has passed.
+    /// If true, events are sent without their deadline, even if it has passed.
     pub no_deadline: bool,
-    /// Begins again, and ignores the checkpoint of an interrupted run.
+    /// If true, the replay starts from the beginning, and ignores the checkpoint of an interrupted run.
     pub restart: bool,
-    /// Only counts. Sends and writes nothing.
+    /// If true, the replay only counts the events. It sends no message and writes no checkpoint.
     pub dry_run: bool,
 }
 
-/// What a replay did, or would do.
+/// The result of a replay. After a dry run, the counts say what a real run would do.
 #[derive(Debug, Clone, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Replayed {
-    /// Confirmed by the broker in this run.
+    /// The number of events that the broker confirmed in this run.
     pub sent: u64,
-    /// Left out in this run, because their deadline has passed.
+    /// The number of events that this run did not send, because their deadline has passed.
     pub expired: u64,
-    /// Cannot be sent. Includes those of the interrupted runs before.
+    /// The number of events that cannot be sent, because they are invalid or the broker rejected them. If this run
+    /// resumes interrupted runs, their counts are included.
     pub refused: u64,
-    /// Not sent, because an earlier event of their key was refused. Includes those of the interrupted runs before.
+    /// The number of events that were not sent, because an earlier event with the same ordering key was refused. If
+    /// this run resumes interrupted runs, their counts are included.
     pub held_back: u64,
     /// The row ids and reasons of this run's first ten refusals.
     pub refusals: Vec<(i64, String)>,
-    /// Purged, or no longer PUBLISHED, when their turn came. Counted at the end.
+    /// The number of events that had been purged, or were no longer PUBLISHED, when the replay reached them. This is
+    /// set only at the end of the replay.
     pub gone: u64,
-    /// If it goes on with an interrupted run: how long ago that began.
+    /// How long ago the interrupted run began, if this run resumes one.
     pub resumed: Option<Duration>,
-    /// The row up to which an interrupted run had come.
+    /// The id of the last row that the interrupted run had finished, if this run resumes one.
     pub resumed_after: Option<i64>,
-    /// Not sent in this run, because the interrupted one had passed them.
+    /// The number of events that this run did not send, because the interrupted run had already processed them.
     pub skipped: u64,
-    /// Those of the skipped that may be lost: the queue is not seen to hold so many. Counted only for
-    /// [named](Rows::named) rows, or if the interrupted run began over a day ago.
+    /// The number of `skipped` events that may be lost, because the queue holds fewer messages than were skipped, or
+    /// hides its length. This is counted only for [named](Rows::named) rows, or if the interrupted run began over a day
+    /// ago.
     pub unaccounted: u64,
-    /// Messages that left the queue during this run while it had no consumer: it overflowed, or was purged or replaced.
-    /// Messages that expired or were fetched with `basic.get` count too.
+    /// The number of messages that left the queue during this run while it had no consumer, because the queue
+    /// overflowed, or was purged or replaced. Messages that expired or were fetched with `basic.get` count too.
     pub dropped: u64,
-    /// Messages that left the queue while its consumers were behind. The broker does not say who took them.
+    /// The number of messages that left the queue while its consumers were behind. The broker does not say whether they
+    /// were consumed or dropped.
     pub maybe_dropped: u64,
-    /// Listed rows that are left for the next replay, because they come after the end of the interrupted one.
+    /// The number of rows in [`Replay::rows`] that are left for the next replay, because their ids are beyond the last
+    /// row of the interrupted run that this run resumes.
     pub postponed: u64,
-    /// Why it did not reach its end. A dry run says why it would not begin, and still counts.
+    /// Why the replay did not reach its end, or `None` if it did. A dry run reports why a real run would not start, and
+    /// still counts the events.
     pub stopped: Option<Stopped>,
 }
 
-/// Why a replay did not begin, or ended early. Run it again to go on.
+/// The reason why a replay did not start, or ended early. Running the same replay again continues it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Stopped {
-    /// The queue holds so many messages.
+    /// The queue is not empty. The value is the number of messages in it.
     QueueNotEmpty(u32),
     /// The broker does not tell this user whether the queue is empty.
     QueueHidden,
     /// Another replay is sending to the queue.
     AnotherReplay,
-    /// The broker gave only nacks for `publish_timeout`.
+    /// The broker answered every message with a nack for the whole `publish_timeout`, so the queue is full or
+    /// unavailable.
     QueueFull,
-    /// The caller said so.
+    /// The caller's `go_on` callback returned false.
     Asked,
 }
 
 impl Replay {
-    /// A replay of all PUBLISHED events to this queue.
+    /// Returns a replay that sends all PUBLISHED events to this queue.
     pub fn to(queue: impl Into<String>) -> Self {
         let (filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run) = Default::default();
         Self { queue: queue.into(), filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run }
     }
 
-    /// Sends the events through the default exchange, as possible duplicates. Events of one key keep their order.
+    /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key
+    /// keep their order.
     ///
-    /// After each [`window`](crate::config::Broker::window) it writes a checkpoint into the table of [`schema_sql`], and
-    /// `go_on` may end it. The same replay goes on from there after any interruption, so at most one window arrives twice.
+    /// After each [`window`](crate::config::Broker::window) of events, the replay calls `go_on`, which can return false
+    /// to stop it, and writes a checkpoint into the table of [`schema_sql`]. After any interruption, running the same
+    /// replay again resumes from the checkpoint, so at most one window arrives twice.
     ///
     /// # Errors
-    /// A server cannot be reached or refuses, the queue does not exist, or `retention` is zero.
-    /// Only a missing queue loses its checkpoints.
+    /// Fails if a server cannot be reached or denies access, if the queue does not exist, or if `retention` is zero.
+    /// The checkpoint survives an error, except that a missing queue's checkpoints are deleted.
     pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
         self.run_with(&config.clone().into(), go_on)
     }
 
-    /// The same, with the options of a [`Builder`](crate::config::Builder).
+    /// Does the same as [`Replay::run`], with the settings from a [`Builder`](crate::config::Builder).
     ///
     /// # Errors
-    /// As [`Replay::run`].
+    /// Fails in the same cases as [`Replay::run`].
     pub fn run_with(&self, config: &Settings, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
         published::require_history(config)?;
         run::run(self, config, &mut go_on)
@@ -142,13 +153,14 @@ impl Replay {
 }
 
 impl Replayed {
-    /// Whether it reached its end with no event refused, dropped, postponed or unaccounted for.
+    /// Returns whether the replay reached its end with no event refused, dropped, postponed or unaccounted for.
     pub fn is_complete(&self) -> bool {
         self.stopped.is_none() && self.refused + self.dropped + self.postponed + self.unaccounted == 0
     }
 }
 
-/// The SQL that creates the checkpoint table for this outbox. The first replay runs it, if its role may.
+/// Returns the SQL that creates the checkpoint table for this outbox. The first replay runs this SQL itself, if its
+/// database role has the privileges.
 pub fn schema_sql(table: &TableName) -> String {
     checkpoint::schema_sql(table)
 }

@@ -1,26 +1,28 @@
-//! A compact set of row ids. Pure.
+//! A compact set of row ids. This file does no I/O.
 
 use std::collections::BTreeMap;
 
 use crate::outbox::Filter;
 
-/// The rows to replay, in any order and with any repetitions. Ids from a sequence take about two bytes each.
+/// The set of row ids to replay. Ids may be added in any order, and more than once. Ids that are close together, as
+/// those from a sequence are, take about two bytes each.
 #[derive(Debug, Clone, Default)]
 pub struct Rows {
-    /// The low 16 bits of the ids, sorted, by their other bits.
+    /// Maps the high 48 bits of an id to the sorted low 16 bits of all ids that share those high bits.
     blocks: BTreeMap<i64, Vec<u16>>,
     name: Option<String>,
 }
 
 impl Rows {
-    /// Gives the set a name, such as [`Audit::selection`](crate::outbox::Audit::selection). An interrupted replay then
-    /// goes on with any set of that name. Without a name it goes on only with the same rows.
+    /// Gives the set a name, such as [`Audit::selection`](crate::outbox::Audit::selection). An interrupted replay can
+    /// then be resumed with any set of the same name. Without a name, it can be resumed only with exactly the same
+    /// rows.
     #[must_use]
     pub fn named(self, name: impl Into<String>) -> Self {
         Self { name: Some(name.into()), ..self }
     }
 
-    /// The row ids, the lowest first.
+    /// Returns the row ids in ascending order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = i64> {
         self.blocks.iter().flat_map(|(high, lows)| lows.iter().map(move |low| (high << 16) | i64::from(*low)))
     }
@@ -29,7 +31,7 @@ impl Rows {
         self.name.is_some()
     }
 
-    /// Which checkpoint a replay of these rows has.
+    /// Returns the name under which a replay of these rows stores its checkpoint.
     pub(super) fn selection(&self, filter: &Filter) -> String {
         match &self.name {
             Some(name) => filter.selection("named".bytes().chain(name.bytes())),

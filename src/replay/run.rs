@@ -1,4 +1,5 @@
-//! The order of a replay's effects: lock the queue; then for each window fetch, send, hear, and move the checkpoint.
+//! Runs a replay. It first takes the lock that keeps other replays from the queue. Then, for each window of events, it
+//! fetches the rows, sends them, waits for the confirms, and saves the checkpoint.
 
 use std::iter::repeat_with;
 use std::thread;
@@ -18,21 +19,22 @@ use crate::outbox::published::{self, Span};
 use crate::outbox::{Filter, Outbox, Reference};
 use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, Session, State};
 
-/// How many listed rows one walk takes.
+/// If the replay has a list of row ids, it looks them up in batches of this size.
 const ROWS_AT_ONCE: usize = 900;
 
 const REFUSALS_SHOWN: usize = 10;
 
-/// The most keys that a checkpoint holds back.
+/// A checkpoint stores at most this many ordering keys that are blocked by a refused event.
 const HELD_KEYS_MAX: usize = 1_000;
 
 /// The wait before nacked events are sent again.
 const NACK_PAUSE: Duration = Duration::from_millis(200);
 
-/// A stream reports its length only every five seconds.
+/// A RabbitMQ stream updates its length only every five seconds. So the replay waits this long and checks the length
+/// again before it reports dropped messages.
 const STREAM_LAG: Duration = Duration::from_secs(7);
 
-/// Under a rate, windows shrink to about this part of a second, so that there are no bursts.
+/// With a rate limit, a window holds only the events for about this many seconds, so that they are not sent in bursts.
 const BURST_SECONDS: f64 = 0.1;
 
 struct ReplayRun<'a> {
@@ -42,13 +44,15 @@ struct ReplayRun<'a> {
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
-    /// The queue's ready messages and consumers at the last look, and how many events had been sent by then.
+    /// The queue's numbers of ready messages and of consumers when they were last read, and the number of events that
+    /// had been sent by then.
     seen: (Option<(u32, u32)>, u64),
-    /// How many events were read from the outbox.
+    /// The number of events that were read from the outbox.
     fetched: u64,
-    /// When the rate lets the next window go.
+    /// The earliest time at which the rate limit allows the next window to be sent.
     next_window: Instant,
-    /// Counts the hand-overs to the session, which make job ids unique.
+    /// The number of batches that were handed to the broker connection. Each job id includes this number, so that a
+    /// resent event gets a new job id.
     waves: u64,
     replayed: Replayed,
 }
@@ -98,12 +102,13 @@ pub(super) fn run(
     reached_end.map(|_| run.replayed)
 }
 
-/// With one channel, a window of the replay is a window of the broker's.
+/// Connects to the broker with a single channel, so that the `window` setting, which applies per channel, is also the
+/// size of the replay's window.
 fn open(config: &Settings, order: NodeOrder) -> Result<Session> {
     Session::open_in(&Settings { workers: 1, ..config.clone() }, order)
 }
 
-/// Checks what was asked for, and names its checkpoint.
+/// Validates the queue name and the rate, and returns the name under which this replay stores its checkpoint.
 fn selection(replay: &Replay) -> Result<String> {
     let Replay { queue, filter, rows, rate, .. } = replay;
     // The broker strips line ends when it is asked for a queue, but not when it routes.
@@ -120,7 +125,8 @@ fn selection(replay: &Replay) -> Result<String> {
     Ok(if replay.no_deadline { selection + " no-deadline" } else { selection })
 }
 
-/// Fails, and deletes the queue's checkpoints: the messages that they count are gone with it.
+/// Returns the error for a missing queue. It also deletes the queue's checkpoints, because the messages that they
+/// record as sent were lost with the queue.
 fn no_queue<T>(store: &mut CheckpointStore, Replay { queue, .. }: &Replay, why: &str) -> Result<T> {
     store.forget_queue()?;
     let remedy =
@@ -129,7 +135,8 @@ fn no_queue<T>(store: &mut CheckpointStore, Replay { queue, .. }: &Replay, why: 
         .with_remedy(remedy))
 }
 
-/// What a new replay covers. Its end is fixed now, so that it ends although the table grows.
+/// Returns the range of rows that a new replay covers. The last row is fixed now, so that the replay ends even if the
+/// table keeps growing.
 fn span(replay: &Replay, outbox: &mut Outbox) -> Result<Span> {
     let last = match &replay.rows {
         Some(rows) => rows.iter().next_back(),
@@ -138,7 +145,8 @@ fn span(replay: &Replay, outbox: &mut Outbox) -> Result<Span> {
     Ok(Span { began: outbox.now()?, after: None, last: last.unwrap_or(i64::MIN) })
 }
 
-/// The replay's filter; with listed rows, one for each batch of them.
+/// Returns the filters to walk through: the replay's own filter, or one filter for each batch of row ids if the replay
+/// has a list of rows.
 fn filters(replay: &Replay) -> impl Iterator<Item = Filter> {
     let mut rows = replay.rows.iter().flat_map(Rows::iter).map(Reference::Row);
     let batches =
@@ -152,7 +160,8 @@ impl ReplayRun<'_> {
         self.replayed.stopped.is_some_and(|why| why == Stopped::Asked || !self.replay.dry_run)
     }
 
-    /// Sends what comes after the checkpoint, and counts the rest. Returns whether it reached the end.
+    /// Sends the events after the checkpoint, and counts those before it as skipped. Returns whether the replay reached
+    /// its end.
     fn all(&mut self, objection: Option<Stopped>) -> Result<bool> {
         let (span, mut expected) = (self.checkpoint.span, 0);
         let (at_start, _) = self.seen;
@@ -162,7 +171,7 @@ impl ReplayRun<'_> {
                 expected += rows.len() as u64;
                 let (skipped, rows) = rows.split_at(rows.partition_point(|row| Some(*row) <= span.after));
                 self.replayed.skipped += skipped.len() as u64;
-                // With nothing to send, a busy queue is no problem.
+                // A queue that is not empty stops the replay only if there are events to send.
                 if objection.is_some() && !rows.is_empty() {
                     self.replayed.stopped = objection;
                 }
@@ -171,7 +180,8 @@ impl ReplayRun<'_> {
                 }
             }
         }
-        // With a filter, a listed row that the walk did not find may just not match.
+        // Listed rows that were not found count as gone only if there is no filter. With a filter, they may just not
+        // match it.
         if let Some(rows) = self.replay.rows.as_ref().filter(|_| self.replay.filter.is_empty()) {
             expected = rows.iter().count() as u64 - self.replayed.postponed;
         }
@@ -186,7 +196,8 @@ impl ReplayRun<'_> {
         Ok(true)
     }
 
-    /// Whether the broker turned a new replay away whole. After a lost connection, messages may have arrived unconfirmed.
+    /// Returns whether the broker rejected every message of a new replay, so that its checkpoint can be deleted. A lost
+    /// connection does not count, because messages may then have arrived without a confirm.
     fn was_in_vain(&self, ended: &Result<bool>) -> bool {
         let is_turned_away = match ended {
             Ok(_) => self.replayed.stopped == Some(Stopped::QueueFull),
@@ -195,7 +206,7 @@ impl ReplayRun<'_> {
         is_turned_away && self.replayed.sent == 0 && self.replayed.resumed.is_none()
     }
 
-    /// Sends these rows, window by window. Returns whether to go on.
+    /// Sends these rows, window by window. Returns whether the replay should continue.
     fn page(&mut self, rows: &[i64]) -> Result<bool> {
         self.store.keep_lock(RENEWAL)?;
         let Settings { window, window_bytes, .. } = *self.config;
@@ -216,7 +227,8 @@ impl ReplayRun<'_> {
 
     fn window(&mut self, rows: &[i64]) -> Result<()> {
         if self.fetched == 0 {
-            // Before the first message, so that the next run accepts the queue wherever this one dies.
+            // Save a checkpoint before the first message is sent. If this run dies, the next run then resumes it,
+            // instead of refusing a queue that is no longer empty.
             self.store.save(&self.checkpoint)?;
         }
         let events = published::fetch(&mut self.store.outbox, rows)?;
@@ -227,7 +239,7 @@ impl ReplayRun<'_> {
         if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
             && !matches!(self.session.state(), State::Blocked { .. })
         {
-            // A long replay outlives tokens and nodes, so each window gets a second connection.
+            // During a long replay, a login token may expire or a node may restart. So each window may reconnect once.
             let order = NodeOrder::Last(self.session.connected_to.node.clone());
             sent = open(self.config, order).and_then(|session| {
                 self.session = session;
@@ -242,7 +254,8 @@ impl ReplayRun<'_> {
         sent.and(counted)
     }
 
-    /// Sends until each event has its fate, or the queue stays full.
+    /// Sends the window's events until each has an outcome. Stops early if the broker sends only nacks for
+    /// `publish_timeout`.
     fn send(&mut self, window: &mut ReplayWindow, fetched: Instant) -> Result<()> {
         let mut last_progress = Instant::now();
         loop {
@@ -280,7 +293,8 @@ impl ReplayRun<'_> {
         }
     }
 
-    /// A queue that drops its head confirms every message, so only its length shows a loss.
+    /// Compares the queue's length with the number of events sent, to count dropped messages. A queue that overflows
+    /// with `drop-head` still confirms every message, so only its length shows the loss.
     fn count_dropped(&mut self) -> Result<()> {
         let (Some((was_ready, had_consumers)), was_sent) = self.seen else { return Ok(()) };
         let counts = self.session.queue_counts(&self.replay.queue)?;
@@ -296,9 +310,10 @@ impl ReplayRun<'_> {
         Ok(())
     }
 
-    /// The next outcome; no fate for a nack. What would hit all other events too is an error.
+    /// Waits for the broker's next answer, and returns the row id and its outcome, which is `None` if the event must be
+    /// sent again, as after a nack. A failure that would hit all other events too is returned as an error.
     fn receive(&mut self) -> Result<(i64, Option<Fate>)> {
-        // An open session gives up by itself when confirms stay away.
+        // This loop needs no deadline, because the publisher itself times out when a confirm does not arrive.
         let (id, attempt) = loop {
             self.store.keep_lock(RENEWAL)?;
             if let Some(JobResult::Attempt(id, attempt)) = self.session.receive(Instant::now() + RENEWAL) {
@@ -334,7 +349,8 @@ impl ReplayRun<'_> {
         }
     }
 
-    /// Moves the checkpoint past the window's finished events.
+    /// Counts the outcomes of the window's events and moves the checkpoint past them, up to the first event that has no
+    /// outcome yet.
     fn count(&mut self, window: ReplayWindow) -> Result<()> {
         let Self { checkpoint, replayed, config, .. } = self;
         for (event, fate) in window.finished() {

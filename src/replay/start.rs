@@ -1,22 +1,26 @@
-//! Where a replay begins and ends, and how far it trusts the checkpoint of an interrupted run. Pure.
+//! Decides which rows a replay covers, and how far it trusts the checkpoint of an interrupted run. This file does no
+//! I/O.
 
 use super::{Replay, Rows, Stopped};
 use crate::outbox::checkpoint::Checkpoint;
 use crate::outbox::published::Span;
 
-/// For so long after a replay began, the messages in its queue are taken to be its own.
+/// For this many seconds after a replay began, a resumed run assumes that the messages in the queue came from that
+/// replay, and so accepts a queue that is not empty.
 const TRUST_SECONDS: f64 = 24.0 * 3600.0;
 
 pub(super) struct Start {
     pub(super) checkpoint: Checkpoint,
-    /// Why nothing may be sent.
+    /// The reason why the replay may not send anything, if there is one.
     pub(super) objection: Option<Stopped>,
-    /// How many events may be skipped without a sign that some were lost.
+    /// The number of already sent events that a resumed run can account for. Skipped events beyond this number are
+    /// reported as possibly lost.
     pub(super) skipped_max: u64,
 }
 
 impl Start {
-    /// `fresh` is what a new replay would cover. `depth` is the number of messages in the queue, if the broker tells it.
+    /// Decides how the replay starts. `stored` is the checkpoint of an interrupted run, and `fresh` is the range of
+    /// rows that a new replay would cover. `depth` is the number of messages in the queue, if the broker reveals it.
     pub(super) fn new(replay: &Replay, stored: Option<Checkpoint>, fresh: Span, depth: Option<u32>) -> Self {
         let objection = match depth {
             _ if replay.allow_nonempty => None,
@@ -33,11 +37,13 @@ impl Start {
         };
         let is_audit = replay.rows.as_ref().is_some_and(Rows::is_named);
         let is_old = fresh.began - checkpoint.span.began > TRUST_SECONDS;
-        // What an audit has found since may just be waiting in the queue.
+        // A resumed run also covers newer rows, unless they come from an audit and the queue may hold messages. Events
+        // that the audit newly reports as missing may then just be waiting in the queue.
         if !is_audit || objection.is_none() {
             checkpoint.span.last = fresh.last;
         }
-        // An audit lists only unhandled events, so those that were sent must still be in the queue.
+        // An audit lists only unhandled events. So if the interrupted run has sent some of them, they must still be in
+        // the queue, or they are lost.
         let skipped_max = if is_audit || is_old { depth.unwrap_or(0).into() } else { u64::MAX };
         Self { checkpoint, objection: objection.filter(|_| is_old), skipped_max }
     }

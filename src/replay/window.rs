@@ -1,6 +1,6 @@
-//! One window of a replay: which events may leave now, and what became of each. Pure.
+//! Tracks one window (batch) of a replay: which events may be sent now, and the outcome of each. This file does no I/O.
 //!
-//! As in a drain, an event leaves only after the one before it of its key is confirmed.
+//! As in the relay, an event is sent only after the previous event with the same ordering key is confirmed.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::event::Event;
 use crate::event::Row;
 use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 
-/// The headers with the exchange and the routing key of the event's first message.
+/// The names of the headers in which a replayed message carries its original exchange and routing key.
 const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];
 
-/// What became of an event.
+/// The outcome of replaying one event.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Fate {
     Sent,
@@ -25,7 +25,7 @@ pub(super) enum Fate {
 }
 
 pub(super) struct ReplayWindow {
-    /// In id order. An event without a fate is still to be sent.
+    /// The window's events in id order, each with its outcome. An event without an outcome is still to be sent.
     slots: Vec<(Row, Option<Fate>)>,
 }
 
@@ -34,8 +34,8 @@ impl ReplayWindow {
         Self { slots: events.into_iter().map(|event| (event, None)).collect() }
     }
 
-    /// The messages that may leave together now, by row; none when all events have their fate. `age` is the time since
-    /// they were fetched.
+    /// Returns the messages that may be sent together now, each with its row id. The result is empty once every event
+    /// has an outcome. `age` is the time since the events were fetched.
     pub(super) fn ready(
         &mut self,
         replay: &Replay,
@@ -71,13 +71,15 @@ impl ReplayWindow {
         }
     }
 
-    /// The events before the first one without a fate. A checkpoint may move past these.
+    /// Returns the events and their outcomes, up to the first event that has no outcome. The checkpoint may move past
+    /// the returned events.
     pub(super) fn finished(self) -> impl Iterator<Item = (Event, Fate)> {
         self.slots.into_iter().map_while(|(row, fate)| Some((row.event, fate?)))
     }
 }
 
-/// The event's message as a relay makes it, for the replay's queue alone.
+/// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,
+/// returns its outcome instead.
 fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Result<Message, Fate> {
     let expires_in = event.expires_in.filter(|_| !replay.no_deadline).map(|left| left.saturating_sub(age));
     if expires_in == Some(Duration::ZERO) {
@@ -89,15 +91,16 @@ fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Re
     let payload = row.take_payload();
     let mut message =
         Message::of(&row, payload, &config.routing).map_err(|it| Fate::Refused(it.into_text()))?;
-    // Today's route may have no routing key for an old event, and a replay needs none.
+    // The current route may fail to produce a routing key for an old event. The replay does not need that key, so the
+    // `ORIGIN` headers are then left out.
     let origin = config.routing.route(&event.event_type).address(event).into_iter().flat_map(<[_; 2]>::from);
     message.headers.extend(ORIGIN.map(String::from).into_iter().zip(origin.map(Into::into)));
     if check_frame(&message, FRAME_MAX).is_err() {
         message.headers.retain(|name, _| !ORIGIN.contains(&name.as_str()));
     }
-    // Whatever its route accepts, a queue that is gone must be noticed.
+    // The message is mandatory even if its route says otherwise, so that the replay notices a deleted queue.
     message.mandatory = true;
-    // The default exchange would deliver it to the queues that these headers name.
+    // Remove `CC` and `BCC`, because the default exchange would also deliver the message to the queues that they name.
     message.headers.remove("CC");
     message.headers.remove("BCC");
     message.headers.insert(POSSIBLE_DUPLICATE.into(), true.into());

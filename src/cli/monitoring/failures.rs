@@ -49,7 +49,8 @@ pub(super) struct FailureGroup {
     pub(super) reason: String,
 }
 
-/// The groups, newest first. Events are grouped so that a thousand failures of one kind do not push out another kind.
+/// The groups of recent failures, newest first. Events are grouped so that a thousand failures of one kind do not push
+/// out another kind.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Failures(VecDeque<FailureGroup>);
 
@@ -58,7 +59,7 @@ impl Failures {
         self.0.iter()
     }
 
-    /// Records a failure, in place of an earlier one of the same event.
+    /// Records a failure of an event, which replaces any earlier failure of the same event.
     pub(super) fn record(&mut self, id: i64, event_type: &str, became: Became, reason: &str) {
         let (at, ids) = (SystemTime::now(), BTreeSet::from([id]));
         let (event_type, reason) = (cut(event_type, REASON_MAX), cut(reason, REASON_MAX));
@@ -68,7 +69,8 @@ impl Failures {
         );
     }
 
-    /// Changes the status of an event, and keeps the time and the reason of its last failure. Does nothing if it is not listed.
+    /// Changes the status of an event, and keeps the time and the reason of its last failure. Does nothing if the event
+    /// is not listed.
     pub(super) fn update(&mut self, id: i64, became: Became) {
         if let Some(group) = self.group_of(id).filter(|group| group.became != became) {
             let (event_type, reason) = (group.event_type.clone(), group.reason.clone());
@@ -85,9 +87,10 @@ impl Failures {
             .collect()
     }
 
-    /// Records the status that the table had for an event at `read_at`. `None` says that its row is gone.
+    /// Records the status that the table had for an event at `read_at`. `None` means that the event's row was deleted.
     pub(super) fn update_from_table(&mut self, id: i64, status: Option<Status>, read_at: SystemTime) {
-        // The relay may have decided something newer since the read began.
+        // Ignore the table's status if the event's group has changed since the read began, because the relay's status
+        // is then newer.
         let Some(known) =
             self.group_of(id).filter(|group| group.changed_at <= read_at).map(|group| group.became)
         else {
@@ -137,8 +140,8 @@ impl Failures {
         self.0.insert(place, new);
     }
 
-    /// Drops the oldest of the groups that matter least, and returns whether it did. Finished events matter least, and DEAD
-    /// ones most, because they need an operator.
+    /// Drops the oldest of the least important groups, and returns whether it dropped one. Published, skipped and
+    /// deleted events are the least important. DEAD events are the most important, because they need an operator.
     fn make_room_for(&mut self, became: Became) -> bool {
         let place = match self.0.iter().rposition(|group| group.became.is_final()) {
             Some(place) => place,

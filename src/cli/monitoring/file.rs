@@ -5,17 +5,19 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Most bytes read from the previous file.
+/// At most this many bytes are read from the previous metrics file.
 const READ_MAX: u64 = 256 * 1024;
 
-/// Writes `text` beside the file and renames it into its place. Readers may be other users, so it is readable for
-/// everyone; it holds no secret. A device or a pipe of that name is left alone: `/dev/stdout` is not ours to replace.
+/// Writes `text` to a temporary file in the same directory, and renames that file to `path`. The file is
+/// world-readable, because the collector may run as another user and the metrics hold no secret. If `path` is a device
+/// or a pipe, such as `/dev/stdout`, it is not replaced and the call fails.
 ///
 /// # Errors
-/// Names the file and the reason.
+/// If writing fails, returns a message that names the file and the reason.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // The collector ignores this suffix, and no other process has the same one.
+    // The temporary name ends with the process id. The textfile collector reads only `*.prom` files, and other
+    // processes use a different id.
     let beside = path.with_file_name(format!("{name}.{}", std::process::id()));
     let written = may_replace(path).and_then(|()| {
         let written = write_new(&beside, text).and_then(|()| fs::rename(&beside, path));
@@ -37,7 +39,7 @@ fn may_replace(path: &Path) -> io::Result<()> {
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let open = || OpenOptions::new().write(true).create_new(true).open(path);
     let mut file = match open() {
-        // Left behind by a killed process that had the same id.
+        // The temporary file was left behind by a killed process that had the same process id.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             fs::remove_file(path).and_then(|()| open())
         }
@@ -47,7 +49,7 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(0o644))
 }
 
-/// The value of a sample without labels in the previous file.
+/// Returns the value of the unlabelled metric `name` in the existing metrics file, if it is there.
 pub(super) fn last_value(path: &Path, name: &str) -> Option<f64> {
     may_replace(path).ok()?;
     let mut text = String::new();
@@ -66,7 +68,7 @@ mod tests {
         let path = folder.join("outboxd.prom");
         write(&path, "a 1\n").unwrap();
         let before = fs::File::open(&path).unwrap();
-        // As a killed process leaves it.
+        // Simulate the half-written temporary file that a killed process leaves behind.
         fs::write(folder.join(format!("outboxd.prom.{}", std::process::id())), "half").unwrap();
         write(&path, "a 2\nb{c=\"d\"} 3\nbc 4\n").unwrap();
         let mut old = String::new();

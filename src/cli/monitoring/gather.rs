@@ -18,11 +18,12 @@ use crate::outbox::{
 };
 use crate::source::Survey;
 
-/// The table is read this often, as far as the pauses allow.
+/// The table is read this often, unless the pause after a slow read lasts longer.
 const READ_EVERY: Duration = Duration::from_secs(30);
 
-/// The pause after each read keeps the reads below 1.5 % of a core of the database. When it has ended, a change makes
-/// the thread read at once. Otherwise the page would show its old counts beside the relay's new ones.
+/// Each read is followed by a pause, which keeps the reads below 1.5 % of one core of the database server. Once the
+/// pause is over, an event that fails or recovers triggers a read at once. Otherwise the status page would show old
+/// counts from the table next to the relay's new counts.
 const THROTTLE: Throttle = Throttle::new(70, Duration::from_secs(2));
 
 /// With few events a read mostly waits for the network, so a shorter pause costs the database no more.
@@ -32,7 +33,7 @@ const FEW_EVENTS: u64 = 100;
 /// The longest pause ends before the figures are [`STALE`], so that one slow read does not make the gauges vanish.
 const PAUSE_MAX: Duration = Duration::from_secs(8 * 60);
 
-/// Figures that are older than this are not shown.
+/// Figures that are older than this are left out of the metrics, the plots and the findings.
 const STALE: Duration = Duration::from_secs(10 * 60);
 
 /// At most this many of the newest DEAD events are read to find out why they died.
@@ -62,7 +63,7 @@ impl Figures {
     /// could not be read, its error text is returned with the figures.
     ///
     /// # Errors
-    /// Fails if the counts of unfinished events cannot be read.
+    /// Fails if the counts of WAITING, FAILED and DEAD events cannot be read.
     pub(crate) fn gather(
         outbox: &mut Outbox,
         backlog: Option<Result<Backlog>>,
@@ -151,7 +152,7 @@ impl TableReader {
                 let Unfinished { waiting, failed, dead } = figures.unfinished;
                 events = waiting + failed + dead;
                 let cause = dead_cause(&mut self.outbox, dead);
-                // The groups only explain the counts, so the page does without them if they cannot be read.
+                // The groups of failed events only explain the counts, so the page omits them if they cannot be read.
                 let groups = if failed + dead > 0 { refusals(&mut self.outbox).ok() } else { None };
                 let backoff_end = figures.backlog().and_then(|it| self.backoff_end(it));
                 self.update_failures();
@@ -171,8 +172,8 @@ impl TableReader {
         SystemTime::now().checked_add(left)
     }
 
-    /// Looks up the listed failures, because the relay does not learn what operators and other relays do with them. If
-    /// that fails, they stay as the relay left them.
+    /// Reads the current status of the events under "Last failures" on the status page, because the relay does not
+    /// learn when an operator or another relay changes them. If the query fails, the list stays unchanged.
     fn update_failures(&mut self) {
         let (read_at, ids) = (SystemTime::now(), self.shared.lock().failures.open_ids());
         let Ok(found) = statuses(&mut self.outbox, &ids) else { return };
@@ -194,7 +195,8 @@ fn dead_cause(outbox: &mut Outbox, dead: u64) -> Option<String> {
     Some(format!("Cause{}: {cause}", if is_of_all { "" } else { " of the newest" }))
 }
 
-/// Returns the pause after a read that took `took`, and found this many unfinished and dead events.
+/// Returns the pause after a read that lasted `took`. `events` is the number of WAITING, FAILED and DEAD events that
+/// the read found.
 fn pause_after(took: Duration, events: u64) -> Duration {
     let throttle = if events > FEW_EVENTS { THROTTLE } else { THROTTLE_WITH_FEW_EVENTS };
     throttle.pause_after(took).min(PAUSE_MAX)

@@ -1,19 +1,20 @@
-//! A histogram with fixed buckets. Pure.
+//! A histogram with fixed buckets. This file does no I/O.
 
-/// Upper bounds for what waits for one server's answer, in seconds.
+/// The buckets' upper bounds, in seconds, for the time that PostgreSQL or RabbitMQ takes to answer.
 pub(super) const ANSWER: &[f64] =
     &[0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
 
-/// Upper bounds for a tick, in seconds.
+/// The buckets' upper bounds, in seconds, for the duration of a poll.
 pub(super) const TICK: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
 
-/// Upper bounds for the number of events in a claim, up to the most that `batch_rows` may be.
+/// The buckets' upper bounds for the number of events in a claim. The last is the largest valid `batch_rows`.
 pub(super) const BATCH: &[f64] =
     &[1.0, 2.0, 5.0, 10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0, 2000.0, 5000.0, 10_000.0];
 
 #[derive(Debug, Clone)]
 pub(super) struct Histogram {
-    /// Each bound, with how many values were at most that. The last is infinite.
+    /// Each bucket's upper bound, with the number of observed values that were at most that bound. The last bound is
+    /// infinite.
     pub(super) buckets: Vec<(f64, u64)>,
     pub(super) sum: f64,
 }

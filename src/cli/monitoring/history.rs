@@ -1,25 +1,25 @@
-//! The last hour, as samples in a ring of bounded size. Pure.
+//! Keeps the samples of the last hour for the plots on the status page, in a ring buffer. This file does no I/O.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Between two samples.
+/// The time between two samples.
 pub(super) const SAMPLE_EVERY: Duration = Duration::from_secs(15);
 
-/// How many samples are kept: an hour.
+/// The number of samples that are kept, which covers one hour.
 pub(super) const SAMPLES_MAX: usize = 240;
 
-/// How things stood at one moment.
+/// The relay's throughput and backlog at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample {
     pub(super) at: Instant,
-    /// Since the start.
+    /// The number of events that the relay has published since it started.
     pub(super) published: u64,
-    /// Published per second since the sample before; set by [`History::push`].
+    /// The events published per second since the previous sample. [`History::push`] sets this field.
     pub(super) rate: Option<f64>,
-    /// Of the oldest due event; none where that is not known.
+    /// How long the oldest due event has been due, or `None` if the backlog is not known.
     pub(super) age: Option<Duration>,
-    /// Events that are due; none where that is not known.
+    /// The number of events that are due or held back by their ordering key, or `None` if the backlog is not known.
     pub(super) due: Option<u64>,
 }
 
@@ -37,7 +37,7 @@ impl History {
         self.0.push_back(sample);
     }
 
-    /// One value of each sample, with its age in seconds.
+    /// Returns one point for each sample: the sample's age in seconds, and the value that `read` takes from it.
     pub(super) fn points(
         &self,
         now: Instant,

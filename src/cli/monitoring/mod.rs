@@ -1,7 +1,7 @@
-//! How others see what the relay does: metrics for Prometheus, health, a status page, a file.
+//! Monitoring of the relay: Prometheus metrics over HTTP or in a file, health checks, and a status page.
 //!
-//! The numbers come from the relay's observer and from a separate session. The relay waits only for the lock while they
-//! are copied.
+//! The numbers come from the relay's observer callback and from a separate database session. Monitoring can delay the
+//! relay only briefly, while another thread holds the lock on the numbers.
 
 mod failures;
 pub(super) mod file;
@@ -34,7 +34,7 @@ pub(crate) use gather::Figures;
 pub(crate) use health::silence_max;
 pub(crate) use text::LastRun;
 
-/// The numbers, as their writer and their readers share them.
+/// The monitoring numbers behind a mutex, shared by the relay, the HTTP server and the thread that reads the table.
 #[derive(Debug, Clone)]
 struct SharedNumbers(Arc<Mutex<Numbers>>);
 
@@ -43,16 +43,18 @@ impl SharedNumbers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Readers work on a copy, to keep the lock short.
+    /// Returns a copy of the numbers. Readers work on a copy, so that they hold the lock only briefly.
     fn copy(&self) -> Numbers {
         self.lock().clone()
     }
 }
 
-/// Starts the HTTP server and the gathering thread, if configured, and observes the relay.
+/// Starts the HTTP server and the thread that reads the backlog, and returns the relay with an observer that updates
+/// the numbers. Does nothing unless `metrics_addr` or `metrics_file` is set.
 ///
 /// # Errors
-/// The address cannot be bound. The reason is printed; the exit code is 69 if it may be temporary.
+/// Fails if the address cannot be bound or a thread cannot be started. The reason is printed. The exit code is 69 if
+/// the failure to bind may be temporary.
 pub(crate) fn start(config: &Settings, relay: Relay) -> Result<Relay, Exit> {
     if config.metrics_addr.is_none() && config.metrics_file.is_none() {
         return Ok(relay);
@@ -72,7 +74,8 @@ pub(crate) fn start(config: &Settings, relay: Relay) -> Result<Relay, Exit> {
     Ok(relay.observed_by(move |happening| {
         let mut numbers = shared.lock();
         numbers.record(happening);
-        // Another session sees a change only once it is committed. If the channel is full, a count is already asked for.
+        // Ask for a recount of the table only after a commit, because the monitoring session cannot see a change
+        // earlier. If the channel is full, a recount has already been requested.
         if matches!(happening, Happening::Settled { .. }) && numbers.recounts_left > 0 {
             numbers.recounts_left -= 1;
             let _ = count_again.try_send(());
@@ -84,7 +87,7 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     let listener = serve::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
     let (listener, bound) = listener.map_err(|error| {
         let (hint, exit) = match error.kind() {
-            // These may be temporary: another relay is stopping, or the network is starting.
+            // These two errors may be temporary: another relay is still stopping, or the network is still starting.
             ErrorKind::AddrInUse => (": another program, or another relay, listens there", Exit::Unavailable),
             ErrorKind::AddrNotAvailable => (": this machine does not have that address", Exit::Unavailable),
             ErrorKind::PermissionDenied => (": use a port above 1023", Exit::Denied),

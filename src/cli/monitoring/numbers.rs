@@ -18,7 +18,8 @@ use crate::outbox::Refusals;
 use crate::policy::Settlement;
 use crate::relay::{Contact, Happening, Reason};
 
-/// Up to four claims are open at once, so one of the next four settles usually commits an outcome that was just decided.
+/// After an event has failed or recovered, the table is counted again after each of this many commits. Up to four
+/// claims are open at once, so one of the next four commits usually includes that event.
 const RECOUNTS: u8 = 4;
 
 /// The number of attempts that ended with each reason.
@@ -39,7 +40,7 @@ pub(super) struct Numbers {
     pub(super) started: SystemTime,
     /// The relay's poll interval.
     pub(super) interval: Duration,
-    /// The number of ticks that succeeded, and the number that failed.
+    /// The number of ticks (polls) that succeeded, and the number that failed.
     pub(super) ticks: [u64; 2],
     pub(super) tick: Histogram,
     /// The outcomes that the relay has committed since it started.
@@ -59,7 +60,7 @@ pub(super) struct Numbers {
     pub(super) database: ServerRecord,
     /// The relay's latest findings for each subject.
     pub(super) findings: BTreeMap<&'static str, Vec<Finding>>,
-    /// The exchange and routing key of each destination that confirms nothing.
+    /// The exchange and routing key of each destination for which the broker sends no confirms.
     pub(super) silent: Vec<(String, String)>,
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
@@ -73,14 +74,16 @@ pub(super) struct Numbers {
     /// When the relay last gave a sign of life.
     pub(super) alive: Instant,
     pub(super) failures: Failures,
-    /// The outcome that the relay decided last, under which the reason that follows it is counted.
+    /// The relay's latest outcome for an event that it did not publish. The reason arrives in the next notification,
+    /// and is counted under this outcome.
     pub(super) last_decided: Option<Became>,
-    /// How many of the next settles are followed by a count of the table, because an event has failed or recovered.
+    /// The number of upcoming commits that each trigger a recount of the table, because an event has failed or
+    /// recovered.
     pub(super) recounts_left: u8,
     pub(super) figures: Option<Figures>,
     /// A sentence that says why the table's newest DEAD events died.
     pub(super) dead_cause: Option<String>,
-    /// The dead and refused events at the last read of the table.
+    /// The DEAD and FAILED events, grouped by cause, as of the last read of the table.
     pub(super) refusals: Refusals,
     /// When the first of the running back-offs ends, as of the last read of the table.
     pub(super) backoff_end: Option<SystemTime>,

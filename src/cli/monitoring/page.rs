@@ -1,6 +1,6 @@
-//! The status page: one HTML text that holds everything it shows, for people on a phone or at a desk. Read-only.
+//! Renders the status page: one self-contained, read-only HTML document that fits both phone and desktop screens.
 //!
-//! `html!` escapes every value.
+//! The `html!` macro escapes every value, so text from events and servers cannot inject HTML.
 
 mod plot;
 mod words;
@@ -27,19 +27,19 @@ use words::{ago, clock, count, rate};
 
 const STYLE: &str = include_str!("page/style.css");
 
-/// How often a browser reloads, in seconds: once per sample.
+/// The browser reloads the page after this many seconds, which is the time between two samples of the plots.
 const REFRESH_S: u64 = 15;
 
-/// Older figures are marked as old: two looks were missed.
+/// Backlog figures that are older than this are marked as old. By then, two reads of the table have been missed.
 const OLD: Duration = Duration::from_secs(90);
 
-/// What does not change while the relay runs.
+/// The facts about this relay that do not change while it runs, such as its table and its servers.
 #[derive(Debug, Clone)]
 pub(super) struct Deployment {
     pub(super) table: TableName,
     database: String,
     broker: String,
-    /// How long the relay may be silent.
+    /// The relay counts as stuck if it gives no sign of life for longer than this.
     pub(super) silence_max: Duration,
 }
 
@@ -53,13 +53,13 @@ impl Deployment {
         }
     }
 
-    /// An `outboxd` command for this table.
+    /// Renders an `outboxd` command line for this relay's table, for the operator to copy.
     fn command(&self, arguments: &str) -> Markup {
         html! { code.command { (shell::outboxd(arguments, &self.table)) } }
     }
 }
 
-/// The page as things stand now.
+/// Renders the status page from the current numbers.
 pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     let illness = health::illness(numbers, deployment.silence_max, Instant::now());
     let now = SystemTime::now();
@@ -73,7 +73,8 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
             numbers.last_tick.map_or("the first poll has not ended yet", |_| "all is well"),
         ));
     }
-    // Control characters show as their escapes, which hold nothing that HTML reads.
+    // Replace control characters with their escape sequences. This is safe on finished HTML, because the escapes
+    // contain no character that is special in HTML.
     let main = print::one_line(&Page { deployment, numbers, now }.main(&findings).into_string());
     String::from(html! { (DOCTYPE) html lang="en" {
         head {
@@ -267,7 +268,8 @@ impl Page<'_> {
 
     fn blocked_key(&self, head: &BlockedKey, with_reason: bool) -> Markup {
         let class = if head.status == "DEAD" { "bad" } else { "warn" };
-        // By id: on a stale page, `--key --head` would mean the next event.
+        // The commands name the event by row id. With `--key --head`, a command copied from an outdated page could hit
+        // the key's next event instead.
         let action = |verb: &str, effect: &str| {
             let command = self.deployment.command(&format!("{verb} --id row:{}", head.id));
             html! { div.commands { (command) span.faint { (effect) } } }
@@ -289,7 +291,8 @@ impl Page<'_> {
     }
 
     fn failures(&self) -> Markup {
-        // Events that are refused end as DEAD, so one cause has several groups.
+        // One cause can have several groups, because some of its events are still FAILED while others are DEAD. Groups
+        // with the same reason and event type share one row.
         let (mut rest, mut rows) = (Vec::from_iter(self.numbers.failures.groups()), Vec::new());
         while let Some(FailureGroup { at, event_type, reason, .. }) = rest.first().copied() {
             let groups: Vec<_>;
@@ -314,12 +317,12 @@ impl Page<'_> {
     }
 }
 
-/// Returns a count, which says so if it is a lower bound.
+/// Formats a count, with "at least" before it if the count is a lower bound.
 fn bounded(number: u64, is_lower_bound: bool) -> String {
     format!("{}{}", at_least(is_lower_bound), count(number))
 }
 
-/// What became of how many events.
+/// Renders the status of a failure group, and the number of its events.
 fn fate(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
     let (number, last) = (count(ids.len() as u64), ids.last().copied().unwrap_or_default());
     let which = match (ids.len(), has_more) {
@@ -339,7 +342,7 @@ fn fate(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
     html! { span.pill.(class) { (became) } span { (which) } }
 }
 
-/// A list of names, values and CSS classes. A zero is never shown as an alarm.
+/// Renders a definition list from rows of name, value and CSS class. A zero is never styled as an alarm.
 fn definitions(rows: &[(&str, String, &str)]) -> Markup {
     html! { dl { @for (name, value, class) in rows {
         dt { (name) }

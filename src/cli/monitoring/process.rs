@@ -1,14 +1,15 @@
-//! What the kernel says of this process, from /proc/self only: a hardened unit hides the rest of /proc.
+//! Reads the `process_*` metrics from the kernel. It reads only /proc/self, because a hardened systemd unit hides the
+//! rest of /proc.
 
 use std::fs;
 use std::time::SystemTime;
 
 use super::text::unix;
 
-/// Ticks of the kernel's clock per second, as programs see it: 100 on every architecture that Linux runs on today.
+/// The unit of the CPU times in /proc (`USER_HZ`). It is 100 per second on every architecture that Linux runs on today.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The `process_*` metrics. What cannot be read has no value.
+/// Returns the names and values of the `process_*` metrics. A value that cannot be read is `None`.
 pub(super) fn read(started: SystemTime) -> [(&'static str, Option<f64>); 7] {
     let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
     let status = read("status");
@@ -23,7 +24,8 @@ pub(super) fn read(started: SystemTime) -> [(&'static str, Option<f64>); 7] {
     ]
 }
 
-/// The 14th and 15th field; the second one is a name in brackets that may hold anything.
+/// Returns the user plus system CPU time, from fields 14 and 15 of /proc/self/stat. Fields are counted from the last
+/// `)`, because field 2 is the program's name in parentheses, which may contain any character.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace().skip(11);
@@ -31,7 +33,7 @@ fn cpu_seconds(stat: &str) -> Option<f64> {
     Some((user + system) / TICKS_PER_SECOND)
 }
 
-/// The first number of the line that begins so.
+/// Returns the first number on the line that starts with `name`.
 fn status_field(text: &str, name: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()

@@ -1,15 +1,17 @@
-//! One request and its response: the little of HTTP/1.1 that three paths need. Pure.
+//! Parses an HTTP request and formats its response. It implements only the small part of HTTP/1.1 that the monitoring
+//! endpoints need. This file does no I/O.
 
 use std::fmt::Write;
 use std::net::IpAddr;
 
 use httparse::{EMPTY_HEADER, Error, Status};
 
-/// Most bytes of a request's head, and most headers in it. Browsers send the cookies of whatever else this host serves.
+/// The limits on a request's head (its request line and headers): its size in bytes, and its number of headers. They
+/// are generous, because browsers also send the cookies of other services on the same host.
 pub(super) const HEAD_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 48;
 
-/// A response.
+/// The status, content type and body of an HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Reply {
     pub(super) status: u16,
@@ -23,23 +25,23 @@ impl Reply {
     }
 }
 
-/// What the bytes of a head say so far.
+/// The result of parsing the bytes of a request's head that have arrived so far.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum HttpHead {
-    /// There is more to come.
+    /// The head is not complete yet.
     Partial,
-    /// A request for what is at this path.
+    /// The request is a complete GET or HEAD request for this path.
     Get {
         path: String,
-        /// A HEAD request.
+        /// This is true for a HEAD request, whose response has no body.
         head_only: bool,
     },
-    /// A bad request, with the reply.
+    /// The request is invalid, and gets this error reply.
     Wrong(Reply),
 }
 
-/// Parses a head, which may be incomplete. A listener on loopback (`is_local`) refuses other host names, against DNS
-/// rebinding.
+/// Parses a request's head, which may be incomplete. If the server listens on a loopback address (`is_local`), a `Host`
+/// header that names another host is rejected, to prevent DNS rebinding attacks.
 pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -76,7 +78,7 @@ pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
     }
 }
 
-/// Whether a host, with or without a port, is this machine by its name or address.
+/// Returns whether a `Host` header, with or without a port, is `localhost` or a loopback address.
 fn is_loopback(host: &[u8]) -> bool {
     let host = std::str::from_utf8(host).unwrap_or_default().trim();
     let name = match host.strip_prefix('[') {
@@ -87,7 +89,7 @@ fn is_loopback(host: &[u8]) -> bool {
     name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
-/// The path of a request's target. The target may be an absolute URL (RFC 9112, 3.2.2), whose host is ignored.
+/// Returns the path of a request's target. The target may be an absolute URL (RFC 9112, 3.2.2), whose host is ignored.
 fn path(target: &str) -> &str {
     let path = match target.split_once("://") {
         Some((scheme, rest)) if ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it)) => {
@@ -101,12 +103,12 @@ fn path(target: &str) -> &str {
     }
 }
 
-/// The bytes of a response, after which the connection is closed.
+/// Returns the bytes of an HTTP response. The response tells the client that the connection will be closed.
 pub(super) fn response(reply: &Reply, head_only: bool) -> Vec<u8> {
     let Reply { status, content_type, body } = reply;
     let mut head = format!("HTTP/1.1 {status} {}\r\n", phrase(*status));
     let _ = write!(head, "Content-Type: {content_type}\r\nContent-Length: {}\r\n", body.len());
-    // The page is not cached or framed, and loads nothing.
+    // These headers forbid the browser to cache the page, to show it in a frame, or to load other resources for it.
     head += "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\n\
              Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'\r\n";
     if *status == 405 {

@@ -1,7 +1,7 @@
 //! The HTTP server: one thread with non-blocking connections.
 //!
-//! Connections, request sizes and times are bounded. At the limit the oldest connection is closed, so idle clients lock
-//! nobody out.
+//! The number of connections, the size of a request and the time for each stage are limited. At the connection limit
+//! the oldest connection is closed, so that idle clients cannot lock others out.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -13,39 +13,43 @@ use socket2::{Domain, Socket, Type};
 
 use super::request::{self, HEAD_MAX, HttpHead, Reply};
 
-/// Most connections at once, and most that are taken before the others have their turn.
+/// The server keeps at most `CONNECTIONS_MAX` connections open, and accepts at most `ACCEPTED_MAX` new ones before it
+/// serves the open ones again.
 const CONNECTIONS_MAX: usize = 64;
 const ACCEPTED_MAX: usize = 16;
 
-/// How long a client may take for the head of its request, for reading the response, and for closing after that.
+/// The time limits for a client to send its request headers, to read the response, and to close the connection.
 const HEAD_TIME: Duration = Duration::from_secs(5);
 const RESPONSE_TIME: Duration = Duration::from_secs(10);
 const CLOSE_TIME: Duration = Duration::from_secs(1);
 
-/// Most bytes that are read and discarded, so that a client that sends too much can still read the error.
+/// After the response, the server reads and discards up to this many bytes, so that a client that sends too much can
+/// still read the error.
 const REST_MAX: usize = 4 * 1024 * 1024;
 
-/// The pause after an idle round doubles from the first to the second.
+/// While no connection makes progress, the server sleeps between rounds. The sleep doubles from `PAUSE_MIN` up to
+/// `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// After the system refused to take a connection, such as for want of file descriptors.
+/// The server sleeps this long after `accept` fails, for example because it has run out of file descriptors.
 const REFUSED_PAUSE: Duration = Duration::from_millis(200);
 
 /// The system keeps this many connections waiting to be accepted. `TcpListener::bind` asks for the same number.
 const BACKLOG: i32 = 128;
 
-/// Listens on `addr`. The address `[::]` stands for all addresses of both families, and for those of IPv4 on a host
-/// without IPv6, so that one container file fits every network.
+/// Listens on `addr`. The address `[::]` means all IPv4 and IPv6 addresses, or all IPv4 addresses on a host without
+/// IPv6, so that the same container image works on every network.
 ///
 /// # Errors
-/// The address is in use, is not this machine's, or needs a privilege.
+/// Fails if the address is in use, does not belong to this machine, or needs a privilege.
 pub(super) fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
     if addr.ip() != Ipv6Addr::UNSPECIFIED {
         return TcpListener::bind(addr);
     }
     match bind_both_families(addr) {
-        // Kernels and sandboxes refuse IPv6 with different errors. A port that is in use shows that the host has IPv6.
+        // Kernels and sandboxes without IPv6 fail with various errors, so any error falls back to IPv4. The exception
+        // is a port in use, which shows that the host has IPv6.
         Err(error) if error.kind() != ErrorKind::AddrInUse => {
             TcpListener::bind((Ipv4Addr::UNSPECIFIED, addr.port()))
         }
@@ -53,7 +57,8 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
     }
 }
 
-/// `TcpListener::bind` would leave it to the sysctl `net.ipv6.bindv6only` whether the socket accepts IPv4 too.
+/// Binds a socket that accepts both IPv6 and IPv4. With `TcpListener::bind`, that would depend on the sysctl
+/// `net.ipv6.bindv6only`.
 fn bind_both_families(addr: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
     socket.set_only_v6(false)?;
@@ -64,10 +69,10 @@ fn bind_both_families(addr: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Starts the thread; it ends with the process.
+/// Starts the HTTP server's thread, which runs until the process exits. `answer` returns the reply for a path.
 ///
 /// # Errors
-/// The operating system gives no thread.
+/// Fails if the operating system cannot start a thread.
 pub(super) fn start(
     listener: TcpListener,
     answer: impl Fn(&str) -> Reply + Send + 'static,
@@ -85,7 +90,7 @@ pub(super) fn start(
                 step != Polled::Done
             });
             pause = if moved { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
-            // Without connections, `accept` blocks instead.
+            // With no open connection there is no need to sleep, because `accept` blocks.
             if !moved && !connections.is_empty() {
                 thread::sleep(pause);
             }
@@ -94,7 +99,8 @@ pub(super) fn start(
     Ok(())
 }
 
-/// Accepts waiting connections, and returns whether there were any. Blocks if none is open.
+/// Accepts waiting connections, and returns whether there were any. If no connection is open, it blocks until one
+/// arrives.
 fn accept(listener: &TcpListener, connections: &mut Vec<Visitor>) -> bool {
     let mut taken = 0;
     while taken < ACCEPTED_MAX {
@@ -125,7 +131,7 @@ fn accept(listener: &TcpListener, connections: &mut Vec<Visitor>) -> bool {
 struct Visitor {
     stream: TcpStream,
     stage: HttpStage,
-    /// When it is closed, whatever it is doing.
+    /// The deadline of the current stage, at which the server closes the connection.
     until: Instant,
 }
 
@@ -143,7 +149,7 @@ enum HttpStage {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Polled {
-    /// It is the client's turn.
+    /// The connection cannot make progress until the client sends or reads more.
     Waits,
     Moved,
     Done,
@@ -198,7 +204,7 @@ impl Visitor {
     }
 }
 
-/// The response to a head, once it is whole or wrong.
+/// Returns the response to the request bytes in `head`, or `None` if the request is valid so far but incomplete.
 fn respond(head: &[u8], is_local: bool, answer: &impl Fn(&str) -> Reply) -> Option<Vec<u8>> {
     match request::read(head, is_local) {
         HttpHead::Partial => None,

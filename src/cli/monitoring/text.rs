@@ -1,7 +1,8 @@
-//! The numbers as text, in the exposition format of Prometheus (version 0.0.4), which its server and the textfile
-//! collector of the node exporter read.
+//! Formats the metrics in the text exposition format of Prometheus (version 0.0.4), which both the Prometheus server
+//! and the node exporter's textfile collector read.
 //!
-//! The format is only lines, and the official client would add three crates. A test checks it with `promtool`.
+//! The format is written by hand, because it is simple and the official client would add three crates. A test checks
+//! the output with `promtool`.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
@@ -14,13 +15,13 @@ use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
 
-/// Name, type and help of each metric. A test compares docs/monitoring.md with them.
+/// One line for each metric: its name, type and help text. A test compares docs/monitoring.md with them.
 const METRICS: &str = include_str!("metrics.txt");
 
 /// The format's media type.
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A run of `once`, when it has ended.
+/// The result of a finished run of `outboxd once`, for the metrics file.
 #[derive(Debug, Clone)]
 pub(crate) struct LastRun {
     pub(crate) ended: SystemTime,
@@ -28,12 +29,12 @@ pub(crate) struct LastRun {
     pub(crate) tally: Tally,
     pub(crate) succeeded: bool,
     pub(crate) exit_code: u8,
-    /// The exchange and routing key of each destination that confirmed nothing.
+    /// The exchange and routing key of each destination for which the broker sent no confirms.
     pub(crate) silent: Vec<(String, String)>,
     pub(crate) figures: Option<Figures>,
 }
 
-/// The metrics of `run`.
+/// Returns the metrics text of `outboxd run`.
 pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> String {
     let mut out = Text::default();
     out.build_info();
@@ -77,7 +78,8 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
     out.0
 }
 
-/// The metrics of `once`. No counters: they would restart at each run. `last_success` is in seconds since 1970.
+/// Returns the metrics text of `outboxd once`. It has no counters, because they would restart at each run.
+/// `last_success` is in seconds since 1970.
 pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     let mut out = Text::default();
     out.build_info();
@@ -105,7 +107,7 @@ impl Text {
         let _ = write!(self.0, "# HELP {metric} {help}\n# TYPE {metric} {kind}\n");
     }
 
-    /// A family with one sample for each value of a label.
+    /// Writes a metric with one sample for each value of a label.
     fn labelled<'a>(&mut self, metric: &str, label: &str, samples: impl IntoIterator<Item = (&'a str, u64)>) {
         self.family(metric);
         for (value, count) in samples {
@@ -129,13 +131,14 @@ impl Text {
         self.optional(metric, Some(value));
     }
 
-    /// Writes HELP and TYPE even without a value.
+    /// Writes a metric that may have no value. Its HELP and TYPE lines are written in either case.
     fn optional(&mut self, metric: &str, value: Option<f64>) {
         self.family(metric);
         value.into_iter().for_each(|value| self.line(metric, "", &[], value));
     }
 
-    /// The counts of the reasons that leave a delivery in doubt, or of those that do not.
+    /// Writes a counter with one sample for each failure reason. If `in_doubt` is true, it lists the reasons after
+    /// which the message may still have arrived; otherwise it lists the remaining reasons.
     fn by_reason(&mut self, metric: &str, counts: &ByReason, in_doubt: bool) {
         let reasons = Reason::ALL.into_iter().filter(|it| it.leaves_doubt() == in_doubt);
         self.labelled(metric, "reason", reasons.map(|it| (it.as_str(), *counts.get(&it).unwrap_or(&0))));
@@ -165,7 +168,8 @@ impl Text {
         self.line("outboxd_build_info", "", &[("version", env!("CARGO_PKG_VERSION")), ("tls", tls)], 1.0);
     }
 
-    /// What the relay has `found` while moving rows is newer than the figures.
+    /// Writes the metrics of the sources. `found` holds the problems that the relay met while moving rows; they take
+    /// precedence over those in `figures`, because they are newer.
     fn sources(&mut self, figures: Option<&Figures>, found: Option<&Vec<Finding>>) {
         let sources = figures.filter(|it| !it.is_stale()).map_or(&[][..], |it| &it.sources);
         self.labelled(
@@ -184,7 +188,7 @@ impl Text {
         }
     }
 
-    /// Stale figures are left out.
+    /// Writes the gauges that come from reading the table. If the figures are stale, the gauges get no samples.
     fn figures(&mut self, figures: Option<&Figures>) {
         let figures = figures.filter(|it| !it.is_stale());
         let counts = figures.map(|it| it.unfinished);
@@ -215,7 +219,7 @@ impl Text {
     }
 }
 
-/// Seconds since 1970.
+/// Converts a time to seconds since 1970.
 pub(super) fn unix(at: SystemTime) -> f64 {
     at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }

@@ -1,4 +1,5 @@
-//! `outboxd audit`. Prints the missing events as they are found, so memory does not grow with their number.
+//! The `outboxd audit` command. It prints the missing events as they are found, so that its memory use does not grow
+//! with their number.
 
 mod inbox_url;
 
@@ -23,7 +24,8 @@ use crate::config::read::Input;
 use crate::error::Result;
 use crate::outbox::{Audit, Audited, Missing, Outbox};
 
-/// These flags are not the settings of the same names: those belong to the relay, even in a shared file.
+/// The clap ids of `--grace`, `--routing-key` and `--metrics-file`. They differ from the relay's settings of the same
+/// names, so that an audit that shares the relay's configuration file does not use those settings.
 const GRACE: &str = "audit_grace";
 const ROUTING_KEY: &str = "audit_routing_key";
 const METRICS_FILE: &str = "audit_metrics_file";
@@ -84,7 +86,8 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     Ok(super::ended(result?.map(|it| if it.missing + it.new_keys == 0 { done } else { Exit::Incomplete })))
 }
 
-/// After a failure the JSON document is still open, for [`document::fail`] to end it.
+/// Runs the audit, and prints the missing events and the summary. On an error, the JSON document is left open, so that
+/// [`document::fail`] can add the error and close it.
 fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Audited> {
     if as_json {
         document::open();
@@ -123,14 +126,16 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     });
     document::finished();
     warn(audit, &audited);
-    // An audit runs unattended, and a quiet hour is no mistake. Its types were checked above, regardless of the time.
+    // If no event was found, only `--key` gets a hint. A time range without events is normal for a scheduled audit, and
+    // `--type` was already checked above.
     if audited.checked() + audited.other == 0 && audit.after.is_none() {
         no_match::warn_of_published(outbox, &audit.filter, &[Flag::Key]);
     }
     Ok(audited)
 }
 
-/// On standard error, so that it is seen beside a pipe too.
+/// Prints which events the audit left out, and which of its counts are uncertain. This goes to standard error, so that
+/// the user sees it even if standard output is piped.
 fn warn(audit: &Audit, audited: &Audited) {
     let Audited { on_their_way, not_known, other, unproven, maybe_purged, maybe_missing, .. } = *audited;
     let grace = humantime::format_duration(audit.grace);

@@ -1,4 +1,5 @@
-//! What `retry`, `skip` and `purge` share: find the named events, show progress, and report what was changed.
+//! The steps that `retry`, `skip` and `purge` share: finding the named events, showing progress, and reporting the
+//! changes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,31 +17,32 @@ use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::error::Result;
 use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
 
-/// How long a command may count its events for the progress line.
+/// A command spends about this long at most on counting its events, to get a total for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
 
-/// Is told the changes after each batch, and says whether to go on.
+/// A callback that receives the changes so far after each batch, and returns whether the command should continue.
 type GoOn<'a> = &'a mut dyn FnMut(&Changes) -> bool;
 
-/// A command that has run, and is not reported yet.
+/// The result of a `retry`, `skip` or `purge` that has run but has not been printed yet.
 pub(super) struct Performed<'a> {
     command: &'static str,
     done: &'static str,
     asked: &'a ArgMatches,
     pub(super) changes: Changes,
-    /// Events that `--id` named and the command did not apply to.
+    /// The events that the user named by id, but that the command did not apply to.
     pub(super) left: Vec<Listed>,
     names: Resolved,
     /// If no event matched, these sentences say which filters are the cause.
     hints: Vec<String>,
 }
 
-/// Adds the flags that all three commands have.
+/// Adds `--dry-run` and `--json`, which `retry`, `skip` and `purge` all have.
 pub(super) fn flags(command: Command) -> Command {
     command.arg(switch("dry-run", "show what would be changed, and change nothing")).arg(filter::json())
 }
 
-/// Runs `change`, which gets the filter with its names resolved and whether it is a dry run. `done` is the command's past tense.
+/// Resolves the ids in `filter` to rows, and then calls `change` with the filter and with whether this is a dry run.
+/// `done` is the past tense of the command's name, such as `retried`.
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
     (command, done): (&'static str, &'static str),
@@ -71,7 +73,8 @@ pub(super) fn perform<'a>(
         ));
     }
     let changes = result?;
-    // Which events were left is known only if the examples hold all that matched.
+    // `examples` lists only the first few affected events. If more matched, a named event that is absent from it may
+    // still have been changed, so no event is reported as left.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
     let mut hints = Vec::new();
@@ -84,7 +87,7 @@ pub(super) fn perform<'a>(
     Ok(Performed { command, done, asked, changes, left, names, hints })
 }
 
-/// Starts the progress line, with a total from a short dry run.
+/// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
 fn start_progress(done: &'static str, count: impl FnOnce(GoOn<'_>) -> Result<Changes>) -> Option<Progress> {
     let (began, mut in_time) = (Instant::now(), true);
     let counted = count(&mut |_| {
@@ -95,20 +98,21 @@ fn start_progress(done: &'static str, count: impl FnOnce(GoOn<'_>) -> Result<Cha
     match counted.map(|it| it.matched.saturating_sub(it.overdue)) {
         Ok(count) if in_time => progress.count().is_of(WorkTotal::Exactly(count)),
         Ok(count) => progress.count().is_of(WorkTotal::MoreThan(count)),
-        // The change itself will say why.
+        // The error of the dry run is ignored, because the real run will hit the same problem and report it.
         Err(_) => {}
     }
     Some(progress)
 }
 
 impl Performed<'_> {
-    /// How many events were changed, or would be.
+    /// Returns the number of events that were changed, or that a dry run would change.
     pub(super) fn count(&self) -> u64 {
         let Changes { matched, overdue, changed, .. } = self.changes;
         if self.asked.get_flag("dry-run") { matched.saturating_sub(overdue) } else { changed }
     }
 
-    /// Prints the result, with the command's own `sentences` or JSON `fields`.
+    /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
+    /// `fields` to the JSON output. `why_left` explains why a named event was not changed.
     pub(super) fn report(
         &self,
         why_left: impl Fn(&Listed) -> String,

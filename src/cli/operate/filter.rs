@@ -1,4 +1,5 @@
-//! The flags that say which events are meant, the same for every command.
+//! Defines and parses the flags that select events, such as `--type` and `--status`. The operator's commands share
+//! them.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -12,12 +13,12 @@ use crate::config::parse_duration;
 use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
 use crate::route::Pattern;
 
-/// A command with the database's settings, and these further ones.
+/// Returns a clap command that has flags for the database settings, and for the settings named in `further`.
 pub(super) fn command(name: &'static str, further: &[&str]) -> Command {
     settings(Command::new(name), &[&["database_url", "table", "time_zone", "open_timeout"], further].concat())
 }
 
-/// Adds the flags, but for those with these names.
+/// Adds the flags that select events, except for those whose long names are in `unwanted`.
 pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
     let flag = |id, long, value| valued(id, long, value).help_heading("Which events");
     let many = |arg: Arg| arg.action(ArgAction::Append);
@@ -65,10 +66,10 @@ pub(super) fn all() -> Arg {
     switch("all", "select all eligible events; required if no filter is given").help_heading("Which events")
 }
 
-/// Returns the argument that names events without `--id`, as `show` does.
+/// Returns the positional argument that lets the user name events without `--id`, as in `skip 4 5`.
 ///
-/// The ids must stand together and without `--id` or `--all`. Otherwise the unquoted reason in
-/// `skip 4 --reason same as 5` would name a second event.
+/// The ids must be adjacent, and cannot be combined with `--id` or `--all`. Otherwise the unquoted reason in `skip 4
+/// --reason same as 5` would name a second event.
 pub(super) fn ids() -> Arg {
     Arg::new("filter_ids")
         .value_name("ID")
@@ -79,19 +80,20 @@ pub(super) fn ids() -> Arg {
         .help("the row ids or event ids of the events, as with --id")
 }
 
-/// What the user has to be told about the names that were typed.
+/// The messages for the user that result from looking up the ids on the command line.
 pub(super) struct Resolved {
-    /// An error for each name that no event has.
+    /// An error message for each id that matches no event.
     pub(super) missing: Vec<String>,
     /// A sentence for each number that was taken as an event id, because the user may have meant a row that is gone.
     pub(super) numeric_event_ids: Vec<String>,
 }
 
-/// Replaces the names that were typed by their rows.
+/// Looks up the ids that the user typed, and adds the matching row ids to `filter.events`.
 pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error::Result<Resolved> {
     let names: Vec<String> = filter.events.iter().map(ToString::to_string).collect();
     let rows = outbox.named(&names)?;
-    // The names stay: they tell rows with one id apart, and a filter without events would match every event.
+    // The typed ids stay in the filter, for two reasons: they distinguish rows that share a row id, and a filter with
+    // an empty `events` would match every event.
     filter.events.extend(rows.concat().into_iter().map(Reference::Row));
     let mut resolved = Resolved { missing: Vec::new(), numeric_event_ids: Vec::new() };
     let until = Instant::now() + SEARCH_MAX;
@@ -107,7 +109,7 @@ pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error:
     Ok(resolved)
 }
 
-/// The filter that the flags describe. Its events are the names as typed, until [`resolve`] has looked them up.
+/// Returns the filter that the flags describe. Its `events` are the ids as typed; [`resolve`] looks them up later.
 pub(super) fn read(matches: &ArgMatches) -> Filter {
     let names: Vec<String> = [many(matches, "filter_ids"), many(matches, "filter_id")].concat();
     Filter {
@@ -123,7 +125,7 @@ pub(super) fn read(matches: &ArgMatches) -> Filter {
     }
 }
 
-/// Refuses times between which no event can lie.
+/// Returns an error if `--since` is later than `--until`, because no event could match.
 pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
     let is_reversed = filter
@@ -133,7 +135,8 @@ pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
     refuse_if(is_reversed, "--since is later than --until, so no event can match: swap them")
 }
 
-/// A mistyped pattern would look like an all-clear. The other flags are left out, since a quiet hour is no mistake.
+/// Warns about each `--type` pattern that matches no event in the table, because a mistyped pattern would look like a
+/// clean result. The search ignores the other flags, because a time range without events is normal.
 pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
     for pattern in &filter.event_types {
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
@@ -150,12 +153,12 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> cra
     Ok(())
 }
 
-/// `--limit`.
+/// Returns the value of `--limit`, if it was given.
 pub(super) fn limit(matches: &ArgMatches) -> Option<u64> {
     one(matches, "filter_limit")
 }
 
-/// A flag's value; none when it was not given, or the command has no such flag.
+/// Returns a flag's value, or `None` if the flag was not given or the command has no such flag.
 pub(super) fn one<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &str) -> Option<T> {
     matches.try_get_one::<T>(id).ok().flatten().cloned()
 }
@@ -164,14 +167,14 @@ pub(super) fn many<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &
     matches.try_get_many::<T>(id).ok().flatten().map(|values| values.cloned().collect()).unwrap_or_default()
 }
 
-/// Longest time that means anything here: a hundred years.
+/// The longest duration that a flag accepts: a hundred years.
 const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 
 pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
     parse_duration(text).filter(|time| *time <= TIME_MAX).ok_or("expected a duration, such as 30s, 5m or 7d")
 }
 
-/// A duration, or a moment.
+/// Parses the value of `--since` or `--until`: either a duration before now, or an RFC 3339 timestamp.
 fn when(text: &str) -> Result<When, &'static str> {
     let moment = || humantime::parse_rfc3339(text).ok().map(When::At);
     let ago = duration(text).ok().map(When::Ago);
@@ -183,7 +186,7 @@ fn row(text: &str) -> Result<i64, &'static str> {
     text.parse().map_err(|_| "expected the row id of an event, such as 4711")
 }
 
-/// `200`, `200/s` or `0.5`.
+/// Parses a rate in events per second, such as `200`, `200/s` or `0.5`.
 fn per_second(text: &str) -> Result<f64, &'static str> {
     let number = text.trim().trim_end_matches("/s");
     let plain = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
@@ -196,7 +199,7 @@ fn status(text: &str) -> Result<Status, String> {
     Status::parse(text).ok_or_else(|| format!("expected one of {}", names()))
 }
 
-/// Refuses a status that the command does not take.
+/// Returns an error, with `why` as its reason, if `--status` names a status that is not in `taken`.
 pub(super) fn refuse(filter: &Filter, taken: &[Status], why: &str) -> crate::error::Result<()> {
     let names = Vec::from_iter(taken.iter().map(|status| status.name())).join(", ");
     let refusal = |status| format!("--status {status}: {why}, expected one of {names}").to_lowercase();

@@ -1,4 +1,4 @@
-//! `outboxd list`.
+//! The `outboxd list` command, which prints the events that match a filter.
 
 use clap::{ArgMatches, Command};
 use serde_json::json;
@@ -11,7 +11,7 @@ use crate::cli::print;
 use crate::error::Error;
 use crate::outbox::{self, Outbox, newest_match};
 
-/// How many events are listed when nothing else is said.
+/// The number of events that are listed if `--limit` is not given.
 const LIMIT: u64 = 100;
 
 pub(super) fn command() -> Command {
@@ -36,7 +36,8 @@ pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         newest: asked.get_flag("newest"),
         after,
     })?;
-    // An empty last page is no mistake. Neither is an empty `list --status dead`, which is good news.
+    // Print hints for an empty result, except where it is normal: on a page after `--after`, or when the only filter is
+    // the status, as in `list --status dead`.
     if listing.events.is_empty() && after.is_none() && !Flag::Status.removed_from(&filter).is_empty() {
         let hints = no_match::hints(&filter, &Flag::ALL, |wider, until| newest_match(outbox, wider, until));
         hints.iter().for_each(print::error);

@@ -1,4 +1,5 @@
-//! The commands that work on events by hand: which there are, and how they are read and performed.
+//! The commands with which an operator inspects and changes events: `list`, `show`, `retry`, `skip`, `purge`, `audit`
+//! and `replay`.
 
 mod audit;
 mod change;
@@ -24,7 +25,7 @@ use crate::outbox::Outbox;
 
 pub(super) use report::merged;
 
-/// Their command lines.
+/// Returns the clap definitions of the operator's commands.
 pub(super) fn commands() -> [Command; 7] {
     [
         list::command(),
@@ -56,12 +57,12 @@ pub(super) fn perform(name: &str, asked: &ArgMatches, environment: &Environment)
     Ok(ended(result))
 }
 
-/// Prints the error, if there is one.
+/// Returns the exit code for a command's result. If the command failed, this also prints the error.
 fn ended(result: Result<Exit, Error>) -> Exit {
     result.unwrap_or_else(|error| {
         print::error(&error);
         let exit = match error.kind() {
-            // A name that was typed is not valid, or fits two events.
+            // The user's input is invalid, such as an id that is malformed or matches two different events.
             Kind::Invalid => Exit::Usage,
             kind => kind.into(),
         };

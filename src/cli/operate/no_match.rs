@@ -8,7 +8,8 @@ use crate::event::Reason;
 use crate::outbox::{Filter, Listed, Outbox, Status, newest_match};
 use crate::text::cut;
 
-/// A search that only explains begins no further page of the table after this time.
+/// The time limit of a search that only serves to produce a hint. After this time, the search reads no further page of
+/// the table.
 pub(super) const SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// A hint quotes at most this many characters of an event's value.
@@ -27,8 +28,8 @@ pub(super) enum Flag {
     Error,
 }
 
-/// Returns a sentence for each of `flags` without which the command would match. `search` returns an event that the
-/// command takes with a given filter, and gives up at the given time.
+/// Returns a hint for each of `flags` whose removal would make the command match an event. `search` looks for one event
+/// that matches a given filter, and gives up at the given time.
 pub(super) fn hints(
     filter: &Filter,
     flags: &[Flag],
@@ -44,7 +45,7 @@ pub(super) fn hints(
     flags.iter().filter_map(hint).collect()
 }
 
-/// Prints the hints of a command that takes only PUBLISHED events.
+/// Prints which of `flags` excluded all events, for a command that works only on PUBLISHED events.
 pub(super) fn warn_of_published(outbox: &mut Outbox, filter: &Filter, flags: &[Flag]) {
     let filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
     hints(&filter, flags, |wider, until| newest_match(outbox, wider, until)).iter().for_each(print::error);
@@ -80,7 +81,8 @@ impl Flag {
         wider
     }
 
-    /// Says how the flag is read, and what `event`, which matches without it, has instead.
+    /// Returns a hint that explains how this flag matches, and quotes the value that `event` has. `event` is an event
+    /// that matches once the flag is removed.
     fn remedy(self, event: &Listed) -> String {
         let has = |what: &str, value: Option<&str>| match value {
             Some(value) => format!("event {} has the {what} {:?}", event.id, cut(value, QUOTED_MAX)),

@@ -1,4 +1,4 @@
-//! `outboxd purge`.
+//! The `outboxd purge` command, which deletes old finished events, and DEAD ones on request.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) fn purge(
     asked: &ArgMatches,
 ) -> Result<Exit, Error> {
     let mut filter = filter::read(asked);
-    // Here the age counts from when the event was finished.
+    // For `purge`, `--older-than` counts from when the event was finished, not from when it was created.
     let ageless = Error::new(
         Kind::Invalid,
         "purge: say how old the events must be, with --older-than TIME or the setting retention",
@@ -49,7 +49,8 @@ pub(super) fn purge(
     Ok(purged.report(why_left, &[cutoff], Value::Null))
 }
 
-/// Spells the age out, because `6m` may have been meant as months. `now` is in seconds since 1970.
+/// Returns a sentence that states the cutoff in words and as a timestamp, because a user may have meant `6m` as months
+/// rather than minutes. `now` is in seconds since 1970.
 fn cutoff(now: f64, age: Duration) -> String {
     let moment = DateTime::from_timestamp((now - age.as_secs_f64()) as i64, 0);
     let moment = moment.map(|it| format!(", at {}", it.to_rfc3339_opts(SecondsFormat::Secs, true)));

@@ -1,4 +1,4 @@
-//! `outboxd replay`.
+//! The `outboxd replay` command, which sends PUBLISHED events again to one queue.
 
 mod guards;
 mod ids;
@@ -77,7 +77,8 @@ pub(super) fn replay(asked: &ArgMatches, environment: &Environment) -> Result<Ex
 fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
     filter::refuse_times(&replay.filter)?;
     published::require_history(config)?;
-    // With `--id` or `--key`, the input is usually that of a `while read` loop around the command.
+    // Data on standard input suggests a forgotten `--ids -`. That check is skipped with `--id` or `--key`, because the
+    // data then usually belongs to a shell's `while read` loop around this command.
     if !["ids", "filter_id", "filter_key"].iter().any(|it| asked.contains_id(it)) {
         guards::refuse_input();
     }
@@ -131,7 +132,7 @@ fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
     match (&result, sent) {
         (Ok(replayed), None) => say_if_resumed(replayed),
         (Err(error), Some(sent)) if !replay.dry_run => {
-            // These errors say themselves how to go on.
+            // A configuration error has its own advice on how to continue.
             let next = if error.kind() == Kind::Configuration { "" } else { "; the same command resumes it" };
             print::error(format_args!("sent {} before the replay failed{next}", events(sent)));
         }
@@ -163,7 +164,7 @@ fn warn_of_drops(queue: &str, Replayed { dropped, maybe_dropped, .. }: &Replayed
     }
 }
 
-/// A word for scripts, and a sentence for people.
+/// Returns why the replay stopped, as the value of the JSON field `stopped` and as a message for the user.
 fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
     let (word, why) = match stopped {
         Stopped::QueueNotEmpty(count) => (

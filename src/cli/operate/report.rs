@@ -1,4 +1,4 @@
-//! Events as text and as JSON.
+//! Formats events as text and as JSON, and builds the error messages that the operator's commands share.
 
 use std::time::Instant;
 
@@ -11,19 +11,19 @@ use crate::outbox::{Filter, Listed, Outbox, SKIPPABLE, Status, newest_match};
 use crate::shell;
 use crate::text::{self, cut};
 
-/// A JSON object with these fields of a struct, under their own names.
+/// Builds a JSON object from the listed fields of a struct, with the field names as keys.
 macro_rules! fields {
     ($of:ident: $($name:ident),*) => { serde_json::json!({ $(stringify!($name): $of.$name),* }) };
 }
 pub(super) use fields;
 
-/// Refuses flags that do not go together.
+/// Returns a usage error with the text `why` if `is_wrong` is true.
 pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
     if is_wrong { Err(Error::new(Kind::Invalid, why)) } else { Ok(()) }
 }
 
-/// Says that no event has this name, and what else the user may have meant by it. The search for an ordering key of that
-/// name is given up at `until`.
+/// Returns the message that no event has the id `name`, with a hint if the user may have meant something else, such as
+/// a status or an ordering key. The search for such an ordering key stops at `until`.
 pub(super) fn missing(outbox: &mut Outbox, name: &str, until: Instant) -> String {
     let hint = match Status::parse(name) {
         Some(status) => {
@@ -38,12 +38,13 @@ pub(super) fn missing(outbox: &mut Outbox, name: &str, until: Instant) -> String
         None if outbox.config.deletes_confirmed() => "; retention 0s keeps no published event".into(),
         None => String::new(),
     };
-    // A URL that was typed without its flag ends up here.
+    // If the user typed a URL and forgot its flag, the URL arrives here as an id. Its password must not be printed.
     let name = if holds_password(name) { "(hidden)".into() } else { print::one_line(name) };
     format!("there is no event {name} in {}{hint}", outbox.table())
 }
 
-/// Whether an event has this ordering key. The unfinished events come first, because an index finds them.
+/// Returns whether any event has the ordering key `name`. WAITING, FAILED and DEAD events are searched first, because
+/// an index covers them.
 fn is_key(outbox: &mut Outbox, name: &str, until: Instant) -> bool {
     if Instant::now() >= until {
         return false;
@@ -54,7 +55,7 @@ fn is_key(outbox: &mut Outbox, name: &str, until: Instant) -> bool {
     })
 }
 
-/// One JSON object with the fields of both.
+/// Returns the JSON object `document` with the fields of `further` added.
 pub(crate) fn merged(mut document: Value, further: Value) -> Value {
     if let (Value::Object(document), Value::Object(further)) = (&mut document, further) {
         document.extend(further);
@@ -62,21 +63,21 @@ pub(crate) fn merged(mut document: Value, further: Value) -> Value {
     document
 }
 
-/// `1 event`, `2 events`.
+/// Formats a number of events, such as `1 event` or `2 events`.
 pub(super) fn events(count: u64) -> String {
     if count == 1 { "1 event".into() } else { format!("{count} events") }
 }
 
-/// An event in a JSON document.
+/// Returns the JSON object that represents an event in the output of `--json`.
 pub(super) fn event(listed: &Listed) -> Value {
     let stored = fields!(listed: id, event_id, event_type, ordering_key, status, fail_count, created_at, available_at, last_error);
     merged(stored, json!({ "age_seconds": listed.age.map(|age| age.as_secs_f64()) }))
 }
 
-/// Longest last error in a table, in characters.
+/// The printed table cuts an event's last error to this many characters.
 const ERROR_MAX: usize = 160;
 
-/// Longest type or key in a table, in characters.
+/// The printed table cuts an event's type and ordering key to this many characters.
 const NAME_MAX: usize = 60;
 
 /// Prints events as a table.

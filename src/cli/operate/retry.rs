@@ -1,4 +1,4 @@
-//! `outboxd retry`.
+//! The `outboxd retry` command, which makes events due again, so that a relay sends them.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     Ok(retried.report(why_left, &sentences, json!({ "last_due_in_seconds": last_due })))
 }
 
-/// Why a named event was not retried, and what would retry it.
+/// Returns why an event that the user named was not retried, and which flags would retry it.
 fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
     let show = shell::outboxd(&format!("show row:{}", event.id), table);
     let unnamed = |status| !statuses.contains(&status);
@@ -101,7 +101,7 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
     }
 }
 
-/// Refuses flags that do not go together.
+/// Returns a usage error if no events are selected, or if the chosen statuses cannot be retried with the given flags.
 fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
     let is_unfiltered = filter.is_empty() && !all;
     refuse_if(

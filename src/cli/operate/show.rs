@@ -1,4 +1,4 @@
-//! `outboxd show`.
+//! The `outboxd show` command, which prints one event and explains why it is or is not due.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Instant;
@@ -20,7 +20,7 @@ use crate::route::RouteTable;
 use crate::shell;
 use crate::text;
 
-/// The order of the lines for people.
+/// The fields that the text output shows, in the order of its lines.
 const LINES: &str = "id event_id event_type ordering_key status fail_count created_at available_at expired_at \
     last_retried_at published_at last_error headers exchange routing_key payload route";
 
@@ -29,7 +29,7 @@ pub(super) fn command() -> Command {
         ["min_age", "listen", "max_age", "max_failures", "on_dead", "payload_max", "exchange", "routing_key"];
     filter::command("show", &names)
         .about("Show one event, and why it is or is not due now")
-        // Or it would take the event for its value.
+        // `--listen` has an optional value. Without `=`, `show --listen 42` would read the event's id as that value.
         .mut_arg("listen", |it| it.require_equals(true))
         .arg(
             Arg::new("show_id")
@@ -54,7 +54,8 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     };
     let unreadable = outbox.unreadable(shown.listed.id)?;
     let route = routing.route(&shown.listed.event_type);
-    // Whether it can be sent in a body depends on the payload.
+    // If the route has a `body` template, the payload decides whether the event can be sent, so the payload is fetched
+    // even without `--payload`.
     let fits = shown.payload_length.is_some_and(|length| length <= routing.payload_max as u64);
     let whole = outbox::Show { event: Reference::Row(shown.listed.id), payload: true };
     let whole = if route.body.is_some() && fits && !payload { outbox.show(&whole)? } else { None };
@@ -94,14 +95,14 @@ fn retryable_backoff(shown: &Shown) -> Option<i64> {
 
 struct Details {
     shown: Shown,
-    /// All rows with the event id that was asked for.
+    /// The ids of all rows that have the requested event id.
     rows: Vec<i64>,
-    /// Columns, each with the reason.
+    /// The columns whose values cannot be read, each with the reason.
     unreadable: Vec<(&'static str, &'static str)>,
     way: Result<Message, String>,
-    /// What the route's `headers` and `body` make of it, if it has any.
+    /// The message's headers and body as JSON. This is `None` unless the route sets `headers` or `body`.
     message: Option<Value>,
-    /// Why it is or is not due.
+    /// A sentence that explains why the event is or is not due.
     why: String,
 }
 
@@ -117,7 +118,7 @@ fn document(Details { shown, rows, unreadable, way, message, why }: Details, pay
     };
     let headers = match &shown.headers {
         Headers::None => Value::Null,
-        // What is no JSON to us is shown as the text it is.
+        // Headers that cannot be parsed as JSON are shown as a string.
         Headers::Json(text) => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
         Headers::TooLarge(length) => json!(format!("{length} bytes")),
     };
@@ -184,7 +185,8 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
     }
 }
 
-/// Escapes what a terminal would obey, but for lines and tabs. A pipe gets the text as it is.
+/// Escapes control characters other than newline and tab if standard output is a terminal. A pipe or a file gets the
+/// text unchanged.
 fn for_output(text: &str, escape: fn(char) -> String) -> String {
     if !stdout().is_terminal() {
         return text.into();

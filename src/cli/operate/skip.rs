@@ -1,4 +1,4 @@
-//! `outboxd skip`.
+//! The `outboxd skip` command, which marks WAITING, FAILED or DEAD events as SKIPPED.
 
 use clap::{ArgMatches, Command};
 use serde_json::Value;
@@ -68,13 +68,13 @@ fn why_left(event: &Listed) -> String {
     }
 }
 
-/// Says which event `--head` has skipped, or why none.
+/// Returns a sentence that says which event `--head` skipped, or why it skipped none.
 fn about_head(outbox: &mut Outbox, key: String, changes: &Changes) -> Option<String> {
     if let Some(head) = changes.examples.first() {
         return Some(format!("event {}: {}", head.id, print::one_line(&head.event_id)));
     }
     let shown = print::one_line(&key);
-    // This only explains, so an error does not fail the command.
+    // This query only serves the explanation, so its error is ignored and does not fail the command.
     Some(match outbox.head(key).ok()?.map(|head| (head.listed.id, head.standing)) {
         Some((id, standing)) if standing.blocks_key() => {
             format!("key {shown} is blocked by event {id}, which the other conditions exclude")

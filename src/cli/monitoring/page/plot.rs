@@ -1,29 +1,30 @@
-//! A plot of the last hour as an inline SVG: no script, no external resource. Pure.
+//! Draws a plot of the last hour as an inline SVG, without scripts or external resources. This file does no I/O.
 
 use maud::{Markup, html};
 
-/// The drawing's own units. It is as wide as the page gives it.
+/// The plot's width and height in SVG units. The browser stretches the plot to the available width.
 const WIDTH: f64 = 600.0;
 const HEIGHT: f64 = 120.0;
 
-/// How far the plots reach back, in minutes: the least of these that holds all there is, or else an hour.
+/// The possible lengths of the time axis, in minutes. A plot uses the shortest that covers all its points, or else an
+/// hour.
 const REACHES: [f64; 5] = [2.0, 5.0, 10.0, 20.0, 30.0];
 
-/// A value at a moment so many seconds ago; none where it is not known.
+/// A point of a plot: its age in seconds, and its value, which is `None` if it is not known.
 pub(super) type Point = (f64, Option<f64>);
 
 pub(super) struct Plot<'a> {
     pub(super) title: &'a str,
-    /// What is plotted, the oldest first.
+    /// The points to plot, oldest first.
     pub(super) points: &'a [Point],
-    /// How a value reads.
+    /// Formats a value for the plot's labels.
     pub(super) form: &'a dyn Fn(f64) -> String,
-    /// The colour's class.
+    /// The CSS class that sets the plot's colour.
     pub(super) class: &'a str,
 }
 
 impl Plot<'_> {
-    /// A figure with the last and the largest value, and the line.
+    /// Renders the plot as an HTML figure, labelled with its latest and its largest value.
     pub(super) fn html(&self) -> Markup {
         let Self { title, points, form, class } = self;
         let known = || points.iter().filter_map(|(_, value)| *value);
@@ -61,7 +62,7 @@ impl Plot<'_> {
     }
 }
 
-/// The next of 1, 2, 5, 10, ... that is not below.
+/// Rounds `most` up to the next number in the series 1, 2, 5, 10, 20, 50, ..., for the top of the value axis.
 fn nice(most: f64) -> f64 {
     if most <= 1.0 {
         return 1.0;

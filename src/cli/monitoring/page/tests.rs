@@ -1,4 +1,4 @@
-//! The page as a whole: what it says, and that nothing of a row is more than text in it.
+//! Tests of the whole status page: what it shows, and that text from events is never interpreted as HTML.
 
 use super::super::gather::Figures;
 use super::*;
@@ -78,7 +78,7 @@ fn a_relay_that_is_well_says_so() {
     assert!(html(&deployment(), &Numbers::new()).contains("The first poll has not ended yet"));
 }
 
-/// What it shows is old then, however well it looks.
+/// A stuck relay's numbers are outdated, so the page must report an error even if the numbers look healthy.
 #[test]
 fn a_relay_that_is_stuck_is_not_called_well() {
     let deployment = Deployment { silence_max: Duration::ZERO, ..deployment() };
@@ -160,7 +160,8 @@ fn failed_and_dead_events_of_one_cause_share_a_line() {
     assert!([">DEAD<", ">FAILED<", "2 events", "no queue"].iter().all(|it| lines[0].contains(it)), "{page}");
 }
 
-/// A queue that is full refuses each event again and again; none of them is ever due for long.
+/// A full queue rejects each event again and again. The events spend their time backing off, so the age of the oldest
+/// due event does not reveal the problem.
 #[test]
 fn a_queue_that_is_full_is_not_called_well() {
     let mut numbers = numbers();
@@ -208,7 +209,6 @@ fn a_table_that_could_not_be_looked_at_is_not_said_to_be_waited_for() {
     assert!(html(&deployment(), &numbers).contains("could not be read yet"));
 }
 
-/// It loads nothing, and runs nothing.
 #[test]
 fn the_page_needs_nothing_from_elsewhere() {
     let mut numbers = numbers();

@@ -1,4 +1,4 @@
-//! Times and numbers as the page shows them. Pure.
+//! Formats times and numbers for the status page. This file does no I/O.
 
 use std::time::SystemTime;
 
@@ -6,25 +6,25 @@ use chrono::{DateTime, Utc};
 
 use crate::text;
 
-/// `12,345`.
+/// Formats a number with thousands separators, such as `12,345`.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     Vec::from_iter(digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy)).join(",")
 }
 
-/// How long ago that was, in whole seconds.
+/// Formats the time from `at` until `now`, without fractions of a second.
 pub(super) fn ago(at: SystemTime, now: SystemTime) -> String {
     text::age(now.duration_since(at).unwrap_or_default())
 }
 
-/// `19:52:06`, with the date where that is another day.
+/// Formats a time in UTC, such as `19:52:06`. The date is included if it is not the date of `now`.
 pub(super) fn clock(at: SystemTime, now: SystemTime) -> String {
     let (at, now) = (DateTime::<Utc>::from(at), DateTime::<Utc>::from(now));
     let form = if at.date_naive() == now.date_naive() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" };
     at.format(form).to_string()
 }
 
-/// `0`, `0.4`, `12.5`, `812`, `1,204`.
+/// Formats a rate with one decimal at most, and with none from 100 up: `0`, `0.4`, `12.5`, `812`, `1,204`.
 pub(super) fn rate(per_second: f64) -> String {
     match per_second {
         it if it <= 0.0 => "0".into(),

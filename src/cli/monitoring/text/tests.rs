@@ -1,4 +1,4 @@
-//! The text as a whole, and the table in docs/monitoring.md beside it.
+//! Tests of the whole metrics text, and of the table of metrics in docs/monitoring.md.
 
 use std::time::Instant;
 
@@ -87,7 +87,7 @@ fn once() -> String {
     of_once(&run, Some(1_700_000_200.0))
 }
 
-/// Who changes it on purpose writes what it says.
+/// After an intended change, run this test with `OUTBOXD_WRITE_GOLDEN=1` to rewrite the golden files.
 #[test]
 fn the_text_is_what_it_was() {
     for (file, text) in [("run.golden", run()), ("once.golden", once())] {

@@ -1,4 +1,5 @@
-//! Where the inbox is: a flag, a variable or a file. It is no setting, because each consumer has its own.
+//! Reads the URL of the inbox's database from `--inbox-url`, `INBOX_URL` or `INBOX_URL_FILE`. The URL is not one of the
+//! relay's settings, because each consumer has its own inbox.
 
 use clap::{Arg, ArgMatches};
 
@@ -17,7 +18,8 @@ pub(super) fn flag() -> Arg {
         .help("database of the inbox, if not the outbox's database [INBOX_URL]")
 }
 
-/// The inbox's database, if one is named. No problem repeats the URL.
+/// Returns the inbox's database, or `None` if no URL is given. Error messages never contain the URL, which may hold a
+/// password.
 pub(super) fn read(
     asked: &ArgMatches,
     environment: &Environment,

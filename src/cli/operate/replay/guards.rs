@@ -1,4 +1,4 @@
-//! What reaches a replay from outside: signals, and input that nobody asked it to read.
+//! Handles two things that can reach a replay from outside: signals, and unexpected data on standard input.
 
 use std::fs::File;
 use std::io::{BufRead, Seek, stdin};
@@ -16,10 +16,12 @@ use signal_hook::low_level;
 use crate::cli::exit::Exit;
 use crate::cli::print;
 
-/// How long a silent pipe delays the replay. Scripts often inherit one.
+/// If standard input is a pipe, the replay waits this long for data on it. The wait is limited, because scripts often
+/// inherit a pipe that nothing writes to.
 const INPUT_WAIT: Duration = Duration::from_secs(3);
 
-/// Exits if standard input has data: `audit --json | replay` without `--ids -` would send every event.
+/// Exits the process if standard input has data. Otherwise `audit --json | replay` without `--ids -` would send every
+/// PUBLISHED event instead of the missing ones.
 pub(super) fn refuse_input() {
     let refuse = || {
         print::error(
@@ -29,7 +31,7 @@ pub(super) fn refuse_input() {
     };
     let Ok(mut input) = stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
     let Ok(about) = input.metadata() else { return };
-    // A file that is partly read belongs to the calling script.
+    // A file that has been partly read is accepted, because it is the input of the calling script.
     if about.is_file() && about.len() > 0 && input.stream_position().is_ok_and(|at| at == 0) {
         refuse();
     }
@@ -47,17 +49,19 @@ pub(super) fn refuse_input() {
     }
 }
 
-/// Whether a command's standard output is our input. That tells a slow audit from the idle pipe of `ssh` or a CI job.
+/// Returns whether our standard input is the standard output of another process. This distinguishes a pipe from a slow
+/// audit from the idle pipe of `ssh` or a CI job.
 fn is_in_pipeline() -> bool {
     let (Ok(input), Ok(processes)) = (fs::read_link("/proc/self/fd/0"), fs::read_dir("/proc")) else {
         return false;
     };
-    // Both directions of a socket have one name.
+    // If our own standard input and output are one socket, another process that inherited it would look like a writer.
     let writes = |process: PathBuf| fs::read_link(process.join("fd/1")).is_ok_and(|it| it == input);
     !writes("/proc/self".into()) && processes.flatten().map(|it| it.path()).any(writes)
 }
 
-/// A signal still ends the process at once, which the checkpoint makes safe.
+/// On SIGTERM or SIGINT, prints how to resume the replay. The signal still ends the process at once, which is safe
+/// because the replay keeps a checkpoint.
 pub(super) fn explain_signals() {
     let _ = thread::Builder::new().name("outboxd-signals".into()).spawn(|| {
         let Ok(mut signals) = Signals::new([SIGTERM, SIGINT]) else { return };

@@ -13,10 +13,10 @@ use crate::error::Error;
 use crate::outbox::{Outbox, Reference, Status, listed};
 use crate::replay::Rows;
 
-/// How many entries are looked up at once.
+/// The number of ids that are looked up in the outbox at once.
 const BATCH: usize = 900;
 
-/// How many of those that are not found are named.
+/// At most this many ids that are not found get their own error message.
 const NOT_FOUND_SHOWN: u64 = 10;
 
 const FORMS: &str = "give one id per line, or columns under a header with event_id; if the input comes from audit or list, add --json there";
@@ -62,12 +62,14 @@ impl FoundRows {
         published.retain(|it| it.status == Status::Published.name());
         let published: HashMap<_, _> = published.into_iter().map(|it| (it.id, it.event_id)).collect();
         for (InputEvent { name, row }, mut rows) in entries.into_iter().zip(rows) {
-            // Any text can be an event id, so only the outbox can tell one from a title or from several columns.
+            // An event id may be any text. So a line with spaces or separators is rejected as a title or a row of
+            // columns only if the outbox has no such event.
             let has_words = name.contains(char::is_whitespace) || name.contains(SEPARATORS);
             if self.is_from_file && rows.is_empty() && has_words {
                 return Err(refusal(format!("\"{name:.40}\" is not an id: {FORMS}")));
             }
-            // In another outbox, or after a restore, the same row id is another event.
+            // The event id must match too, because in another outbox, or after a restore, the same row id may belong to
+            // a different event.
             rows.retain(|it| published.get(it).is_some_and(|id| row.is_none() || *id == name));
             self.not_found += u64::from(rows.is_empty());
             if rows.is_empty() && self.not_found <= NOT_FOUND_SHOWN {

@@ -1,4 +1,4 @@
-//! Reads what `--ids` is given, one entry at a time: a JSON document with `events`, or a list of ids.
+//! Reads the input of `--ids` one event at a time. The input is a JSON document with `events`, or a list of ids.
 
 use std::cell::Cell;
 use std::fmt;
@@ -12,16 +12,17 @@ use crate::cli::print;
 use crate::cli::secrets::why;
 use crate::error::{Error, Kind};
 
-/// Most bytes of JSON without an event in them. An audit's list of types has to fit.
+/// The JSON input may have at most this many bytes in a row without an event, which limits the memory used. The limit
+/// leaves room for an audit's list of event types.
 const GAP_MAX: usize = 4 << 20;
 
-/// Most bytes of an id, or of a line.
+/// The size limit, in bytes, for an id or a line of the input.
 const NAME_MAX: usize = 16 << 10;
 
 /// One event of the input.
 #[derive(Debug, PartialEq)]
 pub(super) struct InputEvent {
-    /// With a row, its event id. Without one, any name that `--id` takes.
+    /// The event id if `row` is set. Otherwise this is any form of id that `--id` accepts.
     pub(super) name: String,
     pub(super) row: Option<i64>,
 }
@@ -32,7 +33,8 @@ pub(super) fn refusal(why: impl fmt::Display) -> Error {
 
 type Each<'a> = &'a mut dyn FnMut(InputEvent) -> Result<(), Error>;
 
-/// Gives `each` the entries, and returns the document's `selection`.
+/// Calls `each` for every event of the input. Returns the `selection` field if the input is a JSON document that has
+/// one.
 pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
     let mut input = BufReader::new(input);
     let unread = |error| refusal(why(&error));
@@ -62,7 +64,7 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
         if !is_name(&line) {
             return Err(wrong("expected an id, in a line of at most 16 KiB"));
         }
-        // The first half of a row id is the id of another row.
+        // A line without a line end may be truncated, and a truncated row id would name a different row.
         if !line.ends_with('\n') {
             return Err(wrong("it has no line end, so it may be cut off: if it is complete, add one"));
         }
@@ -89,7 +91,7 @@ fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Err
     })
 }
 
-/// Fails when `gap` exceeds [`GAP_MAX`].
+/// A reader that adds the bytes it reads to `gap`, and fails once `gap` exceeds [`GAP_MAX`]. Each event resets `gap`.
 struct Limited<'a, R> {
     input: R,
     gap: &'a Cell<usize>,
@@ -104,11 +106,12 @@ impl<R: Read> Read for Limited<'_, R> {
     }
 }
 
-/// Visits the object, and within it the list of events.
+/// The serde visitor for the input's top-level JSON object, and for the `events` array inside it.
 struct Document<'a> {
     each: Each<'a>,
     gap: &'a Cell<usize>,
-    /// The error of `each`, or the one that the document reports. The parser cannot carry it.
+    /// The error that `each` returned, or that the document's `error` field reports. It is kept here because a serde
+    /// error can carry only text.
     failed: Option<Error>,
 }
 

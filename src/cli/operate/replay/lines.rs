@@ -1,12 +1,15 @@
-//! Finds the id in each line of a list: bare, quoted, CSV with a header, or in `psql`'s frame. Pure.
+//! Finds the id in each line of a list. The list may be bare or quoted ids, CSV with a header, or a table as `psql`
+//! prints it. This file does no I/O.
 
 /// Characters that separate columns.
 pub(super) const SEPARATORS: [char; 5] = [',', ';', '\t', '|', '│'];
 
-/// Column names in order of preference, each with the prefix that keeps a numeric event id from naming a row.
+/// The names that the id column may have, in order of preference. Each has a prefix for its values; `event:` keeps a
+/// numeric event id from being read as a row id.
 const COLUMNS: [(&str, &str); 3] = [("eventid", "event:"), ("messageid", "event:"), ("id", "")];
 
-/// A list's header line. Without one, each whole line is an id.
+/// The column layout that a list's header line describes. The default is for a list without a header, in which each
+/// whole line is an id.
 #[derive(Default)]
 pub(super) struct Header {
     separator: Option<char>,
@@ -26,7 +29,7 @@ impl Header {
         })
     }
 
-    /// The id in a line, in the form that `--id` takes.
+    /// Returns the id in a line, in the form that `--id` accepts.
     pub(super) fn id(&self, line: &str) -> Result<String, &'static str> {
         let cells = cells(line, self.separator);
         let id = cells.get(self.column).filter(|it| cells.len() == self.separators + 1 && !it.is_empty());
@@ -35,7 +38,7 @@ impl Header {
     }
 }
 
-/// Whether a line is empty, a rule, or a footer such as `(5 rows)`.
+/// Returns whether a line holds no data: it is empty, a separator such as `----+----`, or a footer such as `(5 rows)`.
 pub(super) fn is_frame(line: &str) -> bool {
     let footer = line.trim().strip_prefix('(').and_then(|it| it.strip_suffix(')')?.split_once(' '));
     footer.is_some_and(|(count, _)| count.parse::<u64>().is_ok()) || !line.contains(char::is_alphanumeric)
