@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unrecorded_purge_may_have_cut_through_a_claim() {
+    fn an_event_that_may_predate_the_oldest_inbox_row_is_doubtful() {
         let evidence = evidence(1001.0, 5000.0);
         for (created, published, expected) in
             [(999.0, 1001.0, false), (1000.0, 1001.0, true), (0.0, 1060.0, true)]
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_inbox_speaks_only_for_what_came_after_its_beginning() {
+    fn the_inbox_covers_only_events_after_the_first_handled_event_and_the_last_purge() {
         for (purged, event, expected) in [
             (None, event(11, 0.0, 500.0), true),
             (None, event(9, 0.0, 500.0), false),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_in_a_routing_key_stands_for_whole_words() {
+    fn a_hash_wildcard_in_a_routing_key_matches_only_whole_words() {
         let event =
             Publication { destination: (String::new(), "eu.order.paid".into()), ..Publication::default() };
         let fits = |pattern: &str| Evidence::new(&[], &[pattern.into()], None).is_asked_for(&event);

@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_out_sorted_and_once() {
+    fn row_ids_are_returned_sorted_and_without_duplicates() {
         let all = rows(&[65_536, 7, i64::MAX, -1, 7, 65_535, i64::MIN, 0]);
         assert_eq!(Vec::from_iter(all.iter()), [i64::MIN, -1, 0, 7, 65_535, 65_536, i64::MAX]);
     }

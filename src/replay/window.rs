@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_waits_for_the_confirm_of_the_one_before_it() {
+    fn an_event_waits_for_the_confirm_of_the_previous_event_with_its_key() {
         let config = Settings::from(crate::config::Config::new("postgres://h/d", "amqp://h").unwrap());
         let keys = [Some("a"), Some("a"), None, None, Some("b"), Some("b"), Some("held")];
         let mut window = ReplayWindow::new(Vec::from_iter((1..).zip(keys).map(|(id, key)| {

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_from_the_table_counts_unless_the_relay_knows_a_newer_one() {
+    fn a_status_read_from_the_table_is_applied_unless_the_relay_has_a_newer_one() {
         let mut failures = Failures::default();
         failures.record(1, "t", Became::Dead, "no queue");
         failures.update_from_table(1, Some(Status::Failed), SystemTime::UNIX_EPOCH);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn finished_events_make_room_before_those_that_still_fail() {
+    fn a_full_failure_list_drops_published_events_before_failing_ones() {
         let mut failures = Failures::default();
         for id in 0..20 {
             failures.record(id, "t", Became::Failed, &format!("full {id}"));

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_as_a_whole_and_nothing_is_left_beside_it() {
+    fn the_metrics_file_is_replaced_atomically_and_no_temporary_file_remains() {
         let temporary = tempfile::tempdir().unwrap();
         let folder = temporary.path();
         let path = folder.join("outboxd.prom");

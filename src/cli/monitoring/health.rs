@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_relay_is_alive_until_it_was_silent_for_longer_than_any_server_can_make_it() {
+    fn a_relay_counts_as_stuck_only_after_silence_max_without_a_sign_of_life() {
         let numbers = Numbers::new();
         let most = silence_max(Duration::from_secs(10));
         assert_eq!(most, Duration::from_secs(180));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn readiness_needs_a_tick_and_both_servers() {
+    fn a_relay_is_ready_only_after_a_successful_poll_and_with_both_servers_usable() {
         let mut numbers = Numbers::new();
         let unreadiness = |it: &Numbers| unreadiness(it, &TableName::parse("t").unwrap());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the first poll has not ended"));

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_counted_up_to_their_bound() {
+    fn each_bucket_counts_the_values_at_or_below_its_bound() {
         let mut histogram = Histogram::new(&[1.0, 2.0]);
         for value in [0.0, 1.0, 1.5, 2.0, 2.5, 100.0] {
             histogram.observe(value);
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_rise() {
+    fn bucket_bounds_are_strictly_increasing() {
         for bounds in [ANSWER, TICK, BATCH] {
             assert!(bounds.windows(2).all(|pair| pair[0] < pair[1]), "{bounds:?}");
         }

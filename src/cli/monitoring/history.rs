@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_hour_is_kept_and_no_more() {
+    fn the_history_keeps_only_the_last_hour_of_samples() {
         let (mut history, start) = (History::default(), Instant::now());
         let mut at = start;
         for number in 0..1000_u64 {

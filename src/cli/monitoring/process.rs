@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_has_its_figures() {
+    fn every_process_metric_has_a_plausible_value() {
         let least = [0.0, 1e5, 1e6, 3.0, 16.0, 1.0, 1e9];
         for ((name, figure), least) in read(SystemTime::now()).into_iter().zip(least) {
             assert!(figure.is_some_and(|it| it >= least), "{name}: {figure:?}");
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_hold_brackets_and_spaces() {
+    fn cpu_time_is_parsed_even_if_the_process_name_has_parentheses_and_spaces() {
         let stat = "7 (a) b) R 1 2 3 4 5 6 7 8 9 10 250 150 0 0";
         assert_eq!(cpu_seconds(stat), Some(4.0));
         assert_eq!(cpu_seconds("nonsense"), None);

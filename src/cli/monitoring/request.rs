@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_told_from_everything_else() {
+    fn valid_requests_are_parsed_and_invalid_ones_get_the_right_error_status() {
         let get = |path: &str| HttpHead::Get { path: path.into(), head_only: false };
         let read = |head: &[u8]| read(head, false);
         assert_eq!(read(b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"), get("/metrics"));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_for_this_machine_is_not_for_other_hosts_names() {
+    fn a_loopback_listener_rejects_a_host_header_that_names_another_host() {
         for (host, expected) in [
             ("127.0.0.1:9790", true),
             ("127.0.0.2", true),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_says_how_long_it_is_and_that_it_is_the_last() {
+    fn a_response_has_content_length_and_connection_close_headers() {
         let reply = Reply::plain(405, "é");
         let text = String::from_utf8(response(&reply, false)).unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_goes_from_left_to_right_and_leaves_gaps() {
+    fn a_plot_runs_from_oldest_to_newest_and_leaves_gaps_for_unknown_values() {
         let html = plot(&[
             (120.0, Some(0.0)),
             (90.0, Some(5.0)),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_one_value_can_be_plotted() {
+    fn a_plot_renders_with_no_values_or_a_single_value() {
         let html = plot(&[]);
         assert!(html.contains("not known") && !html.contains("<path") && !html.contains("peak"), "{html}");
         assert!(plot(&[(0.0, Some(0.0))]).contains("M600.0 120.0"));
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_top_is_a_round_number() {
+    fn the_top_of_the_value_axis_is_rounded_up_to_a_round_number() {
         for (most, top) in
             [(0.0, 1.0), (0.3, 1.0), (1.0, 1.0), (1.5, 2.0), (42.0, 50.0), (51.0, 100.0), (2300.0, 5000.0)]
         {

@@ -63,7 +63,7 @@ fn numbers() -> Numbers {
 }
 
 #[test]
-fn a_relay_that_is_well_says_so() {
+fn the_page_of_a_healthy_relay_says_all_is_well() {
     let page = html(&deployment(), &numbers());
     for text in [
         "All is well",
@@ -80,7 +80,7 @@ fn a_relay_that_is_well_says_so() {
 
 /// A stuck relay's numbers are outdated, so the page must report an error even if the numbers look healthy.
 #[test]
-fn a_relay_that_is_stuck_is_not_called_well() {
+fn the_page_of_a_stuck_relay_shows_an_error() {
     let deployment = Deployment { silence_max: Duration::ZERO, ..deployment() };
     let page = html(&deployment, &numbers());
     for text in ["<title>outboxd: error</title>", "The relay is stuck", "no sign of life for 0 s"] {
@@ -90,7 +90,7 @@ fn a_relay_that_is_stuck_is_not_called_well() {
 }
 
 #[test]
-fn what_is_wrong_is_said_with_the_commands_to_run() {
+fn the_page_shows_each_problem_with_the_commands_to_run() {
     let mut numbers = numbers();
     numbers.figures = Some(figures());
     let since = Some(SystemTime::now());
@@ -126,7 +126,7 @@ fn what_is_wrong_is_said_with_the_commands_to_run() {
 }
 
 #[test]
-fn texts_of_rows_and_servers_are_only_text() {
+fn text_from_events_and_servers_is_html_escaped() {
     let mut numbers = numbers();
     numbers.figures = Some(figures());
     numbers.not_gathered = Some(EVIL.into());
@@ -163,7 +163,7 @@ fn failed_and_dead_events_of_one_cause_share_a_line() {
 /// A full queue rejects each event again and again. The events spend their time backing off, so the age of the oldest
 /// due event does not reveal the problem.
 #[test]
-fn a_queue_that_is_full_is_not_called_well() {
+fn a_full_queue_shows_as_a_warning_and_later_as_an_error() {
     let mut numbers = numbers();
     let settlement =
         Settlement::Failed { fail_count: 1, backoff: Duration::ZERO, reason: "the queue is full".into() };
@@ -184,7 +184,7 @@ fn a_queue_that_is_full_is_not_called_well() {
 }
 
 #[test]
-fn each_command_names_the_table_unless_it_is_the_usual_one() {
+fn each_suggested_command_names_the_table_unless_it_is_the_default() {
     let mut config =
         Settings::from(crate::config::Config::new("postgres://u@db/app", "amqp://u@mq/shop").unwrap());
     config.database.table = TableName::parse("other.it's").unwrap();
@@ -202,7 +202,7 @@ fn each_command_names_the_table_unless_it_is_the_usual_one() {
 }
 
 #[test]
-fn a_table_that_could_not_be_looked_at_is_not_said_to_be_waited_for() {
+fn the_page_distinguishes_a_failed_read_of_the_table_from_a_pending_one() {
     let mut numbers = numbers();
     assert!(html(&deployment(), &numbers).contains("has not been read yet"));
     numbers.not_gathered = Some("refused".into());
@@ -210,7 +210,7 @@ fn a_table_that_could_not_be_looked_at_is_not_said_to_be_waited_for() {
 }
 
 #[test]
-fn the_page_needs_nothing_from_elsewhere() {
+fn the_page_has_no_scripts_and_loads_no_external_resources() {
     let mut numbers = numbers();
     numbers.figures = Some(figures());
     let page = html(&deployment(), &numbers);

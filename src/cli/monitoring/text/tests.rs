@@ -89,7 +89,7 @@ fn once() -> String {
 
 /// After an intended change, run this test with `OUTBOXD_WRITE_GOLDEN=1` to rewrite the golden files.
 #[test]
-fn the_text_is_what_it_was() {
+fn the_metrics_text_matches_the_golden_files() {
     for (file, text) in [("run.golden", run()), ("once.golden", once())] {
         assert!(!text.contains("untyped"), "a metric is not in metrics.txt: {text}");
         let path = format!("{}/src/cli/monitoring/text/{file}", env!("CARGO_MANIFEST_DIR"));
@@ -101,7 +101,7 @@ fn the_text_is_what_it_was() {
 }
 
 #[test]
-fn what_is_not_known_has_no_sample() {
+fn a_metric_with_an_unknown_or_stale_value_has_no_sample() {
     let mut numbers = Numbers::new();
     let text = |numbers: &Numbers| of_run(numbers, &super::super::process::read(numbers.started));
     let families = |text: &str| text.lines().filter(|line| line.starts_with("# TYPE")).count();
@@ -118,7 +118,7 @@ fn what_is_not_known_has_no_sample() {
 }
 
 #[test]
-fn labels_are_escaped() {
+fn quotes_backslashes_and_newlines_in_label_values_are_escaped() {
     let mut out = Text::default();
     out.line("outboxd_events", "", &[("status", "a\"b\\c\nd")], 1.5);
     assert_eq!(out.0, "outboxd_events{status=\"a\\\"b\\\\c\\nd\"} 1.5\n");

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_counts_only_if_it_is_whole() {
+    fn a_whole_json_document_is_read_and_a_truncated_one_is_rejected() {
         let text = "{\"n\": 1, \"events\": [\n {\"id\": 7,\n \"event_id\": \"12\"}],\n\"selection\": \"s\"}";
         assert_eq!(
             entries(text.as_bytes()),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_input_is_named() {
+    fn invalid_input_gets_an_error_that_names_the_problem() {
         for (text, why) in [
             ("", "is empty"),
             ("\n\r\n", "is empty"),
