@@ -111,7 +111,7 @@ fn open(config: &Settings, order: NodeOrder) -> Result<Session> {
 /// Validates the queue name and the rate, and returns the name under which this replay stores its checkpoint.
 fn selection(replay: &Replay) -> Result<String> {
     let Replay { queue, filter, rows, rate, .. } = replay;
-    // The broker strips line ends when it is asked for a queue, but not when it routes.
+    // Line breaks are rejected because RabbitMQ strips them when it looks up a queue, but not when it routes a message.
     if queue.is_empty() || queue.len() > SHORT_STRING_MAX || queue.contains(['\0', '\r', '\n']) {
         let what = format!(
             "the queue's name must have 1 to {SHORT_STRING_MAX} bytes, and contain no NUL or line break"

@@ -26,7 +26,8 @@ const READ_EVERY: Duration = Duration::from_secs(30);
 /// counts from the table next to the relay's new counts.
 const THROTTLE: Throttle = Throttle::new(70, Duration::from_secs(2));
 
-/// With few events a read mostly waits for the network, so a shorter pause costs the database no more.
+/// The pause is shorter if the table has at most `FEW_EVENTS` events to count. Such a read mostly waits for the
+/// network, so it puts little load on the database.
 const THROTTLE_WITH_FEW_EVENTS: Throttle = Throttle::new(20, Duration::from_secs(2));
 const FEW_EVENTS: u64 = 100;
 
@@ -128,7 +129,8 @@ struct TableReader {
 }
 
 impl TableReader {
-    /// Waits until `until`, and meanwhile reads the table after each change, as far as the pauses allow.
+    /// Waits until `until`. Meanwhile it reads the table whenever the relay reports a change, but never during the
+    /// pause after the previous read.
     fn follow_changes(&mut self, until: Instant) {
         let sleep_until = |moment: Instant| thread::sleep(moment.saturating_duration_since(Instant::now()));
         while self.pause_ends < until {

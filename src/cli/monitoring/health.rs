@@ -10,8 +10,8 @@ use crate::error::Server;
 use crate::error::finding::Finding;
 use crate::source;
 
-/// A working relay may give no sign of life for this long, not counting the time to open sessions. Several database
-/// calls in a row may each time out after 20 s.
+/// A healthy relay may go this long without notifying its observer (a "sign of life"), not counting the time to open
+/// sessions. Several database calls in a row may each time out after 20 s.
 const SILENCE: Duration = Duration::from_secs(150);
 
 /// A working relay may open this many sessions in a row without giving a sign of life.

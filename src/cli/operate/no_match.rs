@@ -23,7 +23,8 @@ pub(super) enum Flag {
     Status,
     OlderThan,
     NewerThan,
-    /// `--since` and `--until` count as one, because an event that was never published fails both.
+    /// This stands for both `--since` and `--until`. They are removed together, because each of them excludes an event
+    /// that was never published.
     Published,
     Error,
 }

@@ -39,7 +39,8 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
         None => None,
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
         Some(path) => {
-            // A URL in the wrong place may hold a password.
+            // The path is hidden in the error if it looks like a misplaced URL or connection string, which may hold a
+            // password.
             let name = path.to_str().filter(|it| !it.contains(['@', '='])).unwrap_or("...");
             let unread = |it| refusal(format!("the file {name:?}: {}; for one event, use --id", why(&it)));
             input::read(File::open(path).map_err(unread)?, each)?
