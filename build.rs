@@ -48,7 +48,7 @@ fn heading(line: &str) -> Option<(&str, &str)> {
 /// that is filled in later can pass for a parameter.
 fn compile(lines: &[&str]) -> Result<String, String> {
     if !lines.first().is_some_and(|it| it.starts_with("-- ")) {
-        return Err("it needs a header that says what it is for".into());
+        return Err("the section needs a header comment that says what it does".into());
     }
     let declared: BTreeMap<&str, &str> =
         lines.iter().filter_map(|it| it.strip_prefix("-- $")?.split(':').next()?.split_once(' ')).collect();

@@ -69,7 +69,7 @@ impl Claim {
     /// # Errors
     /// Fails if the session is lost. The server then releases the rows by itself.
     pub fn give_back(mut self) -> Result<()> {
-        self.execute("giving events back", "rollback")
+        self.execute("releasing claimed events", "rollback")
     }
 
     /// Keeps the server from ending the claim's transaction for being idle. Sends a trivial statement, unless the claim

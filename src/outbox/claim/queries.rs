@@ -122,7 +122,7 @@ impl ClaimQueries for PostgresQueries<'_> {
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
         if let Some(id) = self.duplicate_ids(ids)?.first() {
             self.met_duplicate_ids = true;
-            let what = format!("{WHAT} failed: several unfinished rows have the id {id}");
+            let what = format!("{WHAT} failed: several rows have the id {id}");
             return Err(Error::new(Kind::Configuration, what).with_remedy(renumber(None)));
         }
         let mut rows = std::mem::take(&mut self.fetched);

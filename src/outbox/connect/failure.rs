@@ -71,7 +71,7 @@ pub(super) fn opening_failure(
             ours if !ours.is_transient() => ours,
             // A server that rejects our client certificate may reset the connection before its TLS alert arrives.
             ours if shows_certificate && reason.contains("reset") => {
-                ours.with_remedy("does the server take the certificate in sslcert?")
+                ours.with_remedy("check that the server accepts the client certificate in sslcert")
             }
             ours if reason.contains("authentication error: unsupported") => ours.with_remedy(format!(
                 "outboxd cannot log in with oauth, gss or sspi; give {} another method in pg_hba.conf, such as scram-sha-256",
@@ -85,9 +85,8 @@ pub(super) fn opening_failure(
         SqlState::INSUFFICIENT_PRIVILEGE => {
             ours.with_remedy(format!("grant connect on database {} to {}", quoted(database), quoted(role)))
         }
-        SqlState::TOO_MANY_CONNECTIONS => {
-            ours.with_remedy("end some that nobody needs, or allow more; a relay has two to four")
-        }
+        SqlState::TOO_MANY_CONNECTIONS => ours
+            .with_remedy("close unused connections, or raise the connection limit; a relay uses two to four"),
         _ => ours,
     }
 }
@@ -110,10 +109,12 @@ fn client_failure(what: &str, reason: &str) -> Error {
         Error::new(Kind::Denied(Server::Database), format!("{what} failed: the server asks for a password"))
             .with_remedy("give one in DATABASE_URL, PGPASSWORD or a password file")
     } else if reason.contains("server does not support TLS") {
-        misconfigured("set ssl = on there, or ask for less with sslmode")
+        misconfigured(
+            "set ssl = on in the server's configuration, or choose an sslmode that does not require TLS",
+        )
     } else if reason.contains(" alert ") {
         // With TLS 1.3 the server rejects a client certificate only after the handshake, by sending an alert.
-        misconfigured("the server wants another client certificate: see sslcert and sslkey")
+        misconfigured("the server requires a client certificate that it trusts: check sslcert and sslkey")
     } else if reason.contains("TLS handshake") && reason.contains("certificate") {
         misconfigured("check the server's certificate, and sslrootcert")
     } else if reason.contains("deserializing") || reason.contains("serializing parameter") {
@@ -143,7 +144,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             error.with_remedy(format!("create or complete the table with: {}", init()))
         }
         SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => error.with_remedy(
-            "the relay was held up for longer than claim_max_idle; others may have sent the events since",
+            "the relay stalled for longer than claim_max_idle; other relays may have sent the events since",
         ),
         SqlState::DATATYPE_MISMATCH => {
             error.with_remedy(format!("was a column's type changed? bring the table up to date with: {}", init()))
@@ -167,7 +168,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         // This message comes from PgBouncer, which does not translate its messages.
         _ if db.message().contains("startup parameter") => {
             error.of_kind(Kind::Configuration).with_remedy(
-                format!("a pooler refuses it: init has to reach the server directly, and for the rest leave it out of the address; {SCHEMA_AT_POOLER}"),
+                format!("a pooler rejects this parameter: for init, connect directly to the server; for other commands, remove the parameter from the URL; {SCHEMA_AT_POOLER}"),
             )
         }
         _ => error,

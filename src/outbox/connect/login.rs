@@ -52,8 +52,11 @@ pub(super) fn connect(
     let escaped_path = path.replace('\\', r"\\").replace(' ', r"\ ");
     options.options(&format!("{other_options} -c search_path={escaped_path}"));
     with_path(options)?.ok_or_else(|| {
-        Error::new(Kind::Configuration, format!("{what} failed: the URL's schema was dropped"))
-            .with_remedy(SCHEMA_AT_POOLER)
+        Error::new(
+            Kind::Configuration,
+            format!("{what} failed: the session did not get the URL's schema as its search_path"),
+        )
+        .with_remedy(SCHEMA_AT_POOLER)
     })
 }
 
@@ -98,10 +101,11 @@ fn log_in(
     // server's error quotes that name, so the error is replaced to keep the password out of the log.
     let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
     connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
-        (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => {
-            Error::new(kind, format!("{what} failed: the server refuses the user, whose name holds a colon"))
-                .with_remedy("write the colon between user and password as it is, not as %3A")
-        }
+        (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => Error::new(
+            kind,
+            format!("{what} failed: the server rejected the user name, which contains a colon"),
+        )
+        .with_remedy("in the URL, write the colon between user and password as a plain colon, not as %3A"),
         (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
         _ => error,
     })

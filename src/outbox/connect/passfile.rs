@@ -38,7 +38,7 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
         Err(error) => return Err(ignored(error.to_string())),
     };
     if !metadata.is_file() {
-        return Err(ignored("it is no plain file".into()));
+        return Err(ignored("it is not a regular file".into()));
     }
     let file = fs::File::open(path).map_err(|error| ignored(error.to_string()))?;
     if metadata.permissions().mode() & 0o077 != 0 {
@@ -55,7 +55,7 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
             key.host,
             key.port,
             key.database,
-            if key.user.is_empty() { "(none: the address must name one)" } else { key.user },
+            if key.user.is_empty() { "(none: the URL must name a user)" } else { key.user },
         )),
     }
 }
@@ -111,7 +111,7 @@ mod tests {
     fn a_path_that_is_not_a_regular_file_is_not_opened() {
         // Opening a named pipe, or reading an endless device, could block for ever.
         let key = PasswordKey { host: "h", port: 1, database: "d", user: "u" };
-        assert!(password(Path::new("/dev/zero"), &key).unwrap_err().contains("no plain file"));
+        assert!(password(Path::new("/dev/zero"), &key).unwrap_err().contains("not a regular file"));
         assert_eq!(password(Path::new("/nowhere/at/all"), &key), Ok(None));
     }
 

@@ -163,7 +163,7 @@ fn unavailable(text: String) -> Error {
 }
 
 fn thread_gone(what: &str) -> Error {
-    Error::new(Kind::Internal, format!("{what} failed: the session's thread is gone"))
+    Error::new(Kind::Internal, format!("{what} failed: the database session's thread ended unexpectedly"))
 }
 
 /// Returns the error for an attempt to connect that timed out. The setting `open_timeout` is divided among the URL's
@@ -293,7 +293,9 @@ impl DatabaseSession {
         // closed channel. If the reply cannot be sent, the caller has already stopped waiting.
         match &self.calls {
             Some(calls) => drop(calls.try_send(Box::new(move |client| drop(reply.send(work(client)))))),
-            None => drop(reply.send(Err(unavailable(format!("{what} failed: the session was given up"))))),
+            None => drop(reply.send(Err(unavailable(format!(
+                "{what} failed: the database session was abandoned after an earlier timeout"
+            ))))),
         }
         PendingCall { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }

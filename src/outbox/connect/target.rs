@@ -75,7 +75,7 @@ impl LoginFacts {
 pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'static str> {
     match (wanted, access) {
         (SessionAttrs::ReadOnly, Access::Writable) => {
-            Some("database is not read only, as target_session_attrs demands")
+            Some("the database accepts writes, but target_session_attrs asks for a read-only one")
         }
         (SessionAttrs::Any | SessionAttrs::ReadOnly, _) | (_, Access::Writable) => None,
         (_, Access::Standby) => Some("database does not allow writes: it is a standby"),

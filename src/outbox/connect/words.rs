@@ -37,7 +37,7 @@ pub(super) const REPLICA_IDENTITY_CHECK: &str = "CheckCmdReplicaIdentity";
 const SYNTAX_OR_NAME_CODES: [&str; 5] = ["42601", "42602", "42704", "42883", "42P01"];
 
 /// The text that replaces the server's message for an error inside a function.
-const FUNCTION: &str = "a function of the table's own failed, and the database's log says why";
+const FUNCTION: &str = "a trigger or another function failed, and the database's log says why";
 
 /// The fields of a server error that decide whether its message is safe to show.
 #[derive(Debug, Clone, Copy, Default)]
@@ -84,7 +84,8 @@ fn of(error: ServerError<'_>) -> Cow<'_, str> {
         // These errors also have a context when they come from a parallel worker, so the text does not blame a
         // function.
         Some("53" | "58") if error.is_inside => {
-            "the server ran out of a resource or had a system error, and the database's log says what".into()
+            "the server ran out of a resource or had a system error, and the database's log has the details"
+                .into()
         }
         Some("38" | "39") => FUNCTION.into(),
         _ if error.is_inside => FUNCTION.into(),
@@ -100,10 +101,10 @@ pub(crate) fn value(code: &str) -> &'static str {
     match code {
         "22001" => "a value is too long for its type",
         "22003" => "a number is out of range",
-        "22007" | "22008" | "22009" => "a time is not one, or out of range",
-        "22021" | "22P05" => "a character does not fit an encoding",
-        "22P02" | "22P03" => "a value has not the form that its type takes",
-        _ => "a value is refused",
+        "22007" | "22008" | "22009" => "a date or time is invalid or out of range",
+        "22021" | "22P05" => "a character is invalid in an encoding or cannot be converted",
+        "22P02" | "22P03" => "a value has an invalid format for its type",
+        _ => "a value is invalid",
     }
 }
 
@@ -134,12 +135,9 @@ mod tests {
         let secret = r#"invalid input syntax for type integer: "s3cr3t""#;
         let error = |code: &'static str| ServerError { code, message: secret, ..ServerError::default() };
         for (error, expected) in [
-            (
-                error("22P02"),
-                "a value has not the form that its type takes, and the database's log says which",
-            ),
+            (error("22P02"), "a value has an invalid format for its type, and the database's log says which"),
             (error("22003"), "a number is out of range, and the database's log says which"),
-            (error("22999"), "a value is refused, and the database's log says which"),
+            (error("22999"), "a value is invalid, and the database's log says which"),
             (
                 ServerError { table: Some("t"), constraint: Some("c"), ..error("23514") },
                 r#"a row of table "t" violates the check constraint "c""#,
@@ -149,7 +147,7 @@ mod tests {
                 r#"a row of table "t" violates a not-null constraint of column "x""#,
             ),
             (error("23505"), "a row violates the unique constraint"),
-            (error("38000"), "a function of the table's own failed, and the database's log says why"),
+            (error("38000"), "a trigger or another function failed, and the database's log says why"),
         ] {
             assert_eq!(of(error), expected, "{error:?}");
         }
@@ -159,18 +157,18 @@ mod tests {
     fn the_message_of_an_error_inside_a_function_is_hidden() {
         let secret = "syntax error in tsquery: \"s3cr3t\"";
         for (code, routine, expected) in [
-            ("42601", "makepol", "a function of the table's own failed"),
-            ("42P01", "RangeVarGetRelidExtended", "a function of the table's own failed"),
-            ("42704", "typenameType", "a function of the table's own failed"),
-            ("0A000", "timestamptz_trunc", "a function of the table's own failed"),
-            ("XX000", "plperl_call", "a function of the table's own failed"),
+            ("42601", "makepol", "a trigger or another function failed"),
+            ("42P01", "RangeVarGetRelidExtended", "a trigger or another function failed"),
+            ("42704", "typenameType", "a trigger or another function failed"),
+            ("0A000", "timestamptz_trunc", "a trigger or another function failed"),
+            ("XX000", "plperl_call", "a trigger or another function failed"),
             // The next four errors pass on the message and the SQLSTATE of another server.
-            ("08003", "dblink_conn_not_avail", "a function of the table's own failed"),
-            ("55P03", "dblink_res_error", "a function of the table's own failed"),
-            ("P0001", "dblink_res_error", "a function of the table's own failed"),
-            ("57014", "pgfdw_report_error", "a function of the table's own failed"),
+            ("08003", "dblink_conn_not_avail", "a trigger or another function failed"),
+            ("55P03", "dblink_res_error", "a trigger or another function failed"),
+            ("P0001", "dblink_res_error", "a trigger or another function failed"),
+            ("57014", "pgfdw_report_error", "a trigger or another function failed"),
             ("58P01", "read_binary_file", "the server ran out of a resource or had a system error"),
-            ("22P02", "boolin", "a value has not the form that its type takes"),
+            ("22P02", "boolin", "a value has an invalid format for its type"),
             ("23514", "ExecConstraints", "a row violates the check constraint"),
         ] {
             let routine = Some(routine);

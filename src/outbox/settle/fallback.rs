@@ -158,8 +158,9 @@ impl Settle<'_> {
     /// Returns the error to report for a row whose update was silently undone.
     pub(super) fn silent_rejection(&self) -> Error {
         let duplicate = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
-        let remedy =
-            format!("a trigger, rule or policy of the table does so{duplicate}: fix that, or the row");
+        let remedy = format!(
+            "a trigger, rule or policy of the table keeps the row unchanged{duplicate}: fix that, or the row"
+        );
         Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
             .with_remedy(remedy)
     }
@@ -270,13 +271,13 @@ pub(super) fn rejection(error: &postgres::Error) -> Error {
     let ours = failure(WHAT, error);
     match Cause::of(error) {
         Cause::Unsupported => ours.of_kind(Kind::Configuration).with_remedy(
-            "if a rule replaces the statement, make it a trigger; if Citus distributes the table, use a local one",
+            "if a rule replaces the statement, make it a trigger; if Citus distributes the table, use a local table",
         ),
         Cause::Damaged => ours.with_remedy(
-            "a damaged value keeps the row from being marked or skipped: write that value anew, or delete the row",
+            "a damaged value keeps the row from being marked or skipped: overwrite that value, or delete the row",
         ),
         _ if lacks_partition(error) => ours.with_remedy("create the missing partition, or a default partition"),
-        _ => ours.with_remedy("a trigger or constraint of the table refuses it: fix that, or the row"),
+        _ => ours.with_remedy("a trigger or constraint of the table rejects the update: fix that, or the row"),
     }
 }
 

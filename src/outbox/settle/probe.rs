@@ -16,7 +16,7 @@ use crate::outbox::{Claim, WriteProbe};
 use super::fallback::{affects_every_row, rejection};
 use super::{Settle, settle_error};
 
-pub(in crate::outbox) const PROBING: &str = "making sure that events can be marked";
+pub(in crate::outbox) const PROBING: &str = "checking that the table accepts updates";
 
 /// The write probe concludes that the whole table rejects updates only if at least this number of test updates failed.
 /// With fewer failures the individual rows may be at fault, so events are sent as usual.

@@ -227,7 +227,7 @@ impl ModelDatabase {
         let share = self.chance.between(50, 100);
         let due = |backoff: std::time::Duration| now + micros(backoff) * share / 100;
         let Some(row) = self.get_mut(id) else { return false };
-        assert_eq!(row.lock, Some(session), "row {id} is settled by who does not hold it");
+        assert_eq!(row.lock, Some(session), "row {id} is settled by a session that has not locked it");
         if !row.is_unfinished() || row.is_kept {
             return false;
         }

@@ -72,7 +72,7 @@ impl Wire<'_> {
         (self.pause)(Wish::Time(self.delay()));
         let mut rows = self.rows.borrow_mut();
         if !rows.backends.contains_key(&session) {
-            return Err(gone("before it was done"));
+            return Err(gone("before the statement ran"));
         }
         Ok(what(&mut rows))
     }
@@ -91,7 +91,7 @@ impl Wire<'_> {
         let now = rows.now;
         match rows.backends.get_mut(&session) {
             Some(it) => it.idle_since = Some(now),
-            None => return Err(gone("after it was done")),
+            None => return Err(gone("after the statement ran")),
         }
         Ok(answer)
     }
@@ -191,7 +191,7 @@ impl<'y> ModelOutbox<'y> {
         ids.sort_unstable();
         ids.dedup();
         assert_eq!(ids.len(), settlements.len(), "an event has two outcomes in one claim");
-        assert!(ids.iter().all(|id| claim.rows.contains(id)), "an event is settled that is not the claim's");
+        assert!(ids.iter().all(|id| claim.rows.contains(id)), "a settled event does not belong to the claim");
         let session = claim.session.number;
         // Other sessions cannot see the updates before the commit, and the commit is atomic. So the first round trip
         // changes nothing, and the second applies all outcomes.
