@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_events_of_a_key_are_sendable_up_to_the_first_gap() {
+    fn the_events_of_a_key_are_sendable_up_to_the_first_one_that_is_not_locked() {
         let rows = [row(1, "a"), row(2, ""), row(3, "a"), row(5, "a"), row(6, "b"), row(7, "c")];
         let (keys, counts) = keys(&rows);
         assert_eq!((keys.join(""), &counts[..]), ("abc".into(), &[3, 1, 1][..]));

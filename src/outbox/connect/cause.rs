@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_inside_a_function_proves_neither_a_damaged_row_nor_an_unusable_table() {
+    fn an_error_inside_a_function_is_not_classified_as_a_damaged_row_or_an_unusable_table() {
         for (code, routine, outside, inside) in [
             ("XX000", None, Cause::Damaged, Cause::Unknown),
             ("0A000", None, Cause::Unsupported, Cause::Definition),

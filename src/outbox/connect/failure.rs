@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_context_of_a_wait_for_a_table_is_told_from_that_of_a_function_or_a_row() {
+    fn a_lock_timeout_on_a_row_or_in_a_function_does_not_count_as_a_wait_for_the_table() {
         let table = "waiting for RowExclusiveLock on relation 16384 of database 5";
         let row = "while updating tuple (0,1) in relation \"t\"";
         for (context, expected) in [
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn each_sqlstate_maps_to_the_kind_of_error_that_says_who_can_fix_it() {
+    fn sqlstates_map_to_denied_configuration_unavailable_or_internal_errors() {
         for (code, kind) in [
             ("28P01", Kind::Denied(Server::Database)),
             ("42501", Kind::Denied(Server::Database)),

@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_hidden_and_names_are_shown() {
+    fn an_error_message_hides_values_but_names_the_table_column_and_constraint() {
         let secret = r#"invalid input syntax for type integer: "s3cr3t""#;
         let error = |code: &'static str| ServerError { code, message: secret, ..ServerError::default() };
         for (error, expected) in [

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_is_a_literal_whatever_is_in_it() {
+    fn a_time_zone_is_quoted_so_that_it_cannot_inject_sql() {
         for (zone, expected) in [
             (None, "set local time zone default"),
             (Some("Asia/Tokyo"), "set local time zone 'Asia/Tokyo'"),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn identifiers_are_quoted() {
+    fn table_and_schema_names_are_quoted() {
         for (name, expected) in [
             ("event_outbox", r#""event_outbox""#),
             ("app.Events", r#""app"."Events""#),
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_filled_in_but_not_in_the_name_of_the_table() {
+    fn a_table_name_that_looks_like_a_placeholder_is_not_replaced() {
         let of = |name: &str| {
             let database = Database { table: table(name), ..database(None) };
             let all = claim::FETCH.to_owned() + status::HAS_DUE;
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_filled_in_is_not_looked_at_again() {
+    fn placeholders_inside_a_filled_in_value_are_not_replaced() {
         let values = [("a", "{b}{a}"), ("b", "{a"), ("a b", "}")];
         for (text, expected) in [
             ("", ""),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn index_names_fit_an_identifier() {
+    fn index_names_are_shortened_to_the_identifier_limit() {
         let long = "é".repeat(31);
         assert!(suffixed(&table(&long), "unfinished").len() <= IDENTIFIER_MAX);
         assert_eq!(suffixed(&table("s.event_outbox"), "keys"), "event_outbox_keys");
