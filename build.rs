@@ -36,7 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let out = Path::new(&out);
     fs::write(out.join("topics.rs"), code)?;
     fs::write(out.join("parts.rs"), format!("&{:?}", Vec::from_iter(parts)))?;
-    // For the test that prepares them all.
+    // A test uses this list to prepare every statement on a real server.
     Ok(fs::write(out.join("statements.rs"), format!("&{statements:?}"))?)
 }
 
@@ -44,8 +44,8 @@ fn heading(line: &str) -> Option<(&str, &str)> {
     line.strip_prefix("-- ")?.split_once(": ").filter(|(kind, _)| ["name", "part"].contains(kind))
 }
 
-/// Drops the comments, and writes each `$name` as its name and type between NULs. No SQL text can hold a NUL, so nothing
-/// that is filled in later can pass for a parameter.
+/// Removes a section's comments, and replaces each `$name` with the parameter's name and type between two NUL
+/// characters. SQL text cannot contain a NUL, so no text that is filled in later can be mistaken for a parameter.
 fn compile(lines: &[&str]) -> Result<String, String> {
     if !lines.first().is_some_and(|it| it.starts_with("-- ")) {
         return Err("the section needs a header comment that says what it does".into());
@@ -61,7 +61,8 @@ fn compile(lines: &[&str]) -> Result<String, String> {
         sql += before;
         match declared.get(name) {
             Some(kind) => sql += &format!("\0{name} {kind}\0"),
-            // The end of a regular expression, a dollar quote, or `%1$s` of format().
+            // This `$` is not a parameter. It ends a regular expression, or belongs to a dollar quote or to `%1$s` in
+            // format().
             None if name.is_empty() || rest.starts_with('$') || before.ends_with(char::is_numeric) => {
                 sql += &format!("${name}")
             }

@@ -1,8 +1,9 @@
--- What `outboxd adopt` reads of an application's own outbox table.
+-- `outboxd adopt` uses these statements to examine an application's own outbox table.
 
 -- name: columns
--- No rows unless it is a plain or a partitioned table. A domain counts as its base type.
--- $table text: its quoted name
+-- Describes each column of the table. Returns no rows unless the table is a plain or a partitioned one. A domain counts
+-- as its base type.
+-- $table text: the table's quoted name
 select
     quote_ident(attname) as name,
     case
@@ -12,7 +13,7 @@ select
         else base.typname::text
     end as kind,
     attnotnull or own.typnotnull as is_not_null,
-    -- A partitioned table's unique index must also hold the partition key.
+    -- A partitioned table's unique index must also include the partition key, so those columns are allowed too.
     exists (
         select
         from pg_index
@@ -25,7 +26,8 @@ select
         replace(substring(preset from '^''((?:[^'']|'''')*)''::[^'']+$'), '''''', ''''),
         substring(preset from '^[0-9]+$')
     ) as default_value,
-    -- These are the constants that a partial index or a CHECK compares the column with, by `=` or `in`, and an enum's labels.
+    -- Collects the values that the schema mentions for the column: an enum's labels, and the constants with which a
+    -- partial index or a CHECK compares the column by `=` or `in`.
     -- The shortest condition comes first, because the index for the poller's query usually names a single value.
     array(
         select coalesce(replace(constant[1], '''''', ''''), constant[2])
@@ -60,8 +62,9 @@ where attrelid = to_regclass($table) and attnum > 0 and not attisdropped
 order by attnum
 
 -- name: similar
--- A table that may be meant: one in another letter case or schema, or else any outbox.
--- $name text: without a schema
+-- Suggests a table for a name that was not found. A table with that name in another letter case or schema is preferred.
+-- Otherwise any table with "outbox" in its name is returned.
+-- $name text: the table's name without its schema
 select nspname::text as schema, relname::text as name
 from pg_class
 join pg_namespace on pg_namespace.oid = relnamespace
@@ -70,27 +73,30 @@ order by lower(relname) <> lower($name), relname like 'event_outbox%', 1, 2
 limit 1
 
 -- name: limits
--- Follows the session's `begin`. It is an error if row security would hide rows.
+-- Adjusts the transaction after `session::begin`. With row_security off, a query fails if a policy would hide rows.
 set local row_security = off;
 set local jit = off;
 set local statement_timeout = {milliseconds}
 
 -- name: sample
--- The first rows that may be pending, and the first of the others. Reads the whole table if few are pending. Locks: none.
--- $pending_max int8: how many rows that may be pending
--- $done_max int8: how many other rows
+-- Returns a sample of the rows that may be pending, and a sample of the other rows. The statement reads the whole table
+-- if few rows are pending.
+-- Locks: none.
+-- $pending_max int8: the size of the sample of pending rows
+-- $done_max int8: the size of the sample of other rows
 (select true as is_pending, array[{values}]::text[] as texts from {table} where {pending} limit $pending_max)
 union all
 (select false, array[{values}]::text[] from {table} where ({pending}) is not true limit $done_max)
 
 -- name: large_objects
--- Which of the numbers are those of large objects. This needs no privilege on the objects.
--- $numbers oid[]: the payloads that could be
+-- Returns each given number that is the oid of a large object. This needs no privilege on the objects.
+-- $numbers oid[]: the payloads that look like an oid
 select oid::text as number from pg_largeobject_metadata where oid = any ($numbers)
 
 -- name: counts
--- The most frequent values of the columns that may mark a row as done. Each row also has the number of all pending rows.
--- The values of the oldest row come first: `column` is one that grows with time. Reads the whole table. Locks: none.
+-- Counts the most frequent values of the columns that may mark a row as done. Each result row also has the total number
+-- of pending rows. The values of the oldest row come first, judged by {column}, which grows with time.
+-- The statement reads the whole table. Locks: none.
 select texts, count, pending
 from (
     select

@@ -1,15 +1,15 @@
--- Appending events in the application's transaction.
+-- These statements append events in the application's transaction.
 
 -- name: events
--- Appends events in their order, through the table's function, in the caller's transaction.
--- The payloads are text or bytea, as the function takes them.
--- Returns the event ids in the same order. Locks: none that keep others waiting.
--- Seconds, because the days of an interval are the calendar's, which may have 23 or 25 hours.
--- $event_types text[]: all arrays have one length
+-- Appends events in the caller's transaction by calling the table's append function, and returns their event ids. The
+-- order of the arrays is kept. The payloads are text or bytea, depending on the function.
+-- Durations are passed in seconds, because a day in an interval is a calendar day, which may have 23 or 25 hours.
+-- Locks: none that keep others waiting.
+-- $event_types text[]: this and all other arrays have one element for each event
 -- $payloads {payload_type}[]
 -- $ordering_keys text[]
 -- $headers text[]: JSON
--- $lives float8[]: in seconds
+-- $lives float8[]: the time until the event expires, in seconds
 -- $delays float8[]: in seconds
 -- $due_times float8[]: in seconds since 1970, instead of a delay
 -- $exchanges text[]
@@ -43,6 +43,6 @@ order by event.number
 
 -- name: lock
 -- Locks ordering keys before their events are appended, in the caller's transaction.
--- Locks: an advisory one for each key, until the transaction ends. The caller's lock_timeout bounds the wait.
+-- Locks: an advisory lock for each key, until the transaction ends. The caller's lock_timeout bounds the wait.
 -- $keys text[]
 select {function}($keys)

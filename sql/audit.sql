@@ -1,24 +1,24 @@
--- PUBLISHED events, as an audit reads them.
+-- An audit uses these statements to read PUBLISHED events.
 
 -- part: published
--- When a PUBLISHED row was published, in seconds since 1970; null if that is not known. Programs that know only the
--- original nine columns leave published_at empty.
+-- Yields the time at which a PUBLISHED row was published, in seconds since 1970, or null if it is unknown. Other
+-- columns stand in for published_at, because programs that know only the original nine columns leave it null.
 date_part('epoch', coalesce(published_at::timestamptz, last_retried_at::timestamptz, created_at::timestamptz))
 
 -- part: published_within
--- Whether an audit or a replay means a row.
--- $since float8: in seconds since 1970. Each of the three is null for no condition
+-- True if a row is within the range of times and ids that an audit or a replay covers.
+-- $since float8: in seconds since 1970. Each of these three parameters may be null for no limit
 -- $until float8
 -- $last_id int8
 ($since is null or {published} >= $since) and ($until is null or {published} <= $until) and ($last_id is null or id <= $last_id)
 
 -- name: id_range
--- The lowest and the highest row id; null in an empty table.
+-- Returns the lowest and the highest row id. Both are null if the table is empty.
 -- Index: primary key. Locks: none.
 select min(id)::bigint as first, max(id)::bigint as last from {table}
 
 -- name: rows
--- What an audit needs of some rows. Times are in seconds since 1970.
+-- Returns the values that an audit needs from the given rows. Times are in seconds since 1970.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select

@@ -1,20 +1,22 @@
--- Whether the table takes what will be written, tried on made-up values.
+-- These statements use made-up values to check that the table will accept the relay's writes.
 
 -- name: begin
--- Begins a question that may fail; `end` ends it. It may run the application's functions, so it must not write.
+-- Opens a savepoint for a query that may fail. The query may run the application's functions, so the transaction is
+-- made read-only until `end` rolls the savepoint back.
 savepoint trial;
 set transaction read only
 
 -- name: end
--- Ends what `begin` began, whether it failed or not.
+-- Rolls back the savepoint that `begin` opened, whether or not the query failed.
 rollback to savepoint trial;
 release savepoint trial
 
 -- name: constraints
--- The table's CHECKs and foreign keys, each as a condition on a row. A foreign key yields one for each of its columns.
--- The CHECKs that child tables add are included. That of a partition holds only for rows within its bounds.
--- Reads the catalogue only.
--- $table text: its quoted name
+-- Returns the table's CHECK constraints and foreign keys, each as a condition on a row. A foreign key yields one
+-- condition for each of its columns. The CHECKs that child tables add are included, and a partition's CHECK applies
+-- only to rows within the partition's bounds.
+-- Reads the catalog only.
+-- $table text: the table's quoted name
 with recursive children as (
     select inhrelid from pg_inherits where inhparent = to_regclass($table)
     union
@@ -50,9 +52,9 @@ cross join unnest(conkey, confkey) as pair (ours, theirs)
 join pg_attribute as ours on ours.attrelid = conrelid and ours.attnum = pair.ours
 join pg_attribute as theirs on theirs.attrelid = confrelid and theirs.attnum = pair.theirs
 where conrelid = to_regclass($table) and contype = 'f' and conparentid = 0
-    -- The key sees rows that row security may hide from us.
+    -- A foreign key also sees the rows that row security hides from our role, so we could not test such a key.
     and not row_security_active(confrelid)
-    -- A null in another column of the key switches it off.
+    -- A foreign key is not enforced if one of its columns is null, so a key with another nullable column is skipped.
     and not exists (
         select from pg_attribute
         where attrelid = conrelid and attnum = any(conkey) and attnum <> pair.ours and not attnotnull
@@ -60,22 +62,21 @@ where conrelid = to_regclass($table) and contype = 'f' and conparentid = 0
 order by name
 
 -- name: row
--- Whether a constraint refuses both of two made-up rows. Does not read the outbox.
+-- Returns whether a constraint's condition rejects both of two made-up rows. The statement does not read the outbox.
 select bool_and(({condition}) is false) as refuses
 from (select {first} union all select {second}) as made_up
 
 -- name: status
--- A row if the default of the column status is none of our statuses.
--- Reads no table.
+-- Returns the default of the column status, but only if it is not one of our statuses. The statement reads no table.
 select status::text
 from (select ({default})::{type} as status) as new
 where status::text not in ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED')
 
 -- name: update
--- Fails if the server refuses every update of the table. Nothing runs, not even a trigger.
+-- Fails if the server rejects every update of the table. The update is only planned, so not even a trigger runs.
 -- Locks: the table, as a writer does.
 explain update {table} set fail_count = fail_count
 
 -- name: value
--- Fails if an enum or a domain refuses a value. Locks: none.
+-- Fails if an enum or a domain rejects a value. Locks: none.
 select cast({value} as {type})::text

@@ -4,8 +4,9 @@
 -- Opens a claim's transaction. The row locks taken in it are the lease, and the timeouts below limit the lease: the
 -- server itself ends a claim whose relay is frozen, or whose host or network has vanished.
 --
--- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings. READ COMMITTED is explicit,
--- because a role's default may be stricter, and a claim would then fail with 40001 when another relay is running.
+-- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings. READ COMMITTED is
+-- explicit, because a role's default may be stricter, and a claim would then fail with 40001 when another relay is
+-- running.
 -- The plan must not depend on statistics: on a table that was never analysed the planner would sort the whole
 -- backlog for each claim. With the other plan types disabled, only a scan of the index of unfinished rows remains.
 begin isolation level read committed read write;
@@ -23,18 +24,19 @@ set local enable_hashjoin = off;
 set local enable_mergejoin = off;
 set local enable_seqscan = off;
 set local jit = off;
--- A prepared statement would otherwise be planned again for the values of each claim.
+-- Without a generic plan, a prepared statement would be planned again for the values of each claim.
 set local plan_cache_mode = force_generic_plan;
--- Takes the table lock that the settle will need. Otherwise CREATE INDEX could get its lock in between: the settle would wait
--- for it, and an ALTER TABLE in the same migration would deadlock. Unlike LOCK TABLE this works with privileges on
--- columns, and unlike an UPDATE it fires no trigger.
+-- Takes the table lock that the settle will need. Otherwise CREATE INDEX could get its lock in between: the settle
+-- would wait for it, and an ALTER TABLE in the same migration would deadlock. Unlike LOCK TABLE this works with
+-- privileges on columns, and unlike an UPDATE it fires no trigger.
 explain (costs off) update {table} set status = status where false;
--- Only PostgreSQL 17 and later have transaction_timeout. Disable it, or it would end a claim that is waiting for its confirms.
+-- Only PostgreSQL 17 and later have transaction_timeout. Disable it, or it would end a claim that is waiting for its
+-- confirms.
 select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null
 
 -- name: touch
--- Keeps an open claim alive. Returns whether the role may run `blocks_migration`, because an error in that statement
--- would abort the claim.
+-- Keeps an open claim alive. Also returns whether the role may run `blocks_migration`. That is checked first, because a
+-- permission error in `blocks_migration` would abort the claim.
 select has_table_privilege('pg_catalog.pg_locks', 'select')
     and has_function_privilege('pg_catalog.pg_lock_status()', 'execute')
     and has_function_privilege('pg_catalog.pg_blocking_pids(integer)', 'execute')
@@ -52,10 +54,12 @@ select exists (
 )
 
 -- name: search
--- Reads a bounded span of rows, and runs the statement `claimed`, which locks among them. Only these are `wanted`: due rows
--- without a key, and the due rows of each key whose first unfinished event is in the span and is due. So nothing is locked
--- behind an event that is DEAD or not due. Every result row also describes the span; without an event there is one row for that.
--- Index: that of the span, and the partial index on key and id, once for each key. Locks: as in `lock_wanted`.
+-- Reads a span, which is a limited number of unfinished rows, and locks those of its rows that may be sent.
+-- The query {span} reads the span. `wanted` picks its due rows without a key, and the due rows of each key whose head
+-- (see `head_of`) is in the span and is due. So no row is locked behind an event that is DEAD or not due. The query
+-- {claimed} then locks the wanted rows.
+-- Every result row also has a summary of the span. If no row was locked, the result is one row with only the summary.
+-- Index: as in {span}, and the partial index on key and id, once for each key. Locks: as in `lock_wanted`.
 -- $confirmed int8[]: rows that are confirmed but not marked yet. They do not block their key
 --
 -- The plan is the same whatever the statistics say (see `begin`).
@@ -97,7 +101,8 @@ left join (
 ) as claimed on true
 
 -- name: span_by_id
--- The span of the next unfinished rows in id order. `among` narrows it to the rows that `scheduled::due_ids` has found.
+-- Reads a span for `search`: the next unfinished rows in id order. {among} may narrow the span to the rows that
+-- `scheduled::due_ids` has found.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $first_id int8
 -- $span int4
@@ -113,8 +118,9 @@ limit $span
 id = any($due_ids)
 
 -- name: span_by_due_time
--- The span of the rows whose due time has come lately: ended back-offs, schedules, and events that an operator has retried.
--- Index: the one by due time. Locks: none.
+-- Reads a span for `search`: the rows that became due in the last $within seconds. These are events whose back-off has
+-- ended, whose scheduled time has come, or that an operator has retried.
+-- Index: the partial index by due time. Locks: none.
 -- $within float8: in seconds
 -- $span int4
 select id, {span_key} as key, {state} as state, {is_paused} as is_paused
@@ -127,14 +133,15 @@ order by {tried}, available_at
 limit $span
 
 -- part: not_skipped
--- True unless the relay has the row in an open claim, or has not yet written its last outcome. The server hashes a subquery,
--- but would compare each row with the whole array.
+-- True unless the relay has the row in an open claim, or has not yet written its last outcome. The array is wrapped in
+-- a subquery, because the server hashes a subquery but would compare each row with every element of an array.
 -- $skipped int8[]
 id not in (select unnest($skipped))
 
 -- name: lock_wanted
--- Locks the due rows that are `found` or `in_range`, in id order. No other relay can take them until the claim's transaction
--- ends. `search` has found its rows due already, but another relay may have changed one since the statement began.
+-- Locks due rows in id order. {is_wanted} chooses the rows, and is either the part `found` or the part `in_range`. No
+-- other relay can take the rows until the claim's transaction ends. The rows are tested for being due even after
+-- `search`, because another relay may have changed one since the statement began.
 -- Index: the partial index on the ids of unfinished rows. Locks: the rows, against other relays' claims and against
 -- changes. Rows that are already locked are skipped.
 -- $rows_max int4
@@ -146,21 +153,23 @@ limit $rows_max
 for no key update skip locked
 
 -- part: in_range
--- Stands in for `search` amid a backlog of which every event could be sent so far.
+-- True if a row is in the given range of ids and is not excluded. A claim uses this instead of `search` during a
+-- backlog in which every event so far could be sent.
 -- $first_id int8
 -- $last_id int8
 (id between $first_id and $last_id and {not_skipped})
 
 -- part: found
--- True if `search` wants the row.
+-- True if a row is in the list `wanted` of the statement `search`.
 id = any(array(select id from wanted))
 
 -- part: destination_key
--- The row's routing key if it has one, and otherwise the event's ordering key.
+-- Yields the row's routing key if it has one, and otherwise the event's ordering key.
 (coalesce(nullif(left(routing_key, 256), ''), left(ordering_key, 256), '') collate "C")
 
 -- part: destination
--- The columns that decide where an event goes, as one text. `DestinationText` builds the same text from a fetched row.
+-- Yields an event's destination as one text, made of its type, exchange and routing key or ordering key.
+-- `DestinationText` builds the same text in Rust from a fetched row.
 (
     left(coalesce(event_type::text, ''), 256) collate "C"
     || chr(10) || coalesce('=' || left(exchange, 256), '')
@@ -175,27 +184,29 @@ id = any(array(select id from wanted))
 
 -- part: paused
 -- True if the relay has paused the event's destination.
--- $paused text[]: the beginnings of the destinations to leave out
--- $not_paused text[]: the whole destinations to take nevertheless
+-- $paused text[]: a destination that begins with one of these texts is paused
+-- $not_paused text[]: a destination that equals one of these texts is not paused
 ({destination} ^@ any($paused) and {destination} not in (select unnest($not_paused)))
 
 -- part: due_unless_paused
--- Stands in for the part `due` while the relay has paused a destination. An event that is to be ended unsent is claimed all
--- the same, so that it expires in time and frees its key.
+-- Replaces the part `due` while the relay has paused a destination. An event that will become EXPIRED or DEAD without
+-- being sent is claimed even if its destination is paused, so that it expires in time and frees its key.
 (case {state} when 'due' then not {paused} else {due} end)
 
 -- part: stored
--- The table's columns that the part `fetched` reads, except last_error.
+-- Lists the table's columns that the part `fetched` reads, except last_error.
 id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at
 
 -- part: fetched
--- The columns that a claim fetches from a row of `outbox`, with the payload as stored. `claim/fetch.rs` reads them.
--- $payload_max int4: in bytes. A larger payload comes as null, as it does where `fits` is false
--- $headers_max int4: in bytes. Headers with a longer text come as null
+-- Lists the columns that a claim fetches from a row of `outbox`, with the payload as stored. `claim/fetch.rs` reads
+-- them.
+-- $payload_max int4: in bytes. The payload is returned as null if it is larger, or if `fits` is false
+-- $headers_max int4: in bytes. The headers are returned as null if their text is longer
 --
--- A message cannot carry more than 255 bytes of some texts, so those are cut at 256 characters, which still shows that they
--- are too long. A time without a zone is read in the session's time zone, and 'infinity' becomes null.
+-- AMQP limits ids, types, exchanges and routing keys to 255 bytes. Texts are therefore cut at 256 characters, which
+-- still shows that they are too long. A time without a zone is read in the session's time zone, and 'infinity' becomes
+-- null.
 outbox.id::bigint,
 left(coalesce(event_id::text, ''), 256) as event_id,
 left(coalesce(event_type::text, ''), 256) as event_type,
@@ -240,8 +251,8 @@ where (select set_config('statement_timeout', '5s', true)) is not null
 -- Index: the partial index on the ids of unfinished rows. Locks: none beyond those that the claim holds.
 -- $ids int8[]
 --
--- The settle's statement timeout is set here, where it costs no extra round trip. The timeout is short, so that a trigger
--- that hangs on one row leaves time to write the other rows.
+-- The settle's statement timeout is set here, where it costs no extra round trip. The timeout is short, so that a
+-- trigger that hangs on one row leaves time to write the other rows.
 select {fetched}
 from {table} as outbox, (select true as fits) as always
 where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
@@ -284,7 +295,7 @@ for no key update skip locked
 -- the key's next events may be far from the position that the walk has reached.
 -- Index: the partial index on key and id. Locks: as in `lock_wanted`.
 -- $keys text[]
--- $rows_max int4: for each key
+-- $rows_max int4: the limit for each key
 select outbox.*
 from unnest($keys) as wanted (key)
 cross join lateral (
@@ -342,8 +353,8 @@ left join lateral (
 ) as outbox on true
 
 -- name: duplicate_ids
--- Returns each of the given ids that belongs to several unfinished rows. It runs only on a table that allows duplicate
--- ids.
+-- Returns each of the given ids that belongs to several rows that are unfinished or DEAD. It runs only on a table that
+-- allows duplicate ids.
 -- Index: the partial indexes on id, because such a table may have no other. Locks: none.
 -- $ids int8[]
 select id::bigint
@@ -357,7 +368,7 @@ having count(*) > 1
 
 -- name: lock_ids
 -- Locks rows with the inner statement, but returns only their ids. The planner drops the unused columns of a subquery,
--- and a span leaves out its keys for this statement, so an unreadable size or key cannot fail it.
+-- and `search` reads no keys when it runs this statement. So an unreadable size or key cannot make it fail.
 -- Index and locks: as in the inner statement.
 select id::bigint from (
 {lock}
@@ -375,7 +386,7 @@ where id = any($ids) and status in ('WAITING', 'FAILED')
 -- Fetches rows as `fetch` does, but without reading last_error, which may be their only unreadable value.
 -- Index and locks: as in `fetch`.
 -- $ids int8[]
--- $note text: stands in for last_error
+-- $note text: the text to return in place of last_error
 select {fetched}
 from (
     select {stored}, $note as last_error, true as fits

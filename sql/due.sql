@@ -1,14 +1,15 @@
--- When an event is due, and which keys are held back. Claims and the operator's commands share these rules.
+-- These parts decide when an event is due, and which ordering keys are blocked. Claims and the operator's commands
+-- share these rules.
 
 -- part: state
--- Why an unfinished event is or is not to be claimed now. This is the only place that decides it.
---   expired, over_max_age, at_limit   claimed whatever its due time, to be ended unsent
---   backing_off, scheduled            its available_at has not come
---   young                             stage 1 still has its chance
---   tried                             tried during this drain; without this rule a drain could go on for ever
+-- Yields the state of an unfinished event, which says whether a claim may take it now. No other SQL decides that.
+--   expired, over_max_age, at_limit   claimed even before its due time, to become EXPIRED or DEAD unsent
+--   backing_off, scheduled            not claimed: its available_at is in the future
+--   young                             not claimed: younger than min_age, so the application may still send it
+--   tried                             not claimed: tried during this drain, which could otherwise go on for ever
 --   due                               claimed, to be sent
--- A column such as timestamp(0) may have rounded a time up. So an event counts as young or tried only if it would without
--- that rounding. `settle/early.rs` keeps a drain from repeating the attempts that this rule then misses.
+-- A column such as timestamp(0) may have rounded a time up. So the tests for young and tried subtract the largest
+-- possible rounding error. `settle/early.rs` keeps a drain from repeating the attempts that this rule then misses.
 -- $min_age float8: in seconds
 -- $max_age float8: in seconds, or null
 -- $max_failures int4
@@ -21,9 +22,9 @@ case
         and ({keeps_schedule} and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
-    -- The last attempt is dated in the future. If the clock was set back since, the back-off is void. But a column
-    -- without a zone also reads an hour ahead before summer time ends, and there the back-off must hold. Local
-    -- time tells the two apart.
+    -- The last attempt is dated in the future, which has two possible causes. If the clock was set back since the
+    -- attempt, the back-off is ignored. But a column without a time zone also reads an hour ahead just before summer
+    -- time ends, and then the back-off must hold. Comparing local times tells the two cases apart.
     when last_retried_at > statement_timestamp() + interval '1 minute'
         and (status = 'FAILED' or last_error is not null)
         and available_at is distinct from 'infinity' then
@@ -36,12 +37,14 @@ case
         end
     when available_at > statement_timestamp() then
         case
-            -- `retry` clears both columns, so the events that it spreads over time are scheduled.
+            -- `outboxd retry` clears fail_count and last_retried_at, so the events that it spreads over time count as
+            -- scheduled.
             when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then 'backing_off'
             when status = 'WAITING' and last_error is not null then 'backing_off'
             else 'scheduled'
         end
-    -- An application's clock may be a little ahead. An event that is dated further ahead is old enough.
+    -- The application's clock may be a little ahead, so an event from the near future is young. An event that is dated
+    -- further ahead than min_age and 60 s is not young, or it would wait until that date.
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - {created_at_rounding})
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
@@ -51,17 +54,18 @@ case
 end
 
 -- part: keeps_schedule
--- Whether available_at is still the time that the event was scheduled for. The first attempts without a confirm leave it as
--- it is. A back-off replaces it with a time after the attempt.
+-- True if available_at is still the time for which the event was scheduled. The first unconfirmed attempts do not
+-- change available_at, but a back-off replaces it with a time after the attempt.
 (coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at))
 
 -- part: due
--- Whether an unfinished event is to be claimed now.
+-- True if a claim may take an unfinished event now.
 ({state} not in ('backing_off', 'scheduled', 'young', 'tried'))
 
 -- part: candidates
--- For each key, its first event that may hold the key back: one that is dead or has a due time. A recursive table expression.
--- Index: the one of such events; one step for each key, however many events the key has.
+-- Defines a recursive table expression that finds, for each key, the first event that may block the key. Such an event
+-- is DEAD or has a due time.
+-- Index: the partial index on key and id of such events, with one lookup for each key, however many events it has.
 -- $keys_max int4
 candidates as (
     (
@@ -90,13 +94,14 @@ candidates as (
 )
 
 -- part: is_held
--- Whether the first unfinished event of this key is dead, backs off or is scheduled.
+-- True if the key {column} is blocked, because its head (see `head_of`) is DEAD, in back-off or scheduled.
 (select status = 'DEAD' or {state} in ('backing_off', 'scheduled') {head_of {column}})
 
 -- part: held
--- All such keys.
--- Index: that of `candidates`, and the one on key and id. Locks: none.
--- The list is only a hint, so its user must still check each key that it lacks. It reads one page when nothing is held.
+-- Lists the blocked keys.
+-- Index: as in `candidates`, and the partial index on key and id. Locks: none.
+-- The list may be incomplete, so the caller must still check each key that is not in it. The query reads only one page
+-- if no key is blocked.
 with recursive {candidates}
 select candidates.key::text
 from candidates

@@ -1,9 +1,10 @@
--- The consumer's inbox.
+-- These statements work on the inbox, in which consumers record the events that they have handled.
 
 -- name: first_time
--- Writes down that a consumer handles an event, in the caller's transaction; no row when it is written down already.
--- By the primary key. Waits for another transaction that writes the same: it is the first time if that one is rolled
--- back.
+-- Records in the caller's transaction that a consumer handles an event. No row is inserted if the event is already
+-- recorded. If another transaction is recording the same event, the statement waits, and inserts the row only if that
+-- transaction rolls back.
+-- Index: primary key.
 -- $consumer text
 -- $event_id text
 insert into event_inbox (consumer, event_id)
@@ -11,12 +12,14 @@ values ($consumer, $event_id)
 on conflict do nothing
 
 -- name: lock
--- Lets one `init` of the inbox work at a time: `create table if not exists` fails when another one is creating it.
--- Locks: an advisory one, until the transaction ends; waited for.
+-- Lets only one `init` of the inbox run at a time, because `create table if not exists` fails while another session is
+-- creating the same table.
+-- Locks: an advisory lock, until the transaction ends. The statement waits for it.
 select pg_advisory_xact_lock(hashtextextended('outboxd init event_inbox', 0))
 
 -- name: state
--- The inbox's time, and whether this role may record a purge: null if an older `init` made the inbox without that table.
+-- Returns the database's time $age seconds ago, and whether this role may record a purge. The second value is null if
+-- the table event_inbox_purged is missing, because an older `init` created the inbox.
 -- Locks: none.
 -- $age float8: how many seconds to go back
 select
@@ -25,11 +28,12 @@ select
 from unnest(array['select', 'insert', 'update']) as privilege
 
 -- name: purge
--- Deletes some old rows. A ctid repeats among partitions, so it names a row only together with the tableoid.
--- Scans the table, unless rows are named. Locks: the rows that it deletes; skips those that are locked.
+-- Deletes a batch of old rows. A ctid can repeat among partitions, so it identifies a row only together with the
+-- tableoid.
+-- Index: none, unless event ids are given. Locks: the deleted rows. Rows that are already locked are skipped.
 -- $before timestamptz
 -- $rows_max int8
--- $consumer text: with the event ids, only these rows; null for any
+-- $consumer text: if not null, only this consumer's rows with the given event ids are deleted
 -- $event_ids text[]
 with free as materialized (
     select tableoid as part, ctid as place
@@ -42,11 +46,12 @@ delete from event_inbox
 where ctid = any(array(select place from free)) and (tableoid, ctid) in (select part, place from free)
 
 -- name: old
--- The next old rows, by consumer. A purge needs this order to get past rows that it cannot delete.
+-- Lists the next old rows in the order of the primary key, grouped by consumer. A purge needs this order to get past
+-- rows that it cannot delete.
 -- Index: primary key. Locks: none.
 -- $before timestamptz
 -- $rows_max int8
--- $consumer text: with the event id, the row to begin after
+-- $consumer text: the list begins after the row with this consumer and event id
 -- $event_id text
 select consumer::text, array_agg(event_id::text order by event_id) as event_ids
 from (
@@ -69,15 +74,15 @@ on conflict (only_row) do update
 set received_before = greatest(event_inbox_purged.received_before, excluded.received_before)
 
 -- name: purged
--- Up to when the inbox was purged, in seconds since 1970; null if never.
+-- Returns the time up to which the inbox was purged, in seconds since 1970, or null if it was never purged.
 -- Locks: none.
 select date_part('epoch', max(received_before)) as purged from event_inbox_purged
 
 -- name: page
--- One page of a consumer's inbox. Times are in seconds since 1970.
+-- Returns one page of a consumer's inbox. Times are in seconds since 1970.
 -- Index: primary key. Locks: none.
 -- $consumer text
--- $after text: an event id
+-- $after text: the page begins after this event id
 -- $page_rows int8
 select event_id, date_part('epoch', received_at::timestamptz) as received
 from event_inbox
@@ -86,7 +91,7 @@ order by event_id
 limit $page_rows
 
 -- name: handled
--- Which of these events a consumer has handled.
+-- Returns each of the given event ids that the consumer has handled.
 -- Index: primary key. Locks: none.
 -- The LIMIT forces one look-up for each id. Without statistics the planner may read all rows of the consumer.
 -- $consumer text

@@ -1,8 +1,9 @@
--- What `init` runs besides the files of `schema/`.
+-- `outboxd init` runs these statements in addition to the files in `schema/`.
 
 -- name: begin
--- Prepares init's session. Writers that queue behind its wait for a lock wait a second at most. The role's other limits
--- must not end an index build; transaction_timeout exists from PostgreSQL 17 on.
+-- Prepares the session of `init`. The lock timeout is one second, because the application's writers queue behind a
+-- statement that waits for a lock. The role's other timeouts are disabled, so that they cannot end an index build. Only
+-- PostgreSQL 17 and later have transaction_timeout.
 set lock_timeout = '1s';
 set default_transaction_read_only = off;
 set default_transaction_isolation = 'read committed';
@@ -11,21 +12,21 @@ set jit = off;
 select set_config('transaction_timeout', '0', false) where current_setting('transaction_timeout', true) is not null
 
 -- name: lock
--- Takes the lock that lets one `init` work at a time, if it is free. It ends with the session.
--- Asked for again and again rather than waited for: a session that waits holds a snapshot, and building an index
--- concurrently waits for all snapshots, so two inits would wait for each other.
--- $table text: its quoted name
+-- Tries to take the lock that lets only one `init` run at a time. The lock is held until the session ends.
+-- The caller repeats this statement instead of waiting in it. A waiting session holds a snapshot, and a concurrent
+-- index build waits for all snapshots, so two runs of `init` would wait for each other.
+-- $table text: the table's quoted name
 select pg_try_advisory_lock(hashtextextended('outboxd init ' || $table, 0))
 
 -- name: wait_long
--- For a validation and for concurrent index builds: no reader or writer queues behind their waits. A build waits for every
--- older snapshot in the database, and a timeout leaves an invalid index.
+-- Raises the lock timeout for validating a constraint and for concurrent index builds, whose waits block no reader or
+-- writer. A build waits for every older snapshot in the database, and a timeout would leave an invalid index.
 select set_config('lock_timeout', '1h', false), pg_backend_pid() as pid
 
 -- name: blockers
--- The transactions that a session waits for, or those that hold a lock on a table or its partitions.
--- Every role may read this much.
--- $pid int4: the session, or null
+-- Lists the transactions that block the session $pid, and those that hold a lock on the given table or its partitions.
+-- The statement needs no special privilege.
+-- $pid int4: the process id of the waiting session, or null
 select distinct
     virtualtransaction,
     concat(
@@ -33,7 +34,7 @@ select distinct
     ) as who
 from pg_locks
 left join pg_stat_activity using (pid)
--- An index build also waits for the snapshot of this very query.
+-- Our own session is left out, because an index build also waits for the snapshot of this query.
 where granted and pid is distinct from pg_backend_pid() and (
     coalesce(pid, 0) in (select unnest(pg_blocking_pids($pid)))
     or relation in (select relid from {tree})
@@ -45,7 +46,8 @@ where granted and pid is distinct from pg_backend_pid() and (
 create schema if not exists {schema};
 
 -- name: in_schema
--- Fills in the table's schema, so that the function below works under any search path.
+-- Looks up the table's schema and fills it into {statement}, so that the function which {statement} creates works under
+-- any search path.
 do {outer}
 begin
 execute format({inner}
@@ -78,6 +80,6 @@ end
 $do$;
 
 -- name: index_drop
--- Makes room for a new index where a concurrent build was interrupted and left an unusable one.
--- Cannot run in a transaction. Locks: none that keep readers or writers out.
+-- Drops the invalid index that an interrupted concurrent build has left, so that the index can be built again. The
+-- statement cannot run in a transaction. Locks: none that keep readers or writers out.
 drop index concurrently if exists {index}

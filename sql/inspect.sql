@@ -1,7 +1,7 @@
--- What `check` asks. Nothing here writes.
+-- These are the queries of `outboxd check`. None of them writes.
 
 -- name: server
--- The server's version, the session's role, and whether the server is a standby.
+-- Returns the server's version, the session's role, and whether the server is a standby.
 -- Locks: none.
 select
     current_setting('server_version') as version,
@@ -10,9 +10,9 @@ select
     pg_is_in_recovery() as is_standby
 
 -- name: standbys
--- How many synchronous standbys a commit waits for, and how many are connected. The setting is a list of names, which may
--- stand in `FIRST n (...)`, `ANY n (...)` or `n (...)`. Without the privileges of pg_read_all_stats a standby's state is
--- hidden, so it counts by its name.
+-- Returns how many synchronous standbys a commit waits for, and how many are connected. synchronous_standby_names is a
+-- list of names, which may be wrapped in `FIRST n (...)`, `ANY n (...)` or `n (...)`. Without the privileges of
+-- pg_read_all_stats a standby's state is hidden, so the standby then counts if its name is in the list.
 -- Locks: none.
 with setting as (
     select names, regexp_match(names, '^\s*(?:first|any)?\s*(\d+)\s*\((.*)\)\s*$', 'i') as counted
@@ -35,12 +35,13 @@ select
 from setting
 
 -- name: privileges
--- All tables with a name, and the role's privileges on each. The one that the name resolves to comes first.
--- Reads the catalogue only, and needs no right on the table or its schema. Locks: the weakest one, for the size.
--- $schema text: or null
+-- Lists the tables with the given name in any schema, and the role's privileges on each. The table that the name
+-- resolves to comes first. The statement reads only the catalog, and needs no privilege on the table or its schema.
+-- Locks: ACCESS SHARE on the table, to read its size.
+-- $schema text: the table's schema, or null for any
 -- $name text
 -- $read text[]: the columns that a relay reads
--- $written text[]: those that it writes
+-- $written text[]: the columns that a relay writes
 select
     namespace.nspname::text as schema,
     $schema is not null or pg_table_is_visible(relation.oid) as is_meant,
@@ -78,8 +79,8 @@ order by 2 desc, 1
 limit 20
 
 -- name: catalog_grants
--- The statements that let the role read those system catalogs and views that have one of these names, and that it may not
--- read now. Reads no catalog, so it works whichever is revoked. Locks: none.
+-- Returns a GRANT for each of the named system catalogs and views that the role may not read. The statement itself
+-- reads no catalog, so it works whichever privilege was revoked. Locks: none.
 -- $names text[]
 select distinct format('grant select on pg_catalog.%I to %I', name, current_user) as statement
 from unnest($names) as name
@@ -87,8 +88,9 @@ where not has_table_privilege(to_regclass('pg_catalog.' || quote_ident(name)), '
 order by 1
 
 -- name: function_grants
--- The same for system functions. A grant has to name the argument types of an overloaded function.
--- Reads the catalogue only. Locks: none.
+-- Returns a GRANT for each of the named system functions that the role may not execute. A grant has to name the
+-- argument types of an overloaded function.
+-- Reads the catalog only. Locks: none.
 -- $names text[]
 select format('grant execute on function pg_catalog.%s to %I', oid::regprocedure, current_user) as statement
 from pg_proc
@@ -96,13 +98,14 @@ where proname = any($names) and pronamespace = 'pg_catalog'::regnamespace and no
 order by 1
 
 -- name: exposed
--- Which of PUBLIC and the roles that web APIs give their visitors (PostgREST, Supabase, Neon) may read or write rows.
--- Null if none may. Row security without a policy for a role shuts it out.
+-- Returns the public roles that may read or write the table's rows, or null if there are none. The public roles are
+-- PUBLIC and the roles that web APIs give their visitors (PostgREST, Supabase, Neon). A role is left out if row
+-- security is enabled and no policy admits the role.
 -- $table text: the table's quoted name
--- Reads the catalogue only. Locks: none.
+-- Reads the catalog only. Locks: none.
 select
     string_agg(distinct visitor.name::text, ', ' order by visitor.name::text) as roles,
-    -- A partition can be read directly, by privileges of its own.
+    -- Partitions are listed too, because a partition has its own privileges and can be read directly.
     concat_ws(', ', $table, string_agg(distinct nullif(relation.oid, to_regclass($table)::oid)::regclass::text, ', ')) as tables
 from pg_class as relation, (
     select 0::oid as oid, 'public'::name as name, false as bypasses
@@ -126,18 +129,18 @@ where relation.oid in (select relid from {tree})
     )
 
 -- name: onlookers
--- The triggers, rules and policies that see a settle, by kind and quoted name. Triggers count if they are enabled, not
--- internal, and fire on an update of these columns. Policies count if they apply to the role and filter anything. That
--- includes select policies, because the updated row must pass them.
--- Reads the catalogue only. Locks: none.
--- $table text: its quoted name
+-- Lists the triggers, rules and policies that can affect a settle, with their kind and quoted name. A trigger is listed
+-- if it is enabled, is not internal, and fires on an update of the written columns. A policy is listed if it applies to
+-- the role and can reject a row. That includes SELECT policies, because the updated row must pass them.
+-- Reads the catalog only. Locks: none.
+-- $table text: the table's quoted name
 -- $written text[]: the columns that a relay writes
--- $filters bool: whether the role's policies, taken together, may refuse a row
+-- $filters bool: whether the role's policies, taken together, may reject a row
 -- $deletes bool: whether a settle deletes, so that triggers and rules on DELETE count too
 with recursive relation as (
     select to_regclass($table)::oid as oid, false as is_child
     union
-    -- Partitions, and what inherits in the old way: the table's rows may be in any of them.
+    -- Partitions and inheriting tables are included, because the table's rows may be stored in any of them.
     select inhrelid, true
     from relation
     join pg_inherits on inhparent = relation.oid
@@ -147,7 +150,8 @@ from relation
 join pg_trigger on tgrelid = relation.oid
 where not tgisinternal
     and tgenabled in ('O', 'A')
-    -- The bits mean: for each row (1), insert (4), delete (8), update (16). A row changes partition by a delete and an insert.
+    -- The bits of tgtype mean: for each row (1), insert (4), delete (8), update (16). A row changes partition by a
+    -- delete and an insert.
     and (
         tgtype & 16 <> 0
         or $deletes and tgtype & 8 <> 0
@@ -155,7 +159,7 @@ where not tgisinternal
             select from relation as any_level where regexp_split_to_array(pg_get_partkeydef(any_level.oid), '[ (),]') && $written
         )
     )
-    -- On a child only row triggers fire. Leave out a partition's copies of its parent's.
+    -- On a child table, only row triggers fire. A partition's copies of its parent's triggers are left out.
     and (not is_child or (tgtype & 1 <> 0 and tgparentid = 0))
     and (
         cardinality(tgattr::int2[]) = 0
@@ -186,18 +190,18 @@ where polrelid = to_regclass($table)
 order by 1 desc, 2
 
 -- name: explain
--- How the server would do a statement, without doing it.
--- Locks: the weakest one on the table.
+-- Returns the plan of a statement without running it.
+-- Locks: ACCESS SHARE on the table.
 explain (costs off)
 {statement}
 
 -- name: kinds
--- Counts the first and the last events of some statuses by type and destination. Texts are grouped and returned as bytes,
--- whatever their collation is.
--- Index: the partial one of these statuses, from both ends (see `session::by_index`). Locks: none.
--- $sample int8: how many events from either end
+-- Counts a sample of events by type and destination. The sample is the oldest and the newest events with the given
+-- statuses. Texts are grouped and returned as bytes, so that their collation does not matter.
+-- Index: the partial index for these statuses, from both ends (see `session::by_index`). Locks: none.
+-- $sample int8: how many events to read at each end
 -- $kinds_max int8
--- $left_out int8[]: row ids
+-- $left_out int8[]: the ids of rows that are not counted
 -- $only_delayed bool: whether only events with an x-delay header count
 with seen as (
     (
@@ -229,18 +233,18 @@ order by 4 desc, 1
 limit $kinds_max
 
 -- name: overtaking
--- One of the first unfinished rows that was created over an hour after the row with the highest id. A sequence that is
--- behind makes such rows. The hour allows for long transactions.
--- Index: primary key, and the partial one of unfinished rows. Locks: none.
+-- Looks for a sign that the id sequence is behind the table's ids. Returns the id of an unfinished row, among the first
+-- 10,000, that was created over an hour after the row with the highest id. The hour allows for long transactions.
+-- Index: primary key, and the partial index on the ids of unfinished rows. Locks: none.
 select min(id)::bigint
 from (select id, created_at from {table} where status in ('WAITING', 'FAILED') order by id limit 10000) as lowest
 where created_at <= statement_timestamp()
     and created_at > (select created_at + interval '1 hour' from {table} order by id desc limit 1)
 
 -- name: strays
--- Among the newest rows: those without a known status, and unfinished ones dated over a minute ahead. For each, a count and the
--- lowest id.
--- Index: primary key, and the partial one of unfinished rows. Locks: none.
+-- Counts two kinds of suspect rows among the newest: rows without a known status, and unfinished rows whose created_at
+-- is over a minute in the future. Also returns the lowest id of each kind.
+-- Index: primary key, and the partial index on the ids of unfinished rows. Locks: none.
 select *
 from (
     select count(*) as without_status, min(id)::bigint as first_without_status
@@ -254,8 +258,8 @@ cross join (
 ) as future
 
 -- name: page
--- The next ids of events with these statuses.
--- Index: the partial one of these statuses. Locks: none.
+-- Returns the next page of ids of the events with the given statuses.
+-- Index: the partial index for these statuses. Locks: none.
 -- $first_id int8
 select outbox.id::bigint
 from {table} as outbox
@@ -264,10 +268,11 @@ order by outbox.id
 limit 1000
 
 -- name: readable
--- Reads what the messages of rows need, and fails if a value is damaged or cannot be had as UTF-8.
+-- Reads the values from which the rows' messages are built. Fails if a value is damaged or cannot be converted to
+-- UTF-8.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
--- $seconds float8: after which it reads no further row
+-- $seconds float8: the statement reads no further row after this time
 select sum(
     octet_length(convert_to(concat_ws(' ', event_id, event_type, ordering_key, headers, exchange, routing_key), 'UTF8'))
     + octet_length(convert_to(concat(payload), 'UTF8'))
@@ -276,7 +281,7 @@ from {table}
 where id = any($ids) and clock_timestamp() < statement_timestamp() + make_interval(secs => $seconds)
 
 -- name: event_id
--- A row's event id, as bytes.
+-- Returns a row's event id as bytes.
 -- Index: primary key. Locks: none.
 -- $id int8
 select convert_to(left(coalesce(event_id::text, ''), 256), {wire}) as event_id from {table} where id = $id

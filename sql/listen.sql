@@ -1,9 +1,9 @@
--- LISTEN and NOTIFY on the table's channel.
+-- These statements run LISTEN and NOTIFY on the table's notification channel.
 
 -- name: channel
--- The table's notification channel, and whether its trigger is enabled.
--- The channel is null when there is no such table. Reads the catalogue only.
--- $table text: its quoted name
+-- Returns the name of the table's notification channel, and whether the trigger that notifies it is enabled.
+-- The channel is null when there is no such table. Reads the catalog only.
+-- $table text: the table's quoted name
 -- $function text: the quoted name of the trigger's function, with ()
 select 'outboxd_' || to_regclass($table)::oid as channel, exists (
     select
@@ -12,18 +12,19 @@ select 'outboxd_' || to_regclass($table)::oid as channel, exists (
 ) as has_trigger
 
 -- name: begin
--- Has the session told of what commits from now on.
--- {channel} is the quoted name of the channel. For the session; no locks that anyone waits for.
+-- Subscribes the session to the table's notifications, until `end` runs or the session ends. {channel} is the quoted
+-- name of the channel.
+-- Locks: none that keep others waiting.
 listen {channel}
 
 -- name: end
--- Has the session told of nothing any more.
+-- Unsubscribes the session from all notifications.
 -- Locks: none.
 unlisten *
 
 -- name: notify
--- Tells whoever listens on the table's channel.
--- The commit takes the lock that all NOTIFYs of the server's databases share.
--- $table text: its quoted name
+-- Sends a message to every session that listens on the table's channel.
+-- Locks: the commit takes the one lock that every NOTIFY on the server needs, in any database.
+-- $table text: the table's quoted name
 -- $message text
 select pg_notify('outboxd_' || to_regclass($table)::oid, $message)

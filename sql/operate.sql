@@ -1,9 +1,10 @@
--- What an operator changes by hand: retry, skip and purge, and the walk that finds their rows.
+-- These statements serve the operator's commands retry, skip and purge, and find the rows that they apply to.
 
 -- name: page
--- One page of an operator's walk through the table: where it ends, and which of its rows match.
--- Index: primary key, or the partial one that $index names. Locks: none.
--- $ids int8[]: this and the next nine are null for no condition
+-- Reads one page of the table for an operator's command. Returns the last id of the page, and the ids of the rows that
+-- match the command's filter.
+-- Index: primary key, or the partial index that $index names. Locks: none.
+-- $ids int8[]: each of the first ten parameters is a condition, and is ignored if it is null
 -- $types text[]: LIKE patterns
 -- $key varchar
 -- $statuses text[]
@@ -11,15 +12,15 @@
 -- $newer_than float8
 -- $published_since float8: in seconds since 1970
 -- $published_until float8
--- $error text: a part of last_error, or the word of a reason
--- $after int8: a row id
+-- $error text: a text to find in last_error, or the name of a reason
+-- $after int8: the page begins after this row id
 -- $page_rows int8
 -- $matches_max int8
 -- $index text
--- $leaves_overdue bool: whether a row past its deadline is left as it is
+-- $leaves_overdue bool: whether the command leaves a row unchanged if its deadline has passed
 --
--- Texts are searched by bytes, because a nondeterministic collation refuses LIKE and strpos. The key is a varchar, which
--- finds the index of a char(n) column, too.
+-- Texts are compared as bytes, because LIKE and strpos fail under a nondeterministic collation. The key is passed as
+-- varchar, so that the index is used even if the column is char(n).
 with page as materialized (
     select
         id::bigint, event_type, ordering_key, status, created_at, last_retried_at, expired_at, fail_count, available_at,
@@ -57,10 +58,10 @@ select
 from page
 
 -- part: has_error
--- Whether last_error matches an operator's search text, as `last_error::matches` decides it.
+-- True if last_error matches an operator's search text. `last_error::matches` applies the same rule in Rust.
 -- $error text
 -- $error_reason text: the reason that $error names, or null
--- $marks text[]: parts of stored texts. The first one that last_error contains gives its reason
+-- $marks text[]: the texts that identify reasons. The first mark that last_error contains decides its reason
 -- $mark_reasons text[]: the reason of each mark
 case
     when last_error is null then false
@@ -78,12 +79,13 @@ case
 end
 
 -- name: named
--- The rows of these events, each with the place of its event among those asked for, from 1 on.
--- Index: the unique one on event_id, and the primary key. Locks: none.
+-- Finds the rows of the events that an operator has named by event id or by row id. Each result also has the event's
+-- position in the arrays, counted from 1.
+-- Index: the unique index on event_id, and the primary key. Locks: none.
 -- $event_ids varchar[]
--- $ids int8[]: as long as $event_ids. Each place holds one of the two
+-- $ids int8[]: has the same length as $event_ids. At each position, only one of the two arrays has a value
 --
--- The event ids are varchars: a text would not find the index of a char(n) column.
+-- The event ids are passed as varchar, because a comparison with text would not use the index of a char(n) column.
 select wanted.place, outbox.id::bigint
 from unnest($event_ids) with ordinality as wanted (event_id, place)
 join {table} as outbox on outbox.event_id = wanted.event_id
@@ -94,10 +96,11 @@ join {table} as outbox on outbox.id = wanted.id
 order by id
 
 -- part: ambiguous
--- Whether a command may have meant another row with the same id: one that it applies to as well, or that it was asked for.
+-- True if the row shares its id with another row that the operator may have meant. That is so if the command applies to
+-- the other row too, or if the operator named the other row by its event id. Such a row is not changed.
 -- $ids int8[]
--- $statuses text[]: those that the command applies to
--- $event_ids varchar[]: those that it was given
+-- $statuses text[]: the statuses that the command applies to
+-- $event_ids varchar[]: the event ids that the operator has named
 (
     {loose_ids} and id in (
         select id
@@ -110,19 +113,20 @@ order by id
 )
 
 -- name: retry
--- Makes events due again. They become FAILED, because min_age and max_age concern only WAITING ones.
+-- Makes events due again. They become FAILED, because min_age and max_age apply only to WAITING events.
 -- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
 -- Due times grow with the id, so no event of a key is due before its predecessor.
--- A SKIPPED event counts as possibly delivered, because a skip replaces the last_error that would tell.
+-- A SKIPPED event counts as possibly delivered, because a skip replaces the last_error that would show whether the
+-- event was sent.
 -- $ids int8[]
--- $statuses text[]: those that the rows must still have
+-- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
 -- $began float8: when the command began, in seconds since 1970
--- $changed int8: how many events it has changed so far
--- $retried text: how last_error begins
--- $resent text: the same for an event that may have been delivered
--- $doubts text[]: the beginnings of last_error that say so
--- $rate float8: events a second, or null for all at once
+-- $changed int8: how many events the command has changed so far
+-- $retried text: the beginning of the new last_error
+-- $resent text: replaces $retried for an event that may have been delivered
+-- $doubts text[]: an event may have been delivered if its last_error begins with one of these texts
+-- $rate float8: how many events become due each second, or null for all at once
 -- $life float8: the new deadline in seconds after the due time, or null
 -- $drops_deadline bool
 with free as materialized (
@@ -175,8 +179,9 @@ changed as (
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
 -- part: retryable
--- Whether `retry` applies to a row. It leaves the FAILED rows that it has made due itself.
--- $also_due bool: whether it applies to FAILED rows that are due already
+-- True if `retry` applies to a row. It does not apply to a FAILED row that an earlier `retry` has made due, and that
+-- has not been attempted since.
+-- $also_due bool: whether `retry` also applies to FAILED rows that are due already
 -- $retried text: as in `retry`
 -- $resent text
 case
@@ -188,13 +193,14 @@ case
 end
 
 -- name: skip
--- Gives events up. The time goes into available_at: SKIPPED has no column of its own, and retention counts from there.
+-- Marks events as SKIPPED. The current time goes into available_at, because no column is meant for the time of a skip.
+-- The retention counts from that time.
 -- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
 -- $ids int8[]
--- $statuses text[]: those that the rows must still have
+-- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
--- $reason text: the operator's, or null
--- $skipped text: how last_error begins without one
+-- $reason text: the reason that the operator gave, or null
+-- $skipped text: the beginning of the new last_error if the operator gave no reason
 with free as materialized (
     select id
     from {table}
@@ -221,17 +227,17 @@ changed as (
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
 -- name: check_at_once
--- Makes a deferred foreign key fail the delete itself, and not its commit.
+-- Checks deferred foreign keys at once, so that a violation fails the DELETE and not the commit.
 set constraints all immediate
 
 -- name: purge
--- Deletes finished rows.
+-- Deletes old rows that are finished or DEAD.
 -- Index: primary key. Locks: the rows. A locked row is skipped.
 -- $ids int8[]
--- $statuses text[]: those that the rows must still have
+-- $statuses text[]: a row is changed only if it still has one of these statuses
 --
--- No index finds old rows, on purpose: every event would pay for it. The walk goes up from the lowest id, and ends at a
--- page of recent rows.
+-- There is deliberately no index for finding old rows, because it would slow down the writing of every event. A purge
+-- reads the table from the lowest id upwards, and stops at a page of recent rows.
 with free as materialized (
     select id
     from {table}
@@ -252,8 +258,9 @@ changed as (
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
 -- part: finished_before
--- Whether a row was finished at least $age seconds ago. A PUBLISHED row has published_at. An EXPIRED or SKIPPED row has
--- its end in available_at, unless an older relay or a person marked it. A DEAD row ended with its last attempt.
+-- True if a row became finished or DEAD at least $age seconds ago. That time is published_at for a PUBLISHED row, and
+-- the last attempt for a DEAD row. For an EXPIRED or SKIPPED row it is available_at, unless an older relay or a person
+-- set the status. So the latest of the row's past times is used.
 -- $age float8
 coalesce(
     case when status::text = 'PUBLISHED' then published_at end,
@@ -266,8 +273,8 @@ coalesce(
 ) <= statement_timestamp() - make_interval(secs => $age)
 
 -- part: recent
--- Whether a row was created within the last $age seconds. A wrong clock shows as a creation in the future, or after the
--- row's publication.
+-- True if a row was created within the last $age seconds. A created_at that is in the future, or that is recent
+-- although the row was published earlier, comes from a wrong clock and does not count.
 -- $age float8
 created_at > statement_timestamp() - make_interval(secs => $age)
     and created_at <= statement_timestamp()

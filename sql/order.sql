@@ -1,4 +1,4 @@
--- The statements with which a claim keeps the events of each key in order.
+-- With these statements a claim keeps the events of each key in order.
 
 -- part: of_key
 -- True if a row has the given key. Together with `key_order`, this spelling leaves the planner only the index on key
@@ -10,19 +10,21 @@
 order by (ordering_key collate "C"), id
 
 -- part: head_of
--- Finds the head of the given key, which is the key's first unfinished event.
+-- Finds the head of the given key, which is the key's first event that is unfinished or DEAD. A DEAD event does not
+-- count if on_dead is "skip". {holding} stands for the statuses that count.
 from {table} as head where {of_key {column}} and status in ({holding}) {key_order} limit 1
 
 -- name: unfinished
--- Lists the first unfinished events of each claimed key in id order: as many as the claim has locked, plus one.
+-- Lists the first unfinished or DEAD events of each claimed key in id order, from its head (see `head_of`): as many as
+-- the claim has locked, plus one.
 -- Index: the partial index on key and id. Locks: none.
 -- $keys text[]
 -- $locked int8[]: for each key, how many of its rows the claim has locked
 -- $confirmed int8[]: rows that are confirmed but not marked yet. They do not block their key
 --
 -- This must be a separate statement that runs after the locks are taken. Under READ COMMITTED it then sees what other
--- relays have committed meanwhile, which the locking statement does not. A listed event that the claim has not locked is
--- locked by another claim, not due, or DEAD, so the later events of its key must not be sent.
+-- relays have committed meanwhile, which the locking statement does not. A listed event that the claim has not locked
+-- is locked by another claim, not due, or DEAD, so the later events of its key must not be sent.
 -- For 500 keys the statement reads 2,500 pages of the index in 9 ms.
 select
     claimed.number,

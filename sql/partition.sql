@@ -1,9 +1,9 @@
--- A partitioned outbox: its partitions, and their indexes.
+-- These statements examine the partitions of a partitioned outbox, and build their indexes.
 
 -- part: tree
--- The table and its partitions at every level. A plain table is its own only leaf.
--- Reads the catalogue only. Unlike pg_partition_tree it locks none of them.
--- $table text: its quoted name
+-- Lists the table and its partitions at every level. For a plain table, the list has only the table itself.
+-- Reads the catalog only. Unlike pg_partition_tree, this query locks no partition.
+-- $table text: the table's quoted name
 (
     with recursive tree (relid, kind) as (
         select oid::regclass, relkind from pg_class where oid = to_regclass($table)
@@ -17,18 +17,22 @@
 ) as tree
 
 -- part: index_form
--- An index's definition without names and storage parameters. Casts go too: a dump and a restore move them.
+-- Yields an index's definition in a form that can be compared, without names and storage parameters. Casts are removed
+-- too, because a dump and restore can move them.
 regexp_replace(pg_get_indexdef({column}), '^.* USING | WITH [(][^)]*[)]|::(text|character varying)|[][()]', '', 'g')
 
 -- name: index_steps
--- The next statements that build one index of a partitioned table. Ask again after running them, until there are none.
--- An index is created on only the parent, then concurrently on each partition that has none like it, and attached. The
--- server names those of the partitions, and makes the parent's valid when the last one is attached.
--- Reads the catalogue only. Writers queue behind a step that is not concurrent, so such a step waits a second at most.
--- $table text: its quoted name
--- $index text: its quoted name, with the schema
+-- Returns the next statements that build one index of a partitioned table. The caller runs them and asks again, until
+-- none are returned.
+-- The index is first created on the parent only. It is then built concurrently on each partition that has no equivalent
+-- index, and attached. The server names the partitions' indexes, and makes the parent's index valid when the last one
+-- is attached.
+-- Writers queue behind a step that is not concurrent, so such a step waits at most a second for its lock.
+-- Reads the catalog only.
+-- $table text: the table's quoted name
+-- $index text: the index's quoted name, with the schema
 -- $definition text: the columns and the predicate
--- $gives_up bool: whether to remove the unfinished index instead
+-- $gives_up bool: whether to drop the incomplete index instead of completing it
 with lacking as (
     select parent.indexrelid::regclass as parent, child.oid::regclass as child, child.relkind, alike.*
     from pg_index as parent
@@ -61,7 +65,8 @@ with lacking as (
     from lacking
     where is_broken or not $gives_up
     union all
-    -- If the last partition that lacked it was dropped, nothing would ever make it valid.
+    -- An invalid index that no partition lacks is dropped, because nothing would ever make it valid. This happens if
+    -- the last partition without the index was dropped.
     select format('drop index %s', $index)
     from pg_index
     where indexrelid = to_regclass($index) and not indisvalid and ($gives_up or not exists (table lacking))
@@ -73,9 +78,9 @@ select array(
 )
 
 -- name: index_names
--- The names of an index's parts on the partitions.
--- Reads the catalogue only.
--- $index text: its name
+-- Returns the names of the partitions' indexes that are attached to the given index.
+-- Reads the catalog only.
+-- $index text: the name of the parent's index
 select array(
     select part.relname::text
     from {tree}
@@ -86,16 +91,18 @@ select array(
 )
 
 -- name: holding
--- A plan that names the partitions in which an event of this status may be today. Pruning leaves out the others.
--- Locks: the weakest one on those partitions.
+-- Returns a plan that names the partitions which can store an event with the status {value} now. Partition pruning
+-- leaves out the others.
+-- Locks: ACCESS SHARE on those partitions.
 explain (verbose, costs off, format yaml)
 select from {table} where status = {value} and ({value} <> 'PUBLISHED' or published_at = 'now')
 
 -- name: flaws
--- A partition of a range that may hold unfinished events, and one without an index on id. Null where there is none.
--- A range of published_at is safe: only its default partition takes unfinished events.
--- Reads the catalogue only.
--- $plans text: of `holding`, for the unfinished statuses
+-- Looks for two flaws, and returns the name of a partition with each flaw, or null. `ranged` is a range partition that
+-- may hold unfinished or DEAD events. `unindexed` is a partition without an index on id.
+-- Partitioning by a range of published_at is safe, because only the default partition then takes unfinished events.
+-- Reads the catalog only.
+-- $plans text: the plans that `holding` returned for WAITING, FAILED and DEAD
 select
     min(relid::text) filter (
         where (to_json(relname)::text, to_json(nspname)::text) in (

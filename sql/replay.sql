@@ -1,7 +1,7 @@
--- What a replay fetches, and its checkpoint.
+-- These statements fetch the events of a replay, and keep its checkpoint.
 
 -- name: sizes
--- How many bytes these rows bring into memory.
+-- Returns how many bytes each of the given rows brings into memory when it is fetched.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select id::bigint, {size} as size
@@ -10,7 +10,7 @@ where id = any($ids)
 order by outbox.id
 
 -- name: fetch
--- Fetches those of these rows that are still PUBLISHED.
+-- Fetches each of the given rows that is still PUBLISHED.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select {fetched}
@@ -20,29 +20,31 @@ order by outbox.id
 
 -- name: lock
 -- Lets one replay at a time send from an outbox to a queue.
--- Locks: an advisory one, waited for until lock_timeout. It belongs to the transaction, so it works through a pooler.
--- $table text: its quoted name
+-- Locks: an advisory lock. The statement waits for it until lock_timeout. The lock belongs to the transaction, so it
+-- works through a pooler.
+-- $table text: the outbox's quoted name
 -- $vhost text
 -- $queue text
--- $idle_ms text: claim_max_idle
+-- $idle_ms text: the setting claim_max_idle, in milliseconds
 select
     set_config('idle_in_transaction_session_timeout', $idle_ms, true),
     pg_advisory_xact_lock(hashtextextended(concat_ws(' ', 'outboxd replay', to_regclass($table)::oid, $vhost, $queue), 0))
 
 -- name: table
--- Whether this role may keep checkpoints; null if their table is missing.
+-- Returns whether this role may read and write checkpoints, or null if the checkpoint table is missing.
 -- Locks: none.
--- $table text: its quoted name
+-- $table text: the quoted name of the checkpoint table
 select bool_and(has_table_privilege(to_regclass($table), privilege)) as is_usable
 from unnest(array['select', 'insert', 'update', 'delete']) as privilege
 
 -- name: table_lock
--- Lets one replay at a time create the checkpoint table: `create table if not exists` fails beside another one.
--- Locks: an advisory one, until the transaction ends; waited for.
+-- Lets one replay at a time create the checkpoint table, because `create table if not exists` fails while another
+-- session is creating the same table.
+-- Locks: an advisory lock, until the transaction ends. The statement waits for it.
 select pg_advisory_xact_lock(hashtextextended('outboxd init replays', 0))
 
 -- name: read
--- The checkpoint of an unfinished replay.
+-- Returns the checkpoint of a replay that was interrupted.
 -- Index: primary key. Locks: none.
 -- $vhost text
 -- $queue text
@@ -78,7 +80,7 @@ set began_at = excluded.began_at, after_id = $after_id, last_id = $last_id,
 delete from {replays} where (vhost, queue, selection) = ($vhost, $queue, $selection)
 
 -- name: forget
--- Deletes all checkpoints of a queue that is gone.
+-- Deletes all checkpoints of a queue that no longer exists.
 -- Index: primary key. Locks: their rows.
 -- $vhost text
 -- $queue text

@@ -1,12 +1,14 @@
--- Whether row security hides rows from the session's role.
+-- These statements find out whether row security hides rows from the session's role.
 
 -- name: policies
--- The role's policies as one condition that names the table's columns. No row if row security is not in force.
--- Each expression is kept only if it is true of every row once it is true of a row of nulls. That holds if it reads no
--- column, or consists of AND, OR, NOT and strict functions. Any other becomes null: it may hide rows.
+-- Combines the role's policies into one condition on the table's columns. Returns no row if row security does not apply
+-- to the role.
+-- `passes` tests the condition on a row of nulls. So a policy's expression is kept only if passing that test proves
+-- that every row passes. That holds if the expression reads no column, or consists of AND, OR, NOT and strict
+-- functions. Any other expression is replaced with null, because it may hide rows.
 -- $table text: the table's quoted name
--- $commands text[]: of select, update, delete, and check (the row after an update)
--- Reads the catalogue only.
+-- $commands text[]: any of select, update, delete and check. The last stands for the row after an update
+-- Reads the catalog only.
 with policy as (
     select
         command,
@@ -43,7 +45,7 @@ select
     string_agg('(' || coalesce(expression, 'false') || ')', ' and ') as condition,
     bool_and(expression is not null) as has_policy,
     current_user::text as role,
-    -- No further policy outweighs a restrictive one.
+    -- An additional policy cannot override a restrictive policy, so the fix is then to bypass row security.
     case
         when exists (select from policy where not polpermissive) then format('alter role %I bypassrls', current_user)
         else format(
@@ -58,11 +60,11 @@ from needed
 having row_security_active(to_regclass($table))
 
 -- name: passes
--- Whether that condition is true of a row of nulls. Reads no row.
+-- Returns whether the condition from `policies` is true for a row of nulls. The statement reads no row.
 select ({policies}) is true from (select (null::{table}).*) as nulls
 
 -- name: hides_all
--- Whether the table has stored rows, and the role sees none.
+-- Returns whether the table has stored rows but the role sees none of them.
 -- $table text: the table's quoted name
 -- Reads a sample of about 16 MiB, because the policy may have no index.
 select case

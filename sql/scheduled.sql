@@ -1,17 +1,19 @@
--- Finding the due events among many that are scheduled or back off, without reading those. Needs the indexes of 0016.
+-- These statements find the due events without reading the many events that may be scheduled or in back-off. They need
+-- the indexes of schema/0016_due.sql.
 
 -- part: tried
--- 1 for an event that was tried, else 0. The first column of the index by due time.
+-- Yields 1 for an event that has been attempted, and otherwise 0. This is the first column of the index by due time.
 (case when fail_count > 0 or last_retried_at is not null then 1 else 0 end)
 
 -- part: by_due_time
--- The unfinished events, with the condition that lets the planner use that index.
+-- Selects from the unfinished events. The last condition is always true, but the planner uses the index by due time
+-- only for a query that has it.
 from {table} where status in ('WAITING', 'FAILED') and {tried} < 2
 
 -- name: are_many
--- Whether `due_ids` is worth its round trip: at least 20 events have a due time to come, among at least 500 unfinished ones.
--- Goes to the server with `claim::begin`.
--- Index: the one by due time, and the one of unfinished rows. Locks: none.
+-- Returns whether `due_ids` is worth its round trip. That is the case if at least 500 events are unfinished, and at
+-- least 20 of them have a due time in the future. The statement is sent together with `claim::begin`.
+-- Index: the partial index by due time, and the partial index on the ids of unfinished rows. Locks: none.
 select coalesce(
     (
         select (select true from {table} where status in ('WAITING', 'FAILED') order by id desc offset 499 limit 1)
@@ -24,14 +26,15 @@ select coalesce(
 ) as are_many
 
 -- name: due_ids
--- Where a claim has to look: `ids` are all due rows. If there are too many, it is null, and the claim reads the table from
--- `first_id` on.
--- Index: the two of 0016. Locks: none.
+-- Tells a claim where to look. The result `ids` lists all due rows. If there are too many, `ids` is null, and the claim
+-- reads the table from `first_id` on.
+-- Index: both indexes of schema/0016_due.sql. Locks: none.
 -- $first_id int8
 -- $ids_max int8
 -- $max_age float8
 with due as materialized (
-    -- Without a due time. These come in id order, so the first one is known however many there are.
+    -- This branch finds the events without a due time. They come in id order, so the lowest id is found even if the
+    -- limit cuts the list.
     select untimed.*, false as is_timed
     from (values (0), (1)) as kinds (outboxd_tried), lateral (
         select id
@@ -56,9 +59,10 @@ with due as materialized (
         limit $ids_max
     )
 ),
--- No index finds the other events that are claimed before their due time, so the likeliest are looked at. The longest
--- back-offs show that the clock was set back or max_failures lowered. The first events are the first to reach max_age
--- during a back-off. A scheduled event does not reach it before it is due.
+-- Some other events must be claimed before their due time too, but no index finds them. So the likeliest rows are
+-- sampled. The events with the longest back-offs show whether the clock was set back or max_failures was lowered. The
+-- oldest events are the first to reach max_age during a back-off. A scheduled event cannot reach max_age before it is
+-- due.
 sample as (
     (
         select {state} as state

@@ -1,9 +1,9 @@
--- The sequence that gives the table its ids.
+-- These statements check and advance the sequence that generates the table's ids.
 
 -- name: of_table
--- The sequence that gives the table its ids: an identity's, or the one that is the default of the column or its domain.
--- No rows if there is none. Reads the catalogue only.
--- $table text: its quoted name
+-- Describes the sequence that generates the table's ids. It belongs to an identity column, or is used by the default of
+-- the column or of its domain. Returns no rows if there is no such sequence. Reads the catalog only.
+-- $table text: the table's quoted name
 select
     seqrelid::regclass::text as name,
     seqincrement < 0 as falls,
@@ -17,7 +17,8 @@ cross join pg_get_expr(coalesce(adbin, typdefaultbin), attrelid) as drawn
 join pg_sequence on case
     when drawn is null then seqrelid = pg_get_serial_sequence($table, 'id')::regclass
     else drawn = 'nextval(''' || replace(seqrelid::regclass::text, '''', '''''') || '''::regclass)'
-        -- The old form, nextval('name'::text). to_regclass would fail on a schema that the role may not use.
+        -- This matches the old form nextval('name'::text). The names are compared as text, because to_regclass would
+        -- fail on a schema that the role may not use.
         or parse_ident(substring(drawn from '^nextval[(]+''(.+)''::text[)]::regclass[)]$'), false) in (
             parse_ident(seqrelid::regclass::text),
             (select parse_ident(relnamespace::regnamespace::text) || relname::text from pg_class where oid = seqrelid)
@@ -26,8 +27,9 @@ end
 where attrelid = to_regclass($table) and attname = 'id'
 
 -- name: behind
--- A row if the sequence's next value is not above the table's highest id. `caught_up` is a whole number of steps ahead,
--- so sequences that interleave stay apart. `has_room` is false in the last hundredth of the possible ids.
+-- Returns a row if the sequence is behind, which means that its next value is not above the table's highest id.
+-- `caught_up` is the value to set. It is a whole number of increments ahead, so that interleaved sequences still do not
+-- collide. `has_room` is false if the highest id is in the last 1% of the possible ids.
 -- Index: primary key. Locks: none.
 select
     seqrelid,
@@ -42,7 +44,7 @@ cross join lateral (
 where last_value::numeric + case when is_called then seqincrement else 0 end <= highest
 
 -- name: end
--- The sequence's last value, if it is in the last hundredth of the possible ids.
+-- Returns the sequence's last value if it is in the last 1% of the possible ids, and otherwise no row.
 -- Locks: none.
 select last_value
 from {sequence} as state
@@ -51,6 +53,6 @@ where last_value::numeric + seqincrement >= 0.99 * least(seqmax, 2::numeric ^ (8
 
 -- name: advance
 -- Moves the sequence past the table's highest id, if `behind` still finds it behind.
--- Locks: the table against writers, who could otherwise pass that id meanwhile.
+-- Locks: the table against writers, which could otherwise insert a higher id in the meantime.
 lock table {table} in share row exclusive mode;
 select setval(seqrelid, caught_up) from ({behind}) as behind where has_room;

@@ -1,4 +1,5 @@
--- The statements of a settle, which write the outcomes of a claim's events. Array parameters have one element per event.
+-- The statements of a settle, which write the outcomes of a claim's events. Array parameters have one element per
+-- event.
 
 -- name: published
 -- Marks confirmed events as published. The status is checked again although the claim holds the rows, so that a
@@ -28,8 +29,9 @@ where id = any($ids)
 returning true
 
 -- part: entry
--- The position of a row of `outbox` in the parameter arrays. A join with the arrays would depend on the statistics: if
--- those say that no row is unfinished, the planner compares every unfinished row with every array element.
+-- Yields the position of a row of `outbox` in the parameter arrays. A join with the arrays would depend on the
+-- statistics: if those say that no row is unfinished, the planner compares every unfinished row with every array
+-- element.
 -- $ids int8[]
 array_position($ids, outbox.id::bigint)
 
@@ -126,7 +128,8 @@ returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_par
 select getdatabaseencoding() in ('UTF8', 'SQL_ASCII')
 
 -- name: probe
--- The write probe. Runs `published` or `deleted` on a locked row, checks the deferred constraints, and rolls back.
+-- Runs the write probe, which tests whether events can be marked. It runs `published` or `deleted` on a locked row,
+-- checks the deferred constraints, and rolls back.
 -- Returns the row as `kept` if a trigger or a policy has silently left it unfinished.
 -- Index: primary key. Locks: none remain afterwards. Each probe uses up a multixact, so not every claim runs one.
 savepoint part;
@@ -160,7 +163,7 @@ where id is not null
 -- Index: primary key. Locks: as in `claim::lock_wanted`.
 -- $ids int8[]
 -- $identities int8[]
--- $age float8: how long ago they were claimed, in seconds
+-- $age float8: how long ago the rows were claimed, in seconds
 select outbox.id::bigint
 from {table} as outbox
 where outbox.id = any($ids)
@@ -228,10 +231,10 @@ where outbox.id = any($ids)
 -- comparison of times allows one second, because the column may store whole seconds only.
 -- Index: primary key.
 -- $ids int8[]
--- $retried text[]: last_error at the claim, if it showed a retry
+-- $retried text[]: the row's last_error when it was claimed, or null unless that text showed a retry
 -- $ages float8[]: how long ago this relay last held the row, in seconds
--- $identities int8[]: 0 where unknown
--- $marks text[]: for all events, the LIKE patterns that show a retry
+-- $identities int8[]: the identity of each event, or 0 if it is unknown
+-- $marks text[]: the LIKE patterns for a last_error that shows a retry. This array applies to all events
 from {table} as outbox
 where outbox.id = any($ids)
     and $identities[{entry}] in (0, {identity})

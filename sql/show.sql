@@ -1,7 +1,7 @@
--- Single events, as `list` and `show` print them.
+-- These statements read the events that `outboxd list` and `outboxd show` print.
 
 -- part: listed
--- The columns of an event in a list.
+-- Lists the columns that `outboxd list` prints for an event.
 id::bigint,
 {text event_id} as event_id,
 {text event_type} as event_type,
@@ -14,7 +14,7 @@ coalesce(fail_count, 0)::bigint as fail_count,
 {text last_error} as last_error
 
 -- name: list
--- Some events as a list shows them, in the order asked for.
+-- Returns the given rows for `outboxd list`, in the order of $ids.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select {listed}
@@ -24,7 +24,7 @@ where outbox.id = any($ids)
 order by wanted.place
 
 -- name: statuses
--- The status of each of these rows that still exists.
+-- Returns the status of each given row that still exists.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select id::bigint, {status} as status
@@ -32,14 +32,14 @@ from {table}
 where id = any($ids)
 
 -- name: event
--- Everything about one event, with its state.
+-- Returns all columns of one event, together with its state (see the part `state`).
 -- Index: primary key. Locks: none.
 -- $id int8
 -- $min_age float8
 -- $unreadable text[]: the columns that cannot be read
 -- $with_payload bool
 -- $headers_max int4: in bytes
--- $table text: its quoted name
+-- $table text: the table's quoted name
 select
     {listed},
     {time last_retried_at} as last_retried_at,
@@ -57,7 +57,7 @@ select
     judged.state,
     {time waits.until} as due_at,
     -{age waits.until} as due_in,
-    -- Asking whether a row is locked takes the right to change it.
+    -- `row_lock` tests for a lock by taking it, which needs the UPDATE privilege and fails on a standby.
     not pg_is_in_recovery() and has_any_column_privilege($table, 'UPDATE') as may_lock
 from {table}
 cross join lateral (select {state} as state) as judged
@@ -71,7 +71,7 @@ cross join lateral (
 where id = $id
 
 -- name: read_column
--- Reads one value in full, and fails if it is damaged or cannot be had as UTF-8.
+-- Reads one value in full, and fails if it is damaged or cannot be converted to UTF-8.
 -- Index: primary key. Locks: none.
 -- $id int8
 select octet_length(convert_to({column}::text, 'UTF8'))
@@ -79,8 +79,8 @@ from {table}
 where id = $id
 
 -- name: row_lock
--- Whether nobody holds this row: no row comes back when a relay is sending it.
--- Index: primary key. Locks: the row, for the moment of asking.
+-- Tests whether a row is locked. Returns no row if it is, for example because a relay is sending the event.
+-- Index: primary key. Locks: the row, briefly.
 -- $id int8
 select id
 from {table}
@@ -88,8 +88,8 @@ where id = $id
 for no key update skip locked
 
 -- name: key_head
--- The first unfinished event of a key: what holds its others back, if anything does.
--- Index: the partial one of keys. Locks: none.
+-- Returns the id of a key's head (see `head_of`). The key's other events wait for that event.
+-- Index: the partial index on key and id. Locks: none.
 -- $key varchar
 select id::bigint
 from {table}
@@ -100,8 +100,9 @@ order by id
 limit 1
 
 -- name: key_blocker
--- The earlier events of a row's key that may hold it back: the first that cannot be claimed now, and the first of all.
--- Index: the partial one of keys. Locks: none.
+-- Returns two earlier events of a row's key, which the row has to wait for. `blocker` is the first one that is DEAD or
+-- not due, and `head` is the first of all.
+-- Index: the partial index on key and id. Locks: none.
 -- $id int8
 with earlier as not materialized (
     select id, status = 'DEAD' or not {due} as blocks

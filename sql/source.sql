@@ -1,27 +1,31 @@
--- Moves rows of an application's table into the outbox. `src/source/mod.rs` defines the words, and has an example.
+-- These statements move rows of an application's table into the outbox. `src/source/mod.rs` defines the terms, and has
+-- an example.
 --
 -- A source need not have a key or an index. So one scan lists many rows, and each batch then finds its rows by ctid.
 --
 -- The placeholders are of four kinds:
 --   The operator's SQL, from the keys of the [[source]] with the same names: {pending}, {done}, {order_by}, {event_id},
 --     {event_type}, {payload}, {ordering_key}, {headers}, {exchange}, {routing_key}, {created_at}, {available_at} and
---     {expired_at}. Our names that share a scope with that SQL begin with outboxd_, so that they hide none of its columns.
+--     {expired_at}. Our names that share a scope with that SQL begin with outboxd_, so that they hide none of its
+--     columns.
 --   Values from the catalog, which `describe` reads: {source_oid}, {id_seed}, {payload_type}, {event_type_type},
---     {event_id_max}, {row_name}, {written_at}, {may_have_triggers} and {outbox_takes_bytes}. Those of the outbox alone,
---     {payload_text} and {last_error_max}, are the same as in a claim.
+--     {event_id_max}, {row_name}, {written_at}, {may_have_triggers} and {outbox_takes_bytes}. {payload_text} and
+--     {last_error_max} depend only on the outbox, and are the same as in a claim.
 --   Values from the settings and the caller: the source's table {source}, the outbox {table}, {has_event_ids} and
 --     {batch_bytes}; and for one batch {batch}, {batch_rows}, {row_lock} and {mark}.
 --   Parts. Every other placeholder is a section of this file that begins with "part:". In a part, {column} is the
 --     argument that follows the part's name where it is used.
 
 -- part: row_version
--- Names one version of a row. A ctid alone repeats among partitions, and after a vacuum. VACUUM FULL moves rows and keeps
--- their xmin, but gives the table a new file.
+-- Yields a text that identifies one version of a row. A ctid alone is not enough, because it repeats among partitions
+-- and is reused after a vacuum. The table's file is included because VACUUM FULL moves rows to a new file and keeps
+-- their xmin.
 concat_ws(' ', ctid, tableoid, xmin, pg_relation_filenode(tableoid))
 
 -- part: rows_of
--- The row versions in the array {column}, in their order, each with its ctid. The ctid is computed here and not where it is
--- compared, because split_part is not leakproof: under a row-security policy, that comparison would scan the table.
+-- Lists the row versions in the array {column}, each with its position and its ctid. The ctid is computed here and not
+-- where it is compared, because split_part is not leakproof: under a row-security policy, that comparison would scan
+-- the table.
 (
     select outboxd_row, outboxd_number, split_part(outboxd_row, ' ', 1)::tid as outboxd_ctid
     from unnest({column}) with ordinality as versions (outboxd_row, outboxd_number)
@@ -29,30 +33,32 @@ concat_ws(' ', ctid, tableoid, xmin, pg_relation_filenode(tableoid))
 ) as outboxd_given
 
 -- part: given_rows
--- The rows of a batch, in their order.
+-- Lists the rows of a batch, as `rows_of` does.
 -- $rows text[]: row versions
 {rows_of $rows}
 
 -- part: is_given
--- Finds one of `given_rows`, unless it has changed since it was listed.
+-- True if a row of the source is one of `given_rows`, and has not changed since it was listed.
 ctid = outboxd_ctid and {row_version} = outboxd_row
 
 -- part: is_pending
--- CASE keeps the expression away from rows on which it fails. Without such rows the planner sees the bare expression,
--- and can use a partial index.
--- $unlistable text[]: row versions
+-- True if the operator's condition `pending` holds for a row. The CASE skips the rows on which the condition is known
+-- to fail. If there are none, the planner reduces the CASE to the bare condition, and can use a partial index.
+-- $unlistable text[]: the row versions to skip
 case when cardinality($unlistable) = 0 or {row_version} <> all ($unlistable) then ({pending}) end
 
 -- part: writer
--- The 64-bit id of the transaction that wrote a row, if that is not older than the current transaction.
+-- Yields the 64-bit id of the transaction that wrote a row. The result is valid only if that transaction is not older
+-- than the current one.
 (pg_current_xact_id()::text::int8 + age(pg_current_xact_id()::xid) - age(xmin))::text::xid8
 
 -- part: key_hash
--- Keys may be long. Two keys with one hash only wait for each other.
+-- Hashes a row's ordering key, because keys may be long. A collision only makes two keys wait for each other.
 hashtextextended(({ordering_key})::text collate "C", 0)
 
 -- part: source_payload
--- The payload in the outbox's type. An oid stands for its large object. COALESCE turns a domain into its base type.
+-- Converts a row's payload to the type of the outbox's column. If the payload is an oid, its large object is read.
+-- COALESCE turns a domain into its base type.
 (
     select case
         when pg_typeof(value) = 'oid'::regtype and {outbox_takes_bytes} then lo_get(value::text::oid)::text
@@ -65,17 +71,19 @@ hashtextextended(({ordering_key})::text collate "C", 0)
 )
 
 -- part: row_hash
--- Identifies a row version, alike on a server and on its physical standbys. The row's content is included because a promoted
--- standby uses lost transaction ids and ctids again, and so do servers that were cloned from one backup.
+-- Yields a hash of a row version, which is the same on a server and on its physical standbys. The row's content is
+-- included because a promoted standby reuses lost transaction ids and ctids, and so do servers that were cloned from
+-- one backup.
 sha256(convert_to(concat_ws(' ', {id_seed}, {row_version}, row({source}.*)), 'SQL_ASCII'))
 
 -- part: default_event_id
--- The id is a valid ULID, since hexadecimal digits belong to that alphabet. It begins with xmin, so that new ids are close together
--- in an index.
+-- Yields the event id for a row that has none of its own. The id is a valid ULID, since hexadecimal digits belong to
+-- that alphabet. It begins with xmin, so that new ids are close together in an index.
 upper(lpad(to_hex(xmin::text::int8), 9, '0') || left(encode({row_hash}, 'hex'), 17))
 
 -- part: source_event
--- A row as an event. Serialisers write "no headers" as a JSON null, or in PHP as an empty list.
+-- Computes the columns of an event from a row of the source. Headers that are a JSON null or an empty list count as
+-- missing, because serialisers write "no headers" that way (the list comes from PHP).
 coalesce(nullif(({event_id})::text, ''), {default_event_id}) as event_id,
 ({event_type})::text as event_type,
 {source_payload} as payload,
@@ -99,9 +107,10 @@ case
 end
 
 -- part: read_rows
--- Locks the rows of {batch}, a JSON array of row versions, and reads them as events. It goes from one row to the next for as
--- long as the condition {column} holds for the row before. A payload's size is known only once it is computed, and only
--- recursion can stop at a sum. The result, outboxd_batch, has at least one row, and more only within {batch_bytes}.
+-- Locks the rows of {batch}, a JSON array of row versions, and reads them as events. The next row is read only if the
+-- condition {column} holds for the previous one. The query is recursive because a payload's size is known only once it
+-- is computed, and only recursion can stop when the sizes add up to a limit. The result, outboxd_batch, always has the
+-- first row, and has further rows as far as they fit into {batch_bytes}.
 outboxd_read as (
     -- Row 0 only gives the columns their types.
     select 0 as number, null::text as outboxd_row, 0::int8 as bytes, null::text as fault, event.*
@@ -131,7 +140,7 @@ outboxd_read as (
 )
 
 -- part: insert_events
--- A query must follow that selects `event_values` and last_error.
+-- Begins the INSERT into the outbox. It must be followed by a query that selects `event_values` and last_error.
 insert into {table} (
     event_id, event_type, payload, status, fail_count, ordering_key, headers, exchange, routing_key,
     created_at, available_at, expired_at, last_error
@@ -143,36 +152,39 @@ event_id, event_type::{event_type_type}, payload, 'WAITING', 0, ordering_key, he
 created_at, available_at, expired_at
 
 -- part: mover_lock
--- This lock allows one mover for each table at a time, until its transaction ends.
+-- Tries to take the lock that lets only one relay at a time move rows of this table. The lock is held until the
+-- transaction ends.
 pg_try_advisory_xact_lock(hashtext('outboxd source'), {source_oid}::oid::int4)
 
 -- name: limits
--- Follows the session's `begin`. While a mover waits for a lock, others may wait for those it has, so it soon gives up.
--- The memory lets `list` keep its first rows instead of sorting all.
+-- Adjusts the transaction after `session::begin`. The lock timeout is short, because the application may be waiting for
+-- the locks that this transaction already holds. The larger work_mem lets `list` keep only its first rows in memory
+-- instead of sorting all rows.
 set local lock_timeout = '50ms';
 set local work_mem = '32MB';
 set local jit = off
 
 -- name: commit
--- Commits that notify queue for one lock of the whole server, and lock_timeout applies to that wait too. Beside busy writers
--- it takes longer than `limits` allows.
+-- Commits with a longer lock timeout. A commit that sends a notification waits for one server-wide lock, and with busy
+-- writers that wait takes longer than `limits` allows.
 set local lock_timeout = '5s';
 commit
 
 -- name: read_only
--- Comes before the transaction's first query.
+-- Makes the transaction read-only. This must run before the transaction's first query.
 set transaction read only
 
 -- name: by_ctid
--- Leaves the planner only a loop over `given_rows`, whatever the statistics say.
+-- Makes the planner look up each of `given_rows` by its ctid, whatever the statistics say.
 set local enable_seqscan = off;
 set local enable_hashjoin = off;
 set local enable_mergejoin = off
 
 -- name: tables
--- The tables of a name, with a row also for each matching schema that lacks the table. Locks: none.
--- $schema text: with * for any characters; null for the search path
--- $name text: the table's own name
+-- Returns a row for each schema that matches $schema, and says whether the schema has a table named $name.
+-- Locks: none.
+-- $schema text: a pattern in which * matches any characters, or null to use the search path
+-- $name text: the table's name without its schema
 select
     nspname::text as schema,
     quote_literal(nspname) as literal,
@@ -187,9 +199,10 @@ end
 order by nspname
 
 -- name: has_pending
--- Sent for many tables at once. The expressions are only parsed, so that a renamed column shows while nothing is pending.
--- The rollback releases the locks on this table, its partitions and their indexes. The locks of many tables together could
--- fill the server's lock table, and fail the application's transactions.
+-- Returns whether the source has a pending row. The statement is sent for many tables in one round trip. The operator's
+-- expressions are parsed but not computed, so that a renamed column is noticed even while no row is pending.
+-- The rollback releases the locks on this table, its partitions and their indexes. The locks of many tables together
+-- could fill the server's lock table, and fail the application's transactions.
 savepoint outboxd_has_pending;
 select exists (
     select
@@ -203,18 +216,19 @@ rollback to savepoint outboxd_has_pending;
 release savepoint outboxd_has_pending
 
 -- name: describe
--- Reads what the other statements need to know of both tables. The booleans are the fields of `TableFacts`. Each other
--- column is the value of the placeholder with its name.
--- $source text: quoted
--- $outbox text: quoted
--- $order_by text: the operator's
--- $pending text: the operator's
+-- Reads what the other statements need to know about the source and the outbox. The booleans are the fields of
+-- `TableFacts`. Each other column is the value of the placeholder with its name.
+-- $source text: the source's quoted name
+-- $outbox text: the outbox's quoted name
+-- $order_by text: the source's setting order_by
+-- $pending text: the source's setting pending
 -- $has_ids bool: whether the source gives event ids
 select
     source.oid::text as source_oid,
-    -- Keeps the default event ids of different servers, databases and sources apart.
+    -- This seed makes the default event ids differ between servers, databases and sources.
     quote_literal(concat_ws(' ', (pg_control_system()).system_identifier, current_database(), $pending)) as id_seed,
-    -- `move_rows` cannot write a table with rules. It also relies on a unique index to notice an id that the outbox has already.
+    -- `move_rows` cannot write a table with rules. It also relies on a unique index to notice an id that the outbox has
+    -- already.
     (
         not source.relhasrules and not outbox.relhasrules and (
             not $has_ids or not outbox.relhassubclass and exists (
@@ -232,7 +246,7 @@ select
     source.relhastriggers or source.relhassubclass as may_have_triggers,
     source.relkind = 'p' as is_partitioned,
     has_any_column_privilege(source.oid, 'update') as may_update,
-    -- Yields a condition that finds the row.
+    -- row_name is an expression that describes a row to the operator as a condition, such as id = '7'.
     coalesce(
         (
             select string_agg(
@@ -245,7 +259,8 @@ select
         ),
         'format(''ctid = %L'', ctid)'
     ) as row_name,
-    -- Tells a row's age where created_at is not set. A time in the future would report every backlog as new.
+    -- written_at is the column that gives a row's age if the source has no setting created_at. Columns that look like
+    -- deadlines are avoided, because a time in the future would make every backlog look new.
     coalesce(
         (
             select quote_ident(attname)
@@ -267,9 +282,10 @@ join pg_attribute as event_id on (event_id.attrelid, event_id.attname) = ($outbo
 where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
 
 -- name: cascade
--- The tables from which foreign keys delete rows when a row of the source is deleted, by any path, each with the last key on
--- that path. A partition is also listed under the names of the tables that it is a part of.
--- $source text: quoted
+-- Lists the tables that lose rows through ON DELETE CASCADE, directly or indirectly, when a row of the source is
+-- deleted. Each table comes with the last foreign key on the way to it. For a partition, its parent tables are listed
+-- too.
+-- $source text: the source's quoted name
 with recursive links (from_table, to_table, foreign_key) as (
     select confrelid, conrelid, conname from pg_constraint where confdeltype = 'c'
     union all
@@ -288,11 +304,12 @@ where foreign_key is not null
 order by 3
 
 -- name: list
--- Lists the first pending rows that are not held. Ties go by the writing transaction, then by the statement within it (cmin),
--- then by the place in the table. That place alone is not enough, because a small row may fill a gap on an earlier page.
--- Index: one on `order_by` where `pending`, if there is one. Locks: no rows.
+-- Lists the first pending rows that are not held. Rows that are equal in `order_by` are sorted by the transaction that
+-- wrote them, then by the statement within it (cmin), and then by ctid. The ctid alone is not enough, because a small
+-- row may fill a gap on an earlier page.
+-- Index: a partial index on `order_by` for the pending rows, if the source has one. Locks: no rows.
 -- $held_rows text[]: row versions
--- $held_keys int8[]: hashes
+-- $held_keys int8[]: the hashes of ordering keys, as in `key_hash`
 -- $rows_max int8
 select {row_version} as version, outboxd_key as key
 from (
@@ -307,9 +324,9 @@ from (
 
 -- name: busy_keys
 -- Finds the ordering keys that have many of the outbox's newest unfinished events. Their hashes are as in `key_hash`.
--- Index: unfinished. Locks: no rows.
+-- Index: the partial index on the ids of unfinished rows. Locks: no rows.
 -- $newest int8: how many events to count
--- $busy_min int8: the events that make a key busy
+-- $busy_min int8: a key is busy if it has at least this many of the counted events
 select coalesce(array_agg(hash), '{}') as hashes, coalesce(sum(events), 0)::int8 as events
 from (
     select hashtextextended(ordering_key::text collate "C", 0) as hash, count(*) as events
@@ -320,9 +337,10 @@ from (
 ) as busy
 
 -- name: move_rows
--- Moves a batch in one round trip, and returns the number of its rows. It stops before the first row that is locked, has
--- changed or cannot become an event, and takes no row if another relay is moving rows of the table. It fails if the outbox has an id already,
--- or if a row is not appended or stays pending. {mark} is `update_valid` or `delete_valid`.
+-- Moves a batch in one round trip, and returns the number of its rows. It stops before the first row that is locked,
+-- has changed or cannot become an event, and takes no row if another relay is moving rows of the table. It fails if the
+-- outbox already has one of the event ids, or if a row is not appended or stays pending. {mark} is `update_valid` or
+-- `delete_valid`.
 with recursive outboxd_lock as (
     select {mover_lock} as is_ours
 ), {read_rows fault is null and (select is_ours from outboxd_lock)}, outboxd_valid as not materialized (
@@ -362,12 +380,14 @@ update {source} set {done} where {is_valid} returning {after_update}
 delete from {source} where {is_valid} returning {after_delete}
 
 -- name: lock_mover
--- Returns false if another relay is moving rows of this table. A batch that is moved step by step begins with it.
+-- Returns false if another relay is moving rows of this table. A batch that is moved step by step begins with this
+-- statement.
 select {mover_lock}
 
 -- name: examine
--- Locks the rows of a batch, unless {row_lock} is empty, and says for each whether it can become an event. A null is no row.
--- Index: the outbox's on event_id.
+-- Locks the rows of a batch, unless {row_lock} is empty, and returns for each row why it cannot simply be appended. The
+-- state is null if nothing is in the way. A null in {batch} stands for a row that is not to be read.
+-- Index: the outbox's index on event_id.
 with recursive {read_rows true}
 select
     case
@@ -396,10 +416,11 @@ from outboxd_batch as event
 order by event.number
 
 -- name: resend
--- Makes room for events that are sent again: `append` gives them new row ids, so that their order is the source's.
--- A DEAD event becomes due in its place instead, because later events of its key may be waiting for it.
+-- Prepares for events that the source sends again. Their finished rows are deleted from the outbox, so that `append`
+-- gives them new row ids in the order of the source. A DEAD event keeps its row and becomes due instead, because later
+-- events of its key may be waiting for it.
 -- $sent_before text[]: event ids
--- $resent text: for last_error
+-- $resent text: the new last_error of a DEAD event
 with deleted as (
     delete from {table} where event_id::text = any ($sent_before) and status::text not in ('WAITING', 'FAILED', 'DEAD')
 )
@@ -409,8 +430,8 @@ where event_id::text = any ($sent_before) and status::text = 'DEAD'
 
 -- name: append
 -- Appends the events of locked rows, in their order.
--- $sent_before text[]: event ids; those that `resend` has kept are left out
--- $resent text: their last_error
+-- $sent_before text[]: the ids of events that are sent again. An event whose row `resend` has kept is not appended
+-- $resent text: the last_error of the events that are sent again
 {insert_events}
 select {event_values}, case when event_id = any ($sent_before) then left($resent, {last_error_max}) end
 from {given_rows}
@@ -420,10 +441,10 @@ where event.event_id <> all ($sent_before)
 order by outboxd_number
 
 -- name: is_on_id
--- Whether a unique index of the outbox, or of one of its partitions, includes the column id.
--- $schema text: the index's
--- $index text: its own name
--- $outbox text: quoted
+-- Returns whether the given unique index of the outbox, or of one of its partitions, includes the column id.
+-- $schema text: the index's schema
+-- $index text: the index's name without its schema
+-- $outbox text: the outbox's quoted name
 select exists (
     select
     from pg_index
@@ -434,18 +455,19 @@ select exists (
 )
 
 -- part: after_update
--- The columns that an update returns for each row.
--- `marked` is the new row version. It takes xmin from the transaction, because RETURNING cannot read xmin from a row that
--- moves between partitions with different column layouts.
+-- Lists the columns that an update returns for each row.
+-- `marked` is the new row version. It takes xmin from the transaction, because RETURNING cannot read xmin from a row
+-- that moves between partitions with different column layouts.
 ({pending}) is true as is_pending,
 case when {may_have_triggers} then concat_ws(' ', ctid, tableoid, pg_current_xact_id()::xid, pg_relation_filenode(tableoid)) end as marked
 
 -- part: after_delete
--- A deleted row has the same columns as an updated one.
+-- Lists the columns that a delete returns for each row. They match those of `after_update`.
 false as is_pending, null::text as marked
 
 -- name: update
--- Marks locked rows. A row is missing from the result if a trigger or a policy has skipped it.
+-- Applies the operator's `done` to locked rows. A row is missing from the result if a trigger or a policy has skipped
+-- it.
 update {source} set {done} from {given_rows} where {is_given} returning outboxd_row as version, {after_update}
 
 -- name: delete
@@ -453,20 +475,20 @@ update {source} set {done} from {given_rows} where {is_given} returning outboxd_
 delete from {source} using {given_rows} where {is_given} returning outboxd_row as version, {after_delete}
 
 -- name: deferred_triggers
--- Runs them now instead of at the commit, so that `is_undone` sees what they do.
+-- Runs the deferred triggers now instead of at the commit, so that `is_undone` sees their effects.
 set constraints all immediate
 
 -- name: is_undone
--- Asks whether a trigger has made one of these rows pending again.
+-- Returns whether a trigger has made one of these rows pending again.
 -- $rows text[]: the marked row versions
 select {is_undone $rows}
 
 -- part: is_undone
--- Whether an AFTER trigger has made one of the marked row versions in the array {column} pending again. It scans the table only
--- if a trigger has changed a marked row at all.
--- A trigger with an EXCEPTION clause writes in a subtransaction, whose id is higher than the transaction's own. A visible row
--- is ours if its writer is still in progress. pg_xact_status fails for an id from the future, which a frozen row can seem
--- to have, so it is not asked for ids beyond the snapshot.
+-- True if an AFTER trigger has made one of the marked row versions in the array {column} pending again. It scans the
+-- table only if a trigger has changed a marked row at all.
+-- A trigger with an EXCEPTION clause writes in a subtransaction, whose id is higher than the transaction's own. A
+-- visible row whose writer is still in progress must have been written by this transaction. pg_xact_status fails for an
+-- id from the future, which a frozen row can seem to have, so it is not asked for ids beyond the snapshot.
 case
     when exists (select from {rows_of {column}} where not exists (select from {source} where {is_given} offset 0))
         then exists (
@@ -482,13 +504,14 @@ case
 end
 
 -- name: stuck_rows_input
--- DO takes no parameters, so `stuck_rows` reads them from a setting of the transaction.
+-- Stores the input of `stuck_rows` in a setting of the transaction, because a DO block takes no parameters.
 -- $input text: JSON
 select set_config('outboxd.input', $input, true)
 
 -- name: stuck_rows
--- Finds the pending rows on which an expression fails: among input.rows, or else in the whole table. It tries many rows
--- at once, and one by one only where that fails. In the server, a failure costs no round trip and logs no payload.
+-- Finds the pending rows on which one of the operator's expressions fails. It searches input.rows if that is given, and
+-- otherwise the whole table. Many rows are tried at once, and only a group that fails is tried row by row. The search
+-- runs in the server, where a failure costs no round trip and writes no payload to the log.
 do $do$
 declare
     input constant jsonb := current_setting('outboxd.input');
@@ -506,7 +529,7 @@ declare
     version text;
     key int8;
 begin
-    -- An expression that fails without any row is no row's fault.
+    -- Run each expression on no rows first. If that fails, no row is at fault, and the error ends the search.
     for expression in select jsonb_array_elements(input -> 'expressions') loop
         execute format(attempt, expression ->> 1, source, array[]::tid[], 0, pending);
     end loop;
@@ -556,13 +579,13 @@ end
 $do$
 
 -- name: stuck_rows_output
--- What `stuck_rows` has found.
+-- Returns the rows that `stuck_rows` has found.
 fetch all from outboxd_stuck
 
 -- name: take_bytes
--- For the operator to run.
+-- Lets the outbox store any bytes as a payload. The relay never runs this statement, but suggests it to the operator.
 alter table {table} alter payload type bytea using convert_to(payload::text, 'UTF8')
 
 -- name: row_names
--- For each given row a condition that finds it; null if it has changed.
+-- Returns for each given row a condition with which the operator can find it, or null if the row has changed.
 select (select {row_name} from {source} where {is_given}) as name from {given_rows} order by outboxd_number

@@ -1,14 +1,15 @@
--- The table and its server as a whole, for `status`, the metrics and the status page.
+-- These statements summarise the table and its server for `status`, the metrics and the status page.
 
 -- name: counts
--- How many events have which status. A status that is none of ours may be unreadable, so a row that has it is named.
+-- Counts the events by status. An unknown status may be unreadable, so the id of an example row is returned instead of
+-- its text.
 -- Scans the table. Locks: none.
 select {status} as status, events, example
 from (select status, count(*) as events, min(id)::bigint as example from {table} group by status) as counted
 
 -- name: unfinished_counts
--- How many events wait, have failed, and are dead.
--- Index: the one of unfinished rows, and that of refused ones; finished rows, however many, are not looked at.
+-- Counts the WAITING, FAILED and DEAD events. Finished rows are not read, however many there are.
+-- Index: the partial indexes on the ids of unfinished rows and of FAILED and DEAD rows.
 -- Locks: none.
 select unfinished.waiting, unfinished.failed, dead.events as dead
 from (
@@ -25,12 +26,13 @@ cross join (
 ) as dead
 
 -- name: no_workers
--- Keeps a count on one core, because the pause between two reads for the metrics is a multiple of their duration.
--- For the transaction, as a pooler drops settings of the session.
+-- Disables parallel workers, so that a count uses only one core. The metrics limit their load by pausing for a multiple
+-- of a read's duration, and parallel workers would make a read look cheaper than it is. The setting uses SET LOCAL,
+-- because a pooler drops session settings.
 set local max_parallel_workers_per_gather = 0
 
 -- part: due_since
--- When an event became due, if no earlier event of its key held it back.
+-- Yields the time at which an event became due. Any wait for an earlier event of its key is ignored.
 -- $min_age float8
 nullif(
     greatest(
@@ -44,8 +46,8 @@ nullif(
 )
 
 -- part: backlog_columns
--- The values of an unfinished event that `backlog` needs.
--- $by_key bool: whether to look at keys
+-- Lists the values of an unfinished event that `backlog` needs.
+-- $by_key bool: whether to read ordering keys. If false, every event counts as having no key
 id,
 case when $by_key then ordering_key::text end collate "C" as key,
 status = 'WAITING' as is_waiting,
@@ -56,19 +58,22 @@ case
 end as refused_at
 
 -- part: waits_for_due_time
--- True if an event is scheduled or backs off.
+-- True if an event is scheduled or in back-off.
 coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'scheduled'), false)
 
 -- name: backlog
--- Counts the unfinished events by their state, and by whether an earlier event of their key holds them back. All events that
--- wait for their due time are counted, because their keys do not matter. Of the others only the oldest and the newest are.
+-- Counts the unfinished events by their state, and by whether an earlier event of their key holds them back. Events
+-- that wait for their due time are all counted, because their keys do not matter. Of the other events, only the oldest
+-- and the newest are counted.
 -- Reading both ends keeps a large blocked backlog from hiding new events that nobody sends.
--- Index: the one of unfinished rows; that of `candidates`, once for each key. Locks: none, so what a relay is sending
--- counts as due. The statement has no join, whose method would depend on statistics.
+-- Index: the partial index on the ids of unfinished rows, and the index of `candidates` once for each key. Locks: none,
+-- so an event that a relay is sending counts as due. The statement has no join, whose method would depend on
+-- statistics.
 -- $rows_max int8: how many events to read at each end, or null for all
 --
--- `due_for` is of the events without a key, and of the FAILED events that are the first of their key. A first event that is
--- WAITING may have waited for one that is finished by now. `head` is the oldest of these, for `heads_due_for` to check.
+-- `due_for` is the longest time that an event has been due. It covers only events without a key, and FAILED events that
+-- are the first of their key. A WAITING first event may have spent its time behind an event that is finished by now. So
+-- the oldest such event is returned separately as `head`, and `heads_due_for` checks it.
 with oldest as materialized (
     select {backlog_columns}
     from {table}
@@ -98,7 +103,8 @@ judged as (
             id > min(
                 case
                     when blocks then id
-                    -- The event that blocks the key may be DEAD, or wait for its due time.
+                    -- The event that blocks the key may be DEAD or wait for its due time. Such events were not read
+                    -- above, so they are looked up here.
                     when is_first then (
                         select id
                         from {table}
@@ -151,13 +157,14 @@ select
 from counted
 
 -- name: heads_due_for
--- How long the longest due of the keys' first events has been due, among the rows from $head on. Such an event is not due
--- before its key was last blocked. A finished event keeps that time in available_at: the end of its back-off or schedule,
--- or the time of a `retry` or `skip`. So a key that was never blocked, and is only sent too slowly, still shows its lag.
--- Index: primary key, because no index finds the finished events of a key; the one of keys. Locks: none.
+-- Returns the longest time for which the head of a key (see `head_of`) has been due, among the rows from $head on.
+-- The time during which the key was blocked does not count. The key's finished events show in available_at when the
+-- last block ended: that is the end of a back-off or schedule, or the time of a `retry` or `skip`. So a key that was
+-- never blocked, and is only sent too slowly, still shows its lag.
+-- Index: the primary key (no index finds a key's finished events), and the partial index on key and id. Locks: none.
 -- $head int8: a row id
--- $before_max int8: how many rows to read before it
--- $after_max int8: how many rows to read from it on
+-- $before_max int8: how many rows to read before $head
+-- $after_max int8: how many rows to read from $head on
 with nearby as (
     (
         select id, ordering_key, status, available_at, null::timestamptz as due_at
@@ -194,8 +201,9 @@ order by due_at, id
 limit 1
 
 -- name: backoff_end
--- When the first of the running back-offs ends, and whether `retry` can end one: it leaves WAITING events as they are.
--- Index: the one of unfinished rows. Locks: none. Returns one row, of nulls if no event backs off.
+-- Returns when the next back-off ends, and whether any event in back-off is FAILED. `retry` can end the back-off of a
+-- FAILED event, but not of a WAITING one. The result is one row, which has nulls if no event is in back-off.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
 select {time first.until} as due_at, -{age first.until} as due_in, first.has_failed
 from (
     select min(available_at) as until, bool_or(status = 'FAILED') as has_failed
@@ -204,9 +212,10 @@ from (
 ) as first
 
 -- name: has_due
--- Whether any event is due and not held back: it has no key, or is the first of its key.
--- `held` saves a look into the index for each event of a blocked key.
--- Index: the one of unfinished rows, up to the first such event; the one of keys. Locks: none.
+-- Returns a row if any event can be sent now, which means that it is due, and has no key or is the head of its key.
+-- The list `held` saves an index lookup for each event of a blocked key.
+-- Index: the partial index on the ids of unfinished rows, up to the first such event, and the partial index on key and
+-- id. Locks: none.
 select true
 from {table} as outbox
 where status in ('WAITING', 'FAILED')
@@ -220,12 +229,14 @@ order by id
 limit 1
 
 -- name: blocked_keys
--- The events that block their keys: dead ones and those that back off, then scheduled ones, the longest blocked first.
--- Index: the one of refused events, so that many scheduled events cannot hide them; that of `candidates`; the one of keys.
+-- Lists the events that block their keys. DEAD and FAILED events come before WAITING ones, and within each group the
+-- event that has blocked its key the longest comes first.
+-- Index: the partial index on the ids of FAILED and DEAD rows, so that many scheduled events cannot hide those rows;
+-- the index of `candidates`; and the partial index on key and id.
 -- Locks: none. Returns at least one row.
--- $keys_max int4: how many candidates and how many refused events to look at
+-- $keys_max int4: how many candidates and how many FAILED or DEAD events to read
 -- $heads_max int8: how many events to return
--- $depth_max int8: how many events to count behind each
+-- $depth_max int8: how many waiting events to count at most for each key
 with recursive {candidates},
 refused as materialized (
     select (ordering_key collate "C") as key
@@ -248,12 +259,12 @@ unfinished as not materialized (
 blocked as materialized (
     select head.*
     from (select key from refused union select key from candidates) as keys
-    -- BETWEEN as in `of_key`.
+    -- BETWEEN forces the index on key and id, as in `of_key`.
     cross join lateral (select * from unfinished where key between keys.key and keys.key order by key, id limit 1) as head
     where case
         when head.status = 'DEAD' then true
         when head.state not in ('backing_off', 'scheduled') then false
-        -- An event that `retry` has scheduled only waits for its turn.
+        -- An event that `retry` has scheduled only waits for its turn, so it is not reported as blocking its key.
         when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
         else (select true from unfinished where key between head.key and head.key order by key, id offset 1 limit 1)
     end
@@ -279,9 +290,9 @@ left join (select * from blocked order by status = 'WAITING', since, id limit $h
 order by head.status = 'WAITING', head.since, head.id
 
 -- name: refusals
--- The oldest of the dead and refused events, counted by status, type and last error. Like `retry`, the statement leaves
--- out the events that an operator has made due.
--- Index: the one of refused events. Locks: none.
+-- Counts the oldest DEAD and FAILED events by status, type and last error. Like `retry`, the statement leaves out the
+-- events that an operator has made due.
+-- Index: the partial index on the ids of FAILED and DEAD rows. Locks: none.
 -- $rows_max int8
 select
     status = 'DEAD' as is_dead,
@@ -305,15 +316,17 @@ group by refused.status, refused.event_type, refused.last_error
 order by min(id)
 
 -- name: old_snapshots
--- What keeps vacuum from removing the dead rows of this database: sessions, prepared transactions and replication
--- slots with an old snapshot or transaction id. No query texts, they may hold data.
--- Reads the server's own views. Without the privileges of pg_read_all_stats other users' sessions show no times.
--- $seconds float8: the least age
--- $transactions int8: the least age of those whose time is not visible
--- A snapshot is as old as the oldest transaction that was open when it was taken. So while that one is open, it is named,
--- even in another database, and not the queries that merely run beside it. Where a session's time and state are hidden, such a
--- query looks like an idle repeatable read, so both are returned:
---   is_certain   false if all that is known of a session is the age of its snapshot
+-- Lists the sessions, prepared transactions and replication slots whose old snapshot or transaction id keeps vacuum
+-- from removing dead rows in this database. Query texts are not returned, because they may contain data.
+-- The statement reads only system views. Without the privileges of pg_read_all_stats, the sessions of other users show
+-- no times.
+-- $seconds float8: the minimum age to report, in seconds
+-- $transactions int8: the minimum age in transactions, which applies if the age in seconds is unknown
+-- A snapshot is as old as the oldest transaction that was open when it was taken. While that transaction is open, it is
+-- the one to report, even if it is in another database, and not the queries that merely started after it. If a
+-- session's time and state are hidden, such a query cannot be told from an idle REPEATABLE READ transaction. So both
+-- are returned, with two flags:
+--   is_certain   false if only the age of the session's snapshot is known
 --   is_own       false if another open transaction accounts for that age
 with here as (
     select pid, backend_xmin
@@ -371,25 +384,27 @@ order by own_transactions desc, seconds desc nulls last
 limit 20
 
 -- name: server
--- What the operator wants to know of the server.
--- A read-only default does not count: the relay opens its transactions READ WRITE.
+-- Returns the server's version, and whether the server is a standby.
+-- default_transaction_read_only is not reported, because the relay opens its transactions READ WRITE.
 -- Locks: none.
 select
     current_setting('server_version') as version,
     pg_is_in_recovery() as is_standby
 
 -- name: peers
--- Shows other relays what this one knows about itself, and compares that with what they show.
--- Returns a row for each other session: who it is, and for each fact whether it is the same. Each row, and one without
--- another session, also says whether this session reaches the server without a pooler.
--- $table text: its quoted name
+-- Makes this relay's facts, such as its broker, visible to other relays on the table, and compares them with theirs.
+-- Returns a row for each other relay's session, with its description and, for each fact, whether the values are equal.
+-- Each row also says whether this session reaches the server without a pooler. If there is no other session, the result
+-- is one row with only that value.
+-- $table text: the table's quoted name
 -- $facts text[]
--- $application_name text: what the session was opened with, or null to only look
+-- $application_name text: the name that the session was opened with, or null to compare without showing any facts
 --
--- Locks: a shared advisory one for each fact, never waited for, until the session ends. Its first key stands for the
--- table and the fact's place, its second for the value. Every role may read pg_locks.
--- Behind a pooler the locks would outlive the relay, so none is taken. A pooler opens the server's sessions under
--- another application_name or none, and changes it with SET.
+-- Locks: a shared advisory lock for each fact, without waiting, until the session ends. The lock's first key is a hash
+-- of the table and the fact's position, and its second key is a hash of the value. Every role can read these keys in
+-- pg_locks.
+-- Behind a pooler the locks would outlive the relay, so none is taken. A pooler is recognised by application_name: it
+-- opens its server sessions with another name or none, and changes the name later with SET.
 with facts as (
     select place, hashtext('outboxd relay ' || to_regclass($table)::oid || ' ' || place) as key, hashtext(fact) as value
     from unnest($facts) with ordinality as given (fact, place)

@@ -1,9 +1,9 @@
--- Questions about a source that move nothing: for `status`, the metrics, `check` and a dry run. The placeholders and parts
--- are those of source.sql.
+-- These statements examine a source without moving any row. They serve `status`, the metrics, `check` and a dry run.
+-- The placeholders and parts are those of source.sql.
 
 -- name: count
--- How many rows are pending, and the age of the oldest.
--- $unlistable text[]: row versions
+-- Returns the number of pending rows, and the age of the oldest one in seconds.
+-- $unlistable text[]: the row versions that `is_pending` skips. They count as pending
 select pending + cardinality($unlistable) as pending, {age oldest} as oldest
 from (
     select count(*) as pending, min(coalesce(({created_at})::timestamptz, {written_at}::timestamptz)) as oldest
@@ -14,9 +14,9 @@ from (
 -- name: grants
 -- Returns the GRANT statements that the role lacks for moving rows. UPDATE on any column counts here, because planning
 -- `done` later shows whether the right columns are granted.
--- $source text: quoted
--- $outbox text: quoted
--- $schema text: the source's
+-- $source text: the source's quoted name
+-- $outbox text: the outbox's quoted name
+-- $schema text: the source's schema
 -- $deletes bool: whether `done` deletes; locking a row needs UPDATE even then
 -- $has_ids bool: whether the source gives event ids, so that an event may have to be replaced
 select case
@@ -44,21 +44,23 @@ select case
 end
 
 -- name: condition_plan
--- After `by_ctid`, the plan has a sequential scan only if no index finds the rows.
+-- Returns the plan for finding the rows that match a condition. If `source::by_ctid` has run first, the plan has a
+-- sequential scan only if no index can find the rows.
 explain (verbose, format json) select ctid from {source} where ({expression})
 
 -- name: find_contradictions
--- Comes before `immutable_plan`.
+-- Makes the planner look for conditions that contradict each other, which `immutable_plan` relies on.
 set local constraint_exclusion = on
 
 -- name: immutable_plan
--- Tells whether an index may use an expression, and needs no privilege to create one. The planner sees that the two
--- conditions contradict each other only if the expression is immutable, and then it plans a Result and no scan.
+-- Shows whether an expression is immutable, so that an index may use it. This needs no privilege to create an index.
+-- The planner sees that the two conditions contradict each other only if the expression is immutable, and then it plans
+-- a Result and no scan.
 explain (format json) select from {source} where num_nulls(({expression})) < 0 and num_nulls(({expression})) > 0
 
 -- name: family
--- The source, its partitions, and the tables that inherit from it.
--- $source text: quoted
+-- Lists the source, its partitions, and the tables that inherit from it.
+-- $source text: the source's quoted name
 with recursive family (oid) as (
     select $source::regclass::oid
     union
@@ -70,19 +72,21 @@ join pg_class using (oid)
 join pg_namespace on pg_namespace.oid = relnamespace
 
 -- name: pending_index
--- For the operator to run.
+-- Creates an index on the pending rows. The relay never runs this statement, but suggests it to the operator.
 create index {concurrently}on {source} ({index_columns}) where {expression}
 
 -- name: for_each_schema
--- For the operator to run in psql, with \gexec after it. A DO block could not create an index concurrently.
+-- Generates one statement for each schema. The operator runs this in psql, followed by \gexec. A DO block is not used,
+-- because it cannot create an index concurrently.
 select format({template}, name) from unnest(array[{schemas}]) as name
 
 -- name: describe_done
--- What `after_done` needs to know. Each column but the first is the value of the placeholder of its name.
--- $source text: quoted
+-- Reads the facts that `after_done` needs. Each column except the first is the value of the placeholder with the same
+-- name.
+-- $source text: the source's quoted name
 -- $columns text[]: the columns that `done` assigns to
--- $expressions text[]: one for each of them
--- $pending text: the operator's
+-- $expressions text[]: the expression that `done` assigns to each of these columns
+-- $pending text: the source's setting pending
 with columns as (
     select
         attnum, attname, attnotnull, attgenerated, expression,
@@ -109,7 +113,8 @@ with columns as (
     where attnotnull and expression is not null
 )
 select
-    -- A trigger that names a column of `pending` may finish what `done` begins.
+    -- `done` alone may leave a row pending and rely on a trigger for the rest. That is assumed if a trigger mentions a
+    -- column that `pending` uses.
     exists (
         select
         from triggers, columns
@@ -129,7 +134,8 @@ select
         case attgenerated when '' then quote_ident(attname) else format('(%s)::%s as %I', definition, type, attname) end,
         ', '
     ) as with_generated,
-    -- Any trigger may change the row so that it meets the constraints.
+    -- The constraints are checked only if the table has no BEFORE UPDATE trigger, because such a trigger may change the
+    -- row so that it meets them.
     coalesce(
         (
             select 'case ' || string_agg(format('when %s then %L', is_violated, name), ' ' order by name) || ' end'
@@ -145,7 +151,8 @@ from columns
 select
     coalesce(bool_or(({pending})), false) as stays_pending,
     min(({violated})::text) as violated,
-    -- Not read. Without it the planner would drop the assignments that `pending` does not need, and miss their errors.
+    -- The relay does not read this column. Without it, the planner would drop the assignments that `pending` does not
+    -- need, and miss their errors.
     sum(num_nulls({assigned_columns})) as null_values
 from (
     select {with_generated}
@@ -154,21 +161,21 @@ from (
 ) as {own_name}
 
 -- name: value_plan
--- This and the next two statements have the server plan one of the operator's expressions alone. With ctid in the list,
--- an aggregate is an error, as it is in a move.
+-- Plans one of the operator's expressions by itself, so that an error can name its setting. Because ctid is selected
+-- too, an aggregate is an error, as it is in a move.
 explain select ctid, ({expression})::{type} from {source}
 
 -- name: order_plan
--- Has the server plan one setting of the source alone, so that an error can name that setting.
+-- Plans the source's setting `order_by` by itself, so that an error can name that setting.
 explain select ctid from {source} order by {order_by}
 
 -- name: done_plan
--- Has the server plan one setting of the source alone, so that an error can name that setting.
+-- Plans the source's setting `done` by itself, so that an error can name that setting.
 explain update {source} set {done} where false
 
 -- name: names_to_quote
--- The names of the source and of its columns that SQL finds only in double quotes.
--- $source text: quoted
+-- Returns each name of the source or of its columns that has to be written in double quotes in SQL.
+-- $source text: the source's quoted name
 select name::text
 from (
     select attname from pg_attribute where attrelid = $source::regclass and attnum > 0 and not attisdropped
@@ -178,8 +185,8 @@ from (
 where quote_ident(name) <> name
 
 -- name: are_large_objects
--- Whether each given row's payload is the number of a large object, in another type than oid. It stops at the first
--- payload that is not. COALESCE turns a domain into its base type.
+-- Returns whether every given row's payload holds the oid of a large object in another type, such as text. The
+-- statement stops at the first payload that does not. COALESCE turns a domain into its base type.
 select not exists (
     select
     from {given_rows}
@@ -194,7 +201,7 @@ select not exists (
 )
 
 -- name: zoneless
--- The settings whose times have no zone.
+-- Returns the names of the source's settings whose expressions yield a timestamp without time zone.
 select concat_ws(
     ', ',
     case pg_typeof((select ({created_at}) from {source} limit 0)) when 'timestamp'::regtype then 'created_at' end,
@@ -208,8 +215,9 @@ select concat_ws(
 select {row_version} as version from {source} order by {reversed} limit 1
 
 -- name: preview
--- The given rows as a claim would fetch them after a move, if they would be due. If {even_if_not_due} is true, it returns all.
--- A column of the outbox that a source does not fill is found in `unfilled`, and is null.
+-- Returns the given rows as a claim would fetch them after they were moved. Rows that would not be due are left out,
+-- unless {even_if_not_due} is true.
+-- The join with `unfilled` supplies null for each column of the outbox that a source does not fill.
 with outboxd_moved as (
     select
         0 as id, event.*, 'WAITING' as status, 0 as fail_count, null::text as last_error,

@@ -1,16 +1,17 @@
--- What the catalog says of the table: columns, indexes and functions.
+-- These statements look up the table's columns, indexes and functions in the catalog.
 
 -- name: shape
--- The table's columns. A domain counts as its base type.
--- No rows if there is no such table. Reads the catalogue. Printing an expression takes the weakest lock on the table, so
--- this waits behind DDL.
--- $table text: its quoted name
+-- Describes each column of the table, and returns no rows if the table does not exist. A domain counts as its base
+-- type.
+-- Reads the catalog only. Locks: ACCESS SHARE on the table, to print expressions, so the statement waits behind DDL.
+-- $table text: the table's quoted name
 select
     attname::text as name,
     format_type(type.oid, null) as kind,
     format_type(atttypid, atttypmod) as declared,
     concat(format_type(type.oid, base.typmod), ' collate ' || nullif(attcollation, 0)::regcollation) as base,
-    -- A domain over an enum cannot be compared with a literal.
+    -- holds_words is true for a text or enum type. A domain over an enum is left out, because it cannot be compared
+    -- with a literal.
     type.typcategory = 'S' or (type.typtype = 'e' and type.oid = atttypid) as holds_words,
     type.typtype = 'e' or type.oid <> atttypid as is_restricted,
     case when type.oid in ('varchar'::regtype, 'bpchar'::regtype) and base.typmod > 4 then base.typmod - 4 end as length,
@@ -35,7 +36,8 @@ select
     ), false) as has_due_indexes,
     attgenerated <> '' or attidentity <> '' as is_generated,
     coalesce(pg_get_expr(adbin, adrelid), (select typdefault from pg_type where oid = atttypid)) as default,
-    -- The statuses that an enum, or a CHECK that looks like a list of statuses, does not mention. Only a hint.
+    -- `unlisted` has the statuses that are missing from the column's enum, or from a CHECK that looks like a list of
+    -- statuses. It is only a hint, because the CHECK is searched as text.
     array(
         select status
         from unnest(array['FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED']) as status
@@ -65,13 +67,13 @@ where attrelid = to_regclass($table) and attnum > 0 and not attisdropped
 order by attnum
 
 -- name: home
--- Where the table is, or would be created, and what kind of relation it is.
--- Always one row. Reads the catalogue only.
--- $table text: its quoted name
--- $schema text: if the name has one
+-- Returns the schema in which the table is or would be created, and the kind of relation that it is. The result is
+-- always one row. Reads the catalog only.
+-- $table text: the table's quoted name
+-- $schema text: the schema in the table's name, or null
 select
     coalesce(nspname::text, $schema, current_schema()::text) as schema,
-    -- `create schema if not exists` needs the right to create one even if it exists.
+    -- `create schema if not exists` needs the CREATE privilege even if the schema exists, so `init` checks first.
     $schema is null or to_regnamespace(quote_ident($schema)) is not null as has_schema,
     case
         when relkind in ('v', 'm') then 'a view'
@@ -86,7 +88,7 @@ select
         join pg_class as leaf on leaf.oid = relid
         where kind = 'r' and coalesce(leaf.reloptions::text, '') not like '%autovacuum%'
     ) as has_autovacuum,
-    -- The bits mean: for each row (1), before (2), update (16).
+    -- The bits of tgtype mean: for each row (1), before (2), update (16).
     exists (
         select from pg_trigger where tgrelid = relation and tgtype & 19 = 19 and tgenabled in ('O', 'A')
     ) as rewrites_updates
@@ -95,8 +97,9 @@ left join pg_class on pg_class.oid = relation
 left join pg_namespace on pg_namespace.oid = relnamespace
 
 -- name: bad_ids
--- Among the newest unfinished rows: the lowest id that several have, and null if some have none. With how many.
--- Index: the partial ones on id. Locks: none.
+-- Looks for duplicate and null ids among the newest unfinished and DEAD rows. Returns the lowest duplicate id, and a
+-- row with a null id if some ids are null. Each result has the number of rows with that id.
+-- Index: the partial indexes on id. Locks: none.
 select distinct on (id is null) id::bigint, count(*)
 from (
     (select id from {table} where status in ('WAITING', 'FAILED') order by id desc limit 100000)
@@ -108,10 +111,10 @@ having id is null or count(*) > 1
 order by id is null, 1
 
 -- name: index_state
--- Whether an index belongs to the table, whether it is valid, and its definition.
--- No rows when nothing of that name exists. Reads the catalogue only.
--- $index text: its quoted name
--- $table text: its quoted name
+-- Returns whether an index belongs to the table, whether it is valid, and its definition. Returns no rows if no
+-- relation has that name. Reads the catalog only.
+-- $index text: the index's quoted name
+-- $table text: the table's quoted name
 select
     coalesce(index.indrelid = to_regclass($table), false) as is_ours,
     coalesce(index.indisvalid, false) as is_valid,
@@ -121,9 +124,10 @@ left join pg_index as index on index.indexrelid = relation.oid
 where relation.oid = to_regclass($index)
 
 -- name: index_event_id
--- Whether some usable index begins with event_id, and whether one begins with event_id as text. A partitioned table
--- needs none of its own if each partition has one, but an interrupted build of its own has to be finished.
--- Reads the catalogue only.
+-- Returns whether a usable index begins with event_id, and whether one begins with event_id cast to text. A partitioned
+-- table needs no index of its own if each partition has one. But an invalid index on the partitioned table, which an
+-- interrupted build has left, makes the result false, so that the build is completed.
+-- Reads the catalog only.
 select
     coalesce(bool_and(coalesce(by_column, has_partitions)), false) as by_column,
     coalesce(bool_and(coalesce(by_text, has_partitions)), false) as by_text
@@ -141,25 +145,27 @@ cross join lateral (
 ) as indexes
 
 -- name: index_long_key
--- The first row whose key is too long for our indexes. A B-tree entry takes a third of a page, after compression.
+-- Returns the id of the first row whose ordering key is too long for our indexes. A B-tree entry may take at most a
+-- third of a page, after compression.
 -- Reads the whole table, as the index build would. Locks: none.
 select min(id)::bigint
 from {table}
 where status in ('WAITING', 'FAILED', 'DEAD')
-    -- Partitions get our indexes, and other child tables do not.
+    -- Only the table and its partitions are searched, because other child tables do not get our indexes.
     and (tableoid = (select to_regclass({table_name})) or pg_partition_root(tableoid) is not null)
-    -- Less the headers and the id: 2684 bytes with the usual pages.
+    -- The 46 bytes are for the headers and the id. That leaves 2,684 bytes for the key on a page of 8 kB.
     and pg_column_size(ordering_key) > (select current_setting('block_size')::integer / 3 - 46)
 
 -- name: function_state
--- Describes the function that has the name of one of ours.
--- No rows if there is none. Reads the catalogue only.
--- $signature text: with quoted names
--- $table text: its quoted name
+-- Describes the existing function with the signature of one of our functions. Returns no rows if there is none. Reads
+-- the catalog only.
+-- $signature text: our function's signature, with quoted names
+-- $table text: the table's quoted name
 select
     prosrc as body,
     coalesce(proconfig::text like '%search_path=%', false) as has_path,
-    -- It notifies relays, or was made for a table that has since been renamed or moved.
+    -- A function counts as ours if it notifies relays, or if it was created for a table that has since been renamed or
+    -- moved.
     strpos(prosrc, 'pg_notify(''outboxd_''') > 0 or target is not null and to_regclass(target) is null as is_ours,
     prorettype = 'trigger'::regtype and not exists (
         select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
@@ -173,9 +179,10 @@ cross join coalesce(
 where oid = to_regprocedure($signature)
 
 -- name: function_overload
--- Another function with the name of one of ours, whose calls may fit ours too: they have two to nine arguments.
--- Reads the catalogue only.
--- $signature text: of ours, with quoted names
+-- Finds another function with the same name as one of ours that accepts the same number of arguments (two to nine). A
+-- call could then match both functions.
+-- Reads the catalog only.
+-- $signature text: our function's signature, with quoted names
 select other.oid::regprocedure::text as signature
 from pg_proc as ours
 join pg_proc as other using (proname, pronamespace)

@@ -1,28 +1,31 @@
--- How a row's values are read and written. Parts that statements of several topics share.
+-- These parts read and write single values of a row. Statements in several files use them.
 
 -- part: age
--- How long ago a time was, in seconds. Negative for a time to come, null for an infinite one.
+-- Yields how many seconds ago the time {column} was. The result is negative for a future time, and null for infinity.
 extract(epoch from statement_timestamp() - case when isfinite({column}) then {column} end)::float8
 
 -- part: time
--- A time as text in UTC, whatever the session's zone; `infinity` stays what it is.
+-- Formats a time as text in UTC, whatever the session's time zone is. An infinite time is written as `infinity` or
+-- `-infinity`.
 coalesce(
     to_char({column}::timestamptz at time zone 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"'),
     {column}::text
 )
 
 -- part: text
--- The beginning of a text column, as bytes. A column that cannot be read yields null.
+-- Yields the first 4,096 characters of a text column, as bytes. A column that cannot be read yields null.
 -- $unreadable text[]: the names of the columns that cannot be read
 case when '{column}' <> all($unreadable) then convert_to(left({column}::text, 4096), {wire}) end
 
 -- part: wire
--- The encoding to ask for in `convert_to(text, ...)`, so that a text comes as bytes. A SQL_ASCII database refuses to send
--- a text that is no UTF-8, and its `left()` counts bytes, so it may cut a good text within a character.
+-- Yields the encoding for `convert_to(text, ...)`, with which texts are fetched as bytes. Fetching them as text could
+-- fail in a SQL_ASCII database, which does not send invalid UTF-8. There `left()` counts bytes, so it may even cut a
+-- valid text in the middle of a character.
 case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end
 
 -- part: status
--- The status in our spelling; null if it is none of ours. A case-insensitive column may spell it otherwise.
+-- Yields the row's status in upper case, or null if it is not one of our statuses. A case-insensitive column may store
+-- the status in another case.
 (
     select name
     from unnest(array['WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED']) as name
@@ -30,7 +33,8 @@ case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end
 )
 
 -- part: fitted
--- A text, cut to fit last_error. SQL_ASCII counts bytes, so there the last character is dropped: it may be incomplete.
+-- Cuts a text so that it fits into last_error. A SQL_ASCII database cuts by bytes, so there a last multibyte character
+-- is dropped, because it may be incomplete.
 case
     when length({column}) > least({last_error_max}, 1000) and getdatabaseencoding() = 'SQL_ASCII' then
         regexp_replace(left({column}, least({last_error_max}, 1000)) collate "C", E'[\\xC0-\\xFF][\\x80-\\xBF]*$', '')
@@ -38,10 +42,12 @@ case
 end
 
 -- part: identity
--- Which event a row of `outbox` holds, as one number. Row ids are given out again after a restore, a failover to an older
--- copy or `truncate ... restart identity`, and so are event ids that are counters. One event may have a row for each
--- destination. Without a time of creation, the payload has to tell events apart.
--- It does not depend on the session's zone. A float8 tells microseconds apart until the year 2242.
+-- Yields a hash that identifies the event in a row of `outbox`. The row id is not enough, because ids are reused after
+-- a restore, a failover to an older copy, or `truncate ... restart identity`. The same goes for event ids that are
+-- counters. The destination is included, because one event may have a row for each destination. The payload is included
+-- only if created_at is null.
+-- The hash does not depend on the session's time zone. A float8 keeps the microseconds of created_at until the year
+-- 2242.
 hashtextextended(
     concat_ws(
         ' ', outbox.event_id, outbox.event_type, outbox.exchange, '/', outbox.routing_key,
@@ -51,9 +57,9 @@ hashtextextended(
 )
 
 -- part: size
--- How many bytes a row brings into memory, with its payload as the text that is published.
--- $payload_max int4: in bytes. A larger payload is not fetched, and counts 0
--- $headers_max int4: the same for the text of the headers
+-- Yields how many bytes fetching a row brings into memory. The payload counts with the length of its published text.
+-- $payload_max int4: in bytes. A larger payload is not fetched, and counts as 0
+-- $headers_max int4: in bytes. Headers with a longer text are not fetched, and count as 0
 (
     coalesce(case when octet_length({payload_text}) <= $payload_max then octet_length({payload_text}) end, 0)::bigint
     + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint

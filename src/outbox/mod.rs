@@ -1,19 +1,21 @@
-//! The table: claim, settle, append, status, and what an operator does by hand. The only user of the `postgres` crate;
-//! decides nothing.
+//! Reads and writes the outbox table in PostgreSQL. This module appends, claims and settles events, reports the table's
+//! status, and carries out an operator's commands. It does not decide the outcome of an event.
 //!
-//! A claim is one transaction. Its row locks are the lease: nobody else sends these events while it is open, a
-//! relay that dies frees them at once, and one that freezes or vanishes loses them to the server's time limits.
-//! Settling writes what became of them and commits.
+//! A *claim* is a transaction that locks a batch of due events. No other relay can send these events while it is open.
+//! If the relay dies, the server releases the locks at once. If the relay freezes or its host vanishes, the server's
+//! timeouts release them. A *settle* writes the outcome of each event and commits the claim.
 //!
 //! # For an application
-//! [`append`] and [`append_all`] write events in the application's own transaction, to the table `event_outbox`; a
-//! [`Writer`] to one of another name. [`inbox`] is for consumers. [`init()`] makes the table, or completes one that is
-//! there: in a deployment `outboxd init` does it, with a role that owns the table; tests call the function.
+//! [`append`] and [`append_all`] write events in the application's own transaction, to the table `event_outbox`. Use a
+//! [`Writer`] for a table with another name. Consumers use [`inbox`] to detect duplicates.
+//!
+//! [`init()`] creates the table, or adds the missing parts to an existing one. The function is meant for tests. In a
+//! deployment, run `outboxd init` with a role that owns the table.
 //!
 //! # For an operator
-//! An [`Outbox`] has what the commands do: `list`, `show`, `retry`, `skip`, `purge`, `audit` and the like. It opens a
-//! session when it is first asked, and waits 20 s at most for each answer of the server, besides what opening takes. A
-//! [`Relay`](crate::relay::Relay::outbox) lends its own.
+//! An [`Outbox`] has methods for the operator's commands, such as `list`, `show`, `retry`, `skip`, `purge` and `audit`.
+//! It opens a database session on first use. Once the session is open, it waits at most 20 s for each answer of the
+//! server. [`Relay::outbox`](crate::relay::Relay::outbox) returns the `Outbox` of a relay.
 
 pub(crate) mod append;
 mod bisect;
@@ -46,7 +48,7 @@ pub use table::schema::{
     Initialised, init, init_notify, init_notify_with, init_with, notify_sql, schema_sql,
 };
 
-// Public for the binary and the benchmark. They are released, and stay.
+// These items are public for the binary and the benchmark. They have been released, so they must not be removed.
 #[doc(hidden)]
 pub use {
     crate::compat::check::Suggestion,
@@ -75,7 +77,7 @@ pub(crate) use operate::{
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};
 
-/// The client whose transactions [`append`] takes: hosts that use it from here have the same version.
+/// The PostgreSQL client whose transactions [`append`] takes. Use this re-export to be sure of a matching version.
 pub use postgres;
 
 use crate::config::url::database::DatabaseAddress;
@@ -83,14 +85,14 @@ use pool::{Pool, PooledSession};
 use settle::early::Attempts;
 pub(crate) use table::row_security;
 
-/// The outbox, with the sessions that are open on it and at rest.
+/// A handle to one outbox table, with a pool of idle database sessions.
 pub struct Outbox {
     pub(crate) database: Database,
     pub(crate) config: Arc<Settings>,
     pub(crate) pool: Pool,
-    /// How many rows are likely to fit into `batch_bytes`, by the last claims.
+    /// The number of rows that are likely to fit into `batch_bytes`, estimated from the last claims.
     rows_fitting: usize,
-    /// Claims do not ask for scheduled events until then.
+    /// Until this time, claims assume that few events are scheduled, and do not ask the server.
     few_scheduled_until: Instant,
     /// The attempts that the current drain must not repeat, although the table may show them as due.
     early_attempts: Vec<Attempts>,
@@ -125,22 +127,22 @@ impl Outbox {
         }
     }
 
-    /// The table's name.
+    /// Returns the table's name.
     pub fn table(&self) -> &TableName {
         &self.database.table
     }
 }
 
-/// Checks a database URL without using it; the fallbacks stand for what it leaves out.
+/// Checks a database URL without connecting. `fallbacks` supply the values that the URL leaves out.
 ///
 /// # Errors
-/// What is wrong with it, without repeating any of it.
+/// The URL is invalid. The error says why, and quotes no part of the URL.
 #[doc(hidden)]
 pub fn check_url(url: &str, fallbacks: &[Fallback]) -> std::result::Result<(), String> {
     DatabaseAddress::parse(url, fallbacks).map(|_| ())
 }
 
-/// The servers that the configuration names, as `host:port/database`.
+/// Returns the database servers that the configuration names, as `host:port/database`.
 #[doc(hidden)]
 pub fn describe(database: &Database) -> String {
     config::url::database::describe(database)

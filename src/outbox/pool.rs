@@ -134,8 +134,8 @@ impl Outbox {
         }
     }
 
-    /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The second
-    /// one gets an idle session, or else opens its own.
+    /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The
+    /// second one gets an idle session, or else opens its own.
     pub(crate) fn split_off(&mut self) -> Self {
         self.pool.has_session();
         let pool = Pool {
@@ -148,8 +148,8 @@ impl Outbox {
         Self { pool, ..Self::with(&self.config) }
     }
 
-    /// Takes back the session that [`Outbox::split_off`] has lent. The rest of the pool is restored too, because
-    /// an abandoned [`Outbox::open_session`] keeps this outbox's pool.
+    /// Takes back the session that [`Outbox::split_off`] has lent. The pool's other fields are restored too, because
+    /// they are lost if [`Outbox::open_session`] was abandoned while its thread had borrowed the pool.
     pub(crate) fn rejoin(&mut self, other: Self) {
         let Pool { idle, members, facts, peers, .. } = other.pool;
         let pool = &mut self.pool;
@@ -158,7 +158,8 @@ impl Outbox {
         pool.peers = pool.peers.take().or(peers);
     }
 
-    /// Opens a session unless one is idle, and returns whether there is one. Returns false as soon as `gives_up` is true.
+    /// Opens a session unless one is idle, and returns whether a session is available. Stops waiting and returns false
+    /// as soon as `gives_up` returns true.
     pub(crate) fn open_session(&mut self, gives_up: impl FnMut() -> bool) -> bool {
         let open = |outbox: &mut Self| outbox.with_session(|_| Ok(()));
         self.pool.has_session() || matches!(self.interruptible(open, gives_up), Some(Ok(())))

@@ -48,7 +48,8 @@ pub(crate) trait Store {
     /// an error it is unknown whether the settle has committed.
     fn settled(&mut self, task: &mut Self::Settling, until: Instant) -> Option<Result<(Settled, Duration)>>;
 
-    /// Marks events as published whose confirms could not be written during their claim, and waits for the result.
+    /// Writes the confirms that could not be written during their claim, which marks their events as published, and
+    /// waits for the result.
     /// `gives_up` is called regularly during the wait; if it returns true, this method stops waiting and returns
     /// `None`.
     fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;

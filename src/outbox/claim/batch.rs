@@ -57,9 +57,10 @@ pub(crate) enum ClaimScope {
         /// False if the claim continues an earlier one that did not reach the table's end.
         is_first: bool,
     },
-    /// The claim locks the due rows with ids above `after` and up to `last`, without first looking which keys are blocked.
+    /// The claim locks the due rows with ids above `after` and up to `last`, without first checking which keys are
+    /// blocked.
     Range { after: i64, last: i64 },
-    /// The claim reads up to `rows` rows whose due time has come `within` this time.
+    /// The claim reads up to `rows` rows that became due no longer ago than `within`.
     DueTimes { within: Duration, rows: usize },
     /// The claim takes the newest due events, so that new events overtake a backlog.
     Newest,
@@ -70,17 +71,18 @@ pub(crate) enum ClaimScope {
     Events(Vec<String>),
 }
 
-/// A claim reads at most this many rows to find its events, unless it may take more than that.
+/// A claim reads at most this many rows to find its events, unless its own limit on events is higher.
 pub(crate) const SPAN_MAX: usize = 5000;
 
-/// What a claim has seen of the rows that it read to find its events.
+/// A summary of a claim's span, which is the rows that the claim read to find its events.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SpanSummary {
     pub(crate) rows: usize,
     pub(crate) last_id: Option<i64>,
-    /// The first row that is too young, or was tried during this drain. Such a row becomes due without a due time.
+    /// The first row that is younger than `min_age`, or was tried during this drain. Such a row will become due later,
+    /// but a search by due time will not find it.
     pub(crate) first_early: Option<i64>,
-    /// The time that the server needed, as far as the relay can tell it from the round trips.
+    /// An estimate of the server's time for the claim's queries, which is their duration minus the round trips.
     pub(crate) took: Duration,
 }
 
@@ -97,7 +99,8 @@ pub(crate) struct ExcludedRows {
 }
 
 impl ExcludedRows {
-    /// Stops excluding the rows that are finished, deleted or hold another event by now, and returns those rows.
+    /// Stops excluding the rows that are finished, DEAD or deleted, or hold another event by now, and returns those
+    /// rows.
     /// `unfinished` has the current identity of each excluded row that is still unfinished.
     pub(crate) fn drop_stale(&mut self, unfinished: &HashMap<i64, Identity>) -> HashMap<i64, Identity> {
         let mut stale = std::mem::take(&mut self.identities);
@@ -108,7 +111,8 @@ impl ExcludedRows {
     }
 }
 
-/// The destinations whose events a claim leaves out, unless an event is to be ended unsent.
+/// The destinations whose events a claim leaves out, except for events that will become EXPIRED or DEAD without being
+/// sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PausedDestinations {
     /// An event is left out if its [`DestinationText`] begins with one of these texts.
@@ -119,10 +123,11 @@ pub(crate) struct PausedDestinations {
 
 /// The columns that decide where an event goes, as one text. The SQL part `destination` builds the same text.
 pub(crate) struct DestinationText<'a> {
-    /// The event's type and the row's exchange, and a mark that says where the key comes from.
+    /// The event's type and the row's exchange, followed by `=` if the row has its own routing key, or else by `:`.
     pub(crate) head: String,
-    /// The row's routing key if it has one, and otherwise the event's ordering key, in two parts. The stem has the words
-    /// before the first word with a digit, and is empty if no word has one.
+    /// The first part of the row's routing key, or of the event's ordering key if the row has no routing key. The stem
+    /// ends before the first dot-separated word with a digit: `order.eu.` for `order.eu.42`. It is empty if no word has
+    /// a digit. `rest` is the remainder of the key.
     pub(crate) stem: &'a str,
     pub(crate) rest: &'a str,
     pub(crate) has_own_routing_key: bool,
@@ -144,12 +149,12 @@ impl<'a> DestinationText<'a> {
         }
     }
 
-    /// Returns the beginning that all keys with this stem share.
+    /// Returns the text up to the end of the stem. All keys with this stem share that beginning.
     pub(crate) fn up_to_stem(&self) -> String {
         format!("{}{}\n", self.head, self.stem)
     }
 
-    /// Returns the whole text. Its last line is ended too, so that it is not the beginning of a longer key's text.
+    /// Returns the whole text. The text ends with a newline, so that it is not the beginning of a longer key's text.
     pub(crate) fn whole(&self) -> String {
         format!("{}{}{}\n", self.up_to_stem(), self.stem, self.rest)
     }
@@ -168,8 +173,8 @@ pub(crate) struct Batch {
     /// The first row that the claim has locked but may not send, because an earlier event with the same ordering key is
     /// not in the claim. No other claim can take the row until this claim ends.
     pub(crate) withheld: Option<i64>,
-    /// The keys of which the claim has locked rows, but not the first unfinished event. That event is locked by another
-    /// claim, not yet due, or DEAD.
+    /// The keys of which the claim has locked rows, but not the key's head, which is the event that must be sent first.
+    /// That event is locked by another claim, not yet due, or DEAD.
     pub(crate) blocked_keys: Vec<String>,
     /// The requested keys or event ids that did not fit into the claim's limits on rows and bytes. The caller has to
     /// request them again.
@@ -193,7 +198,7 @@ pub struct Chain {
     pub key: String,
     /// The row ids of the events, in ascending order.
     pub ids: Vec<i64>,
-    /// True if the key has more unfinished events after the ones in `ids`.
+    /// True if the key has more unfinished or DEAD events after the ones in `ids`.
     pub more: bool,
 }
 
@@ -203,11 +208,11 @@ pub struct Chain {
 pub enum Left {
     /// No event has the requested event id.
     NotFound,
-    /// The event is finished and will not be sent. The value is its status.
+    /// The event is finished or DEAD, and will not be sent. The value is its status.
     Finished(String),
     /// The event's `available_at` is in the future.
     Later,
-    /// An earlier event with the same ordering key is unfinished. The value is that key.
+    /// An earlier event with the same ordering key is unfinished or DEAD, and blocks the key. The value is that key.
     Held(String),
     /// Another claim has locked the event. The value is the event's ordering key, if it has one.
     Locked(Option<String>),

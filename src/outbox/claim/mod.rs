@@ -60,7 +60,7 @@ impl Outbox {
             self.pool.idle.push(pooled);
             return Ok((None, batch));
         }
-        // A few events amid many rows that cannot be sent are no backlog, and need no further session.
+        // More sessions help only with a backlog. A few events among many rows that cannot be sent are not a backlog.
         if batch.more_after.is_some() && batch.rows_in_vain == 0 {
             self.preopen_sessions();
         }
@@ -73,7 +73,7 @@ impl Outbox {
 }
 
 /// Looks up which event each of `rows` holds now, since a restore or a failover can give a row id to another event.
-/// Rows that are finished or deleted are left out of the result.
+/// Rows that are finished, DEAD or deleted are left out of the result.
 fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identity>> {
     if rows.is_empty() {
         return Ok(HashMap::new());

@@ -1,9 +1,9 @@
 //! Decides which of a claim's locked rows may be sent, so that the events of each key are published in id order. This
 //! file does no I/O.
 //!
-//! A claim may send a key's unfinished events only up to the first one that the claim has not locked. That event may be
-//! locked by another claim, not yet due, or DEAD. The later events of the key have to wait for it, even if their rows
-//! are locked.
+//! A claim may send a key's events only up to the first unfinished or DEAD event that the claim has not locked. That
+//! event may be locked by another claim, not yet due, or DEAD. The later events of the key have to wait for it, even if
+//! their rows are locked.
 
 use std::collections::{HashMap, HashSet};
 
@@ -24,7 +24,7 @@ pub(crate) struct Sendable {
     /// The ids of all sendable rows, in ascending order.
     pub(crate) ids: Vec<i64>,
     pub(crate) chains: Vec<Chain>,
-    /// The keys whose first unfinished event is not among the locked rows. None of their events may be sent.
+    /// The keys whose first unfinished or DEAD event is not among the locked rows. None of their events may be sent.
     pub(crate) blocked_keys: Vec<String>,
     /// The first row that is locked but may not be sent, because it has to wait for an earlier event with the same
     /// ordering key.
@@ -41,8 +41,8 @@ pub(super) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
 
 /// Picks the locked rows that may be sent.
 ///
-/// `unfinished` lists the first unfinished rows of each key, as pairs of an index into `keys` and a row id, in id order
-/// within each key. The list must have been read after the locks were taken.
+/// `unfinished` lists the first unfinished or DEAD rows of each key, as pairs of an index into `keys` and a row id, in
+/// id order within each key. The list must have been read after the locks were taken.
 pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Sendable {
     let locked: HashSet<i64> = rows.iter().filter(|row| row.key.is_some()).map(|row| row.id).collect();
     let mut sendable = Sendable {

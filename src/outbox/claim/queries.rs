@@ -1,5 +1,5 @@
-//! Runs the statements of a claim on PostgreSQL: binds their parameters and reads their rows. The decision which
-//! statement comes next belongs to `steps.rs`.
+//! Runs the statements of a claim on PostgreSQL: binds their parameters and reads their rows. `steps.rs` decides which
+//! statement comes next.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -29,8 +29,8 @@ const WHAT: &str = "claiming events";
 /// time would make a small claim a quarter slower.
 const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 
-/// Opens a claim's transaction. If `asks_scheduled` is true, it also returns whether so many events are scheduled or backing
-/// off that the claim should look up the due rows by their due time.
+/// Opens a claim's transaction. If `asks_scheduled` is true, it also returns whether many events are scheduled or in
+/// back-off. The claim should then look up the due rows by their due time.
 pub(super) fn begin(client: &mut Client, sql: &Statements, asks_scheduled: bool) -> Result<bool> {
     // Neither statement has parameters, so they can share one round trip.
     let mut text = sql::claim::BEGIN.to_owned();
@@ -65,12 +65,13 @@ pub(super) struct PostgresQueries<'a> {
     /// The `postgres` crate's error for the last query that failed. `unreadable.rs` needs its SQLSTATE to decide
     /// whether a bad value in a row caused the failure.
     pub(super) failed: Option<postgres::Error>,
-    /// True if `fetch` has failed because several unfinished rows have the same id.
+    /// True if `fetch` has failed because several unfinished or DEAD rows have the same id.
     pub(super) met_duplicate_ids: bool,
 }
 
 impl ClaimQueries for PostgresQueries<'_> {
-    /// If the claim reads old rows in id order and many events are scheduled for later, this also looks up the due rows.
+    /// If the claim reads old rows in id order and many events are scheduled for later, this also looks up the due
+    /// rows.
     fn begin(&mut self) -> Result<()> {
         let old_rows_after = match self.request.scope {
             ClaimScope::Span { after, is_first, .. } if after == i64::MIN || !is_first => Some(after),
@@ -176,8 +177,8 @@ impl<'a> PostgresQueries<'a> {
         }
     }
 
-    /// Returns each of `ids` that belongs to more than one unfinished row. No query is needed if the table guarantees
-    /// unique ids.
+    /// Returns each of `ids` that belongs to more than one unfinished or DEAD row. No query is needed if the table
+    /// guarantees unique ids.
     pub(super) fn duplicate_ids(&mut self, ids: &[i64]) -> Result<Vec<i64>> {
         if !self.statements.fit.loose_ids {
             return Ok(Vec::new());
@@ -186,7 +187,8 @@ impl<'a> PostgresQueries<'a> {
     }
 
     /// Locks up to `rows_max` due rows of `scope`, and converts each result row with `read`. `outer` is the SQL that
-    /// selects from the locked rows, with the parameters `own`; its placeholder `{lock}` is replaced with the locking query.
+    /// selects from the locked rows, with the parameters `own`; its placeholder `{lock}` is replaced with the locking
+    /// query.
     pub(super) fn lock_within<T>(
         &mut self,
         outer: &str,
@@ -216,7 +218,7 @@ impl<'a> PostgresQueries<'a> {
                 let values = values![within = seconds(*within), span = integer(*rows)].or(&rows_max_of(1));
                 return self.search(outer, sql::claim::SPAN_BY_DUE_TIME, values, read);
             }
-            // Without its index, this search would read the whole backlog.
+            // Without the index by due time, this search would read the whole backlog, so it is skipped.
             ClaimScope::DueTimes { .. } => return Ok(Default::default()),
             ClaimScope::Newest => (sql::claim::NEWEST, rows_max_of(1)),
             ClaimScope::Keys(keys) => (sql::claim::KEYS, values![keys].or(&rows_max_of(keys.len()))),
@@ -225,7 +227,8 @@ impl<'a> PostgresQueries<'a> {
         Ok((self.query(&outer.replace("{lock}", lock), values, read)?, SpanSummary::default()))
     }
 
-    /// Locks the sendable rows of the statement `span`, as [`PostgresQueries::lock_within`] does.
+    /// Reads rows with the query `span`, and locks the ones that may be sent. The other arguments are as in
+    /// [`PostgresQueries::lock_within`].
     fn search<T>(
         &mut self,
         outer: &str,
@@ -235,7 +238,8 @@ impl<'a> PostgresQueries<'a> {
     ) -> Result<(Vec<T>, SpanSummary)> {
         let claimed = outer.replace("{lock}", sql::claim::LOCK_WANTED).replace("{is_wanted}", "{found}");
         let search = sql::claim::SEARCH.replace("{span}", span).replace("{claimed}", &claimed);
-        // A damaged key would fail the whole span. Without keys every due row is wanted, and the order is checked afterwards.
+        // `LOCK_IDS` is used to search for unreadable rows, and a damaged key would make the whole span fail. So the
+        // keys are not read then. Every due row is locked, and the order of the keys is checked afterwards.
         let key = if outer == sql::claim::LOCK_IDS { "null::text" } else { "ordering_key collate \"C\"" };
         let search = search.replace("{span_key}", key);
         let mut summary = None;

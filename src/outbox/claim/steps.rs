@@ -21,12 +21,12 @@ pub(crate) trait ClaimQueries {
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
     fn rollback(&mut self) -> Result<()>;
-    /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped. The summary
-    /// is empty unless the scope is a span of rows.
+    /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
+    /// The summary is empty unless the scope is a span of rows.
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)>;
-    /// Lists the oldest unfinished rows of each ordering key, so that the caller can see whether it has missed an
-    /// earlier event. If the claim has locked three rows of a key (`locked_counts`), up to four are listed; the fourth
-    /// shows that more follow. Each result is a pair of an index into `keys` and a row id.
+    /// Lists the oldest unfinished or DEAD rows of each ordering key, so that the caller can see whether it has missed
+    /// an earlier event. If the claim has locked three rows of a key (`locked_counts`), up to four are listed; the
+    /// fourth shows that more follow. Each result is a pair of an index into `keys` and a row id.
     fn list_unfinished(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
     /// Fetches rows that the claim has locked. `ids` must be in ascending order, and the result is in the same order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
@@ -37,10 +37,10 @@ pub(crate) trait ClaimQueries {
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and is rolled back if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
     queries.begin()?;
-    // Lock due rows with `for no key update skip locked`, within the limits on rows and bytes. See `sql::claim::SEARCH`.
+    // Lock due rows with `for no key update skip locked`, within the row and byte limits. See `sql::claim::SEARCH`.
     let locked = search.lock(queries)?;
-    // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement, whose
-    // snapshot shows what other relays committed while the rows were being locked. See `sql::order::UNFINISHED`.
+    // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement,
+    // whose snapshot shows what other relays committed while the rows were being locked. See `sql::order::UNFINISHED`.
     let (keys, counts) = order::keys(&locked);
     let unfinished = if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
     let sendable = order::pick_sendable(&locked, keys, &unfinished);
@@ -98,7 +98,8 @@ impl Search {
         }
     }
 
-    /// Records how far the claim has come. It ends at its last row if it is full, and otherwise at the end of its span.
+    /// Records where the next claim should continue. That is after the last locked row if this claim is full, and
+    /// otherwise after the end of its span.
     fn note_end(&mut self, locked: &[Locked], asked: usize, span: SpanSummary) {
         self.batch.span = span;
         if locked.len() >= asked {
@@ -110,7 +111,8 @@ impl Search {
             ClaimScope::Span { rows, .. } | ClaimScope::DueTimes { rows, .. } => {
                 span.last_id.filter(|_| span.rows >= rows)
             }
-            // The claim has not seen the rows that it left, so the next one has to read them.
+            // A claim by range does not see the rows that it could not lock, so the next claim has to read the same
+            // range.
             ClaimScope::Range { after, .. } => Some(after),
             _ => None,
         };

@@ -1,9 +1,9 @@
 //! Repeats a claim that failed because the server cannot read or send a value in some row.
 //!
 //! The repeated claim reads ever smaller halves of its rows until it has found the unreadable ones. Those rows are
-//! claimed without their values, and the relay marks them as DEAD. Unfinished rows that share an id become DEAD in the
-//! same way, because a confirm for one of them would mark them all. An error of the table or the server must never be
-//! handled here.
+//! claimed without their values, and the relay marks them as DEAD. Rows that share an id become DEAD in the same way,
+//! because a confirm for one of them would mark them all. An error of the table or the server must never be handled
+//! here.
 
 use std::collections::HashMap;
 

@@ -18,8 +18,8 @@ pub(crate) enum Cause {
     /// A value in a row is damaged on disk. The server reports XX001 (data corrupted), or XX000 (internal error)
     /// outside any user-defined function.
     Damaged,
-    /// A number or a time in a row is out of range (22003 and 22008), or a value is too large or too deeply nested to be
-    /// written out (54000 and 54001).
+    /// A number or a time in a row is out of range (22003 and 22008), or a value is too large or too deeply nested to
+    /// be written out (54000 and 54001).
     OutOfRange,
     /// A constraint (class 23, Integrity Constraint Violation) or a trigger's plain RAISE (P0001) rejected a row.
     Constraint,
@@ -38,8 +38,8 @@ pub(crate) enum Cause {
     Resources,
     /// Another transaction was in the way: a lock timeout (55P03), or class 40 (Transaction Rollback).
     Contention,
-    /// A connection failed, or the statement was canceled: classes 08 (Connection Exception) and 57 (Operator Intervention),
-    /// too many connections (53300), and errors without a SQLSTATE.
+    /// A connection failed, or the statement was canceled: classes 08 (Connection Exception) and 57 (Operator
+    /// Intervention), too many connections (53300), and errors without a SQLSTATE.
     Interrupted,
     /// The SQLSTATE does not show the cause. Most of these errors come from a trigger's function.
     Unknown,
@@ -56,8 +56,8 @@ impl Cause {
         }
     }
 
-    /// Classifies a SQLSTATE. `routine` is the server's C function that reported the error, and `in_function` is true if the
-    /// error arose inside a user-defined function, such as a trigger's or a policy's.
+    /// Classifies a SQLSTATE. `routine` is the server's C function that reported the error, and `in_function` is true
+    /// if the error arose inside a user-defined function, such as a trigger's or a policy's.
     fn classify(code: &str, routine: Option<&str>, in_function: bool) -> Self {
         let class = code.get(..2).unwrap_or_default();
         match (code, class) {
@@ -92,8 +92,8 @@ pub(crate) fn lacks_partition(error: &postgres::Error) -> bool {
     error.as_db_error().and_then(DbError::routine) == Some(PARTITION_ROUTING)
 }
 
-/// Returns whether some table rejected an update because of its replica identity. Unlike [`Cause::ReplicaIdentity`], this
-/// includes a table that a trigger writes to.
+/// Returns whether some table rejected an update because of its replica identity. Unlike [`Cause::ReplicaIdentity`],
+/// this includes a table that a trigger writes to.
 pub(crate) fn lacks_replica_identity(db: &DbError) -> bool {
     db.routine() == Some(REPLICA_IDENTITY_CHECK)
 }

@@ -182,13 +182,13 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
 }
 
 /// Returns true if a lock timeout arose while our own statement waited for a table. A wait for a row, or inside a
-/// function, has a line of context that says so.
+/// function, is recognised by a line in the error's context.
 pub(crate) fn waited_for_table(lock_timeout: &DbError) -> bool {
     lock_timeout.where_().is_none_or(is_only_lock_wait)
 }
 
-/// PostgreSQL 19 begins the context of each lock timeout with a line that names the lock. The server translates that
-/// line, but not the name of the lock's mode.
+/// Returns true if an error's context only names the awaited lock. PostgreSQL 19 begins the context of each lock
+/// timeout with a line that names the lock. The server translates that line, but not the name of the lock's mode.
 fn is_only_lock_wait(context: &str) -> bool {
     context.lines().count() == 1 && (context.contains("ShareLock") || context.contains("ExclusiveLock"))
 }

@@ -1,5 +1,5 @@
-//! Connects to one database server and logs in. The calls here block without a deadline, so they run only on a session's
-//! own thread (`session.rs`).
+//! Connects to one database server and logs in. The calls here block without a deadline, so they run only on a
+//! session's own thread (`session.rs`).
 
 use std::net::ToSocketAddrs;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use crate::text::unescaped;
 
-/// The number of bytes that are read at most, which is far more than a real password file has.
+/// At most this many bytes of the password file are read. A real password file is far smaller.
 const FILE_MAX: u64 = 1024 * 1024;
 
 /// libpq's default socket directory is one of these, depending on how libpq was built.

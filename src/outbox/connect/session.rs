@@ -25,15 +25,15 @@ use crate::outbox::sql::{self, limits_begin};
 /// takes longer is a COMMIT, or the server is not responding at all.
 const CALL_MAX: Duration = Duration::from_secs(20);
 
-/// A caller that waits for one attempt to connect looks at this interval whether another attempt has finished.
+/// While a caller waits for one attempt to connect, it checks at this interval whether another attempt has finished.
 const PENDING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A closure that runs on a session's thread.
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
 
 /// Opens database sessions. An attempt to connect that times out is kept, and the next call waits for that same attempt
-/// again. Clones share these attempts. So a server that accepts connections but never responds blocks only as many
-/// threads as callers have waited for it at the same time.
+/// again. Clones share these attempts. So if a server accepts connections but never responds, the number of blocked
+/// threads does not grow beyond the number of simultaneous callers.
 #[derive(Default, Clone)]
 pub(crate) struct SessionOpener {
     pending: Arc<Mutex<Vec<Connecting>>>,
@@ -146,7 +146,7 @@ impl SessionOpener {
         }
     }
 
-    /// Takes the attempt on `server` that nobody has waited for the longest.
+    /// Removes and returns the attempt on `server` that has been in the pending list the longest.
     fn take_pending(&self, server: &DatabaseServer) -> Option<Connecting> {
         let mut pending = self.lock_pending();
         let at = pending.iter().position(|it| it.server == *server)?;
@@ -221,7 +221,7 @@ pub(crate) struct DatabaseSession {
     pub(crate) application_name: String,
     /// The round-trip time to the server, measured by the session's first query.
     pub(crate) round_trip: Duration,
-    /// The state of the server's commits when the session was opened.
+    /// Says whether commits waited for a synchronous standby when the session was opened.
     pub(crate) commits: Commits,
 }
 
@@ -241,8 +241,8 @@ impl DatabaseSession {
         }
     }
 
-    /// Fails if earlier commits were hanging when this session was opened. Work that is retried must ask this before it
-    /// writes, because each hanging commit keeps one of the server's connections until the standby is back.
+    /// Fails if earlier commits were hanging when this session was opened. Work that is retried must call this before
+    /// it writes, because each hanging commit keeps one of the server's connections until the standby is back.
     pub(crate) fn ensure_commits_finish(&self) -> Result<()> {
         match self.commits {
             Commits::Local | Commits::Synchronous => Ok(()),

@@ -10,7 +10,7 @@ use postgres::Client;
 use crate::config::url::database::SessionAttrs;
 use crate::outbox::sql::{self, Run, values};
 
-/// Whether a server accepts writes.
+/// Says whether a server accepts writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Writable,
@@ -22,12 +22,12 @@ pub(super) enum Access {
     Standby,
 }
 
-/// Whether a session's commits wait for a synchronous standby.
+/// Says whether a session's commits wait for a synchronous standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Commits {
     Local,
     Synchronous,
-    /// Commits wait for a standby, and an earlier commit of this program has long been waiting.
+    /// Commits wait for a standby, and an earlier commit of this program has been waiting for over 10 s.
     Hanging,
 }
 
@@ -57,7 +57,8 @@ impl LoginFacts {
         let mut do_commits_hang = || client.value(sql::session::COMMITS_HANG, values![]);
         let commits = match row.try_get("is_synchronous")? {
             false => Commits::Local,
-            // A role that may not read `pg_stat_activity` still relays.
+            // The query fails if the role may not read `pg_stat_activity`. That must not stop the relay, so assume that
+            // no commit hangs.
             true if do_commits_hang().unwrap_or(false) => Commits::Hanging,
             true => Commits::Synchronous,
         };

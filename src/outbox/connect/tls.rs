@@ -20,7 +20,8 @@ type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 /// # Errors
 /// A certificate or key file cannot be used. The inner result holds the errors of the connection itself.
 pub(super) fn connect(options: &postgres::Config, tls: &TlsOptions) -> error::Result<Connected> {
-    // With `prefer` the server may decline TLS. Without a client certificate, there is also no file to check first.
+    // With `prefer` the server may decline TLS, so the connector is built only when it is needed. A client certificate
+    // is the exception, because an error in its files should be reported before connecting.
     if tls.mode == TlsMode::Prefer && tls.identity.is_none() {
         return Ok(options.connect(LazyTls(tls.clone())));
     }
@@ -50,11 +51,12 @@ fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
 
 /// Builds the connector only after the server has agreed to TLS.
 ///
-/// Building a connector reads every CA certificate that the system trusts, which takes longer than the rest of opening a
-/// session. A server on the same machine or on a private network often offers no TLS, so that time would be wasted.
+/// Building a connector reads every CA certificate that the system trusts, which takes longer than the rest of opening
+/// a session. A server on the same machine or on a private network often offers no TLS, so that time would be wasted.
 struct LazyTls(TlsOptions);
 
-/// The `postgres` crate makes this from a [`LazyTls`] for each host that it tries. It adds the name of that host.
+/// The TLS options together with one host's name. The `postgres` crate makes one from a [`LazyTls`] for each host that
+/// it tries.
 struct LazyTlsForHost {
     tls: TlsOptions,
     host: String,

@@ -2,17 +2,18 @@
 //!
 //! A drain tries each event once, and `last_retried_at` shows which events it has tried. But a column such as
 //! `timestamp(0)` stores the same time for the last attempts of one drain and the first attempts of the next.
-//! `sql/due.sql` counts all of them as due, so that none is left behind, and claims exclude the drain's own by their ids.
+//! `sql/due.sql` counts all of those events as due, so that none is missed. The relay therefore remembers which of them
+//! the current drain has tried, and excludes these rows from its claims by id.
 
 use std::time::{Duration, Instant};
 
 use crate::policy::Settlement;
 
-/// The attempts of one settle that have left their events unfinished.
+/// The rows that one settle has marked as FAILED or unconfirmed, and the time of that settle.
 pub(in crate::outbox) struct Attempts {
     pub(in crate::outbox) rows: Vec<i64>,
     settle_began: Instant,
-    /// The distance between two times that `last_retried_at` can store.
+    /// The smallest step between two values of `last_retried_at`, such as one second for `timestamp(0)`.
     resolution: Duration,
 }
 
@@ -30,7 +31,8 @@ impl Attempts {
         (!rows.is_empty()).then(|| Self { rows, settle_began: Instant::now(), resolution: 2 * rounding })
     }
 
-    /// Returns whether the attempts belong to the drain, and came so early in it that their stored time may not show that.
+    /// Returns whether the attempts were made so soon after `drain_began` that their rounded `last_retried_at` may not
+    /// show that they belong to this drain.
     pub(in crate::outbox) fn are_early_in(&self, drain_began: Instant) -> bool {
         (drain_began..=drain_began + self.resolution).contains(&self.settle_began)
     }

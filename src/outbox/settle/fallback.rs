@@ -80,8 +80,9 @@ impl Settle<'_> {
     /// Builds the result of the settle, including the rows that were not written. Runs no statement if all rows were
     /// written.
     ///
-    /// If a confirm was rejected, tries to store the reason in the row's `last_error`. An operator can see the reason
-    /// there, and the event's next message is marked as a possible duplicate.
+    /// If the table rejected the marking of a confirmed event, this function tries to store the reason in the row's
+    /// `last_error`. An operator can see the reason there, and the event's next message is marked as a possible
+    /// duplicate.
     pub(super) fn account_for_unwritten(
         &mut self,
         settlements: &[(i64, Settlement)],

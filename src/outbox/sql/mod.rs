@@ -1,15 +1,18 @@
-//! The statements of `sql/`, with their shared parts and the table's name filled in.
+//! Provides the statements of `sql/`, and fills in their shared parts and the table's name.
 //!
-//! `build.rs` makes the constant `claim::FETCH` of this section of `sql/claim.sql`:
+//! `build.rs` turns a section like this one in `sql/claim.sql` into the constant `claim::FETCH`:
 //! ```sql
 //! -- name: fetch
-//! -- What it is for, its index and its locks.
+//! -- The header says what the statement does, which index it uses, and which locks it takes.
 //! -- $rows_max int4: what the parameter means
 //! select id from {table} where {due} limit $rows_max
 //! ```
-//! A section that begins with `-- part: due` is what `{due}` stands for in any file.
+//! A section that begins with `-- part: due` is a shared part. It replaces the placeholder `{due}` in any file.
 //!
-//! The one place where identifiers become SQL. Values are always parameters, except for SET LOCAL and the probe's row id.
+//! Identifiers must be quoted with the functions of this module. Values are passed as parameters wherever PostgreSQL
+//! allows that. They are filled into the text in SET LOCAL, DDL and DO blocks, and in statements that share a round
+//! trip, such as the write probe (`settle/probe.rs`) and a source's batch (`source/batch.rs`). Facts from the catalog
+//! and the made-up values of the schema check are filled in too.
 
 mod named;
 mod prepared;
@@ -27,7 +30,7 @@ use prepared::Prepared;
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
 
-/// The text of a file under `sql/schema`.
+/// Expands to the text of a file under `sql/schema`.
 macro_rules! schema {
     ($file:literal) => {
         include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/sql/schema/", $file, ".sql"))
@@ -35,29 +38,30 @@ macro_rules! schema {
 }
 pub(super) use schema;
 
-/// Longer times would leave the database's range.
+/// Durations are capped at 1,000 years, because longer ones could overflow PostgreSQL's range of timestamps.
 const TIME_MAX: Duration = Duration::from_secs(1000 * 365 * 24 * 60 * 60);
 
-/// PostgreSQL's limit on an identifier, in bytes; it cuts longer ones.
+/// PostgreSQL's limit on an identifier, in bytes. The server truncates longer identifiers.
 const IDENTIFIER_MAX: usize = 63;
 
-/// What `{name}` stands for in a statement. A part may use others. `{name COLUMN}` also fills in its `{column}`.
+/// The name and the text of each shared part. A part replaces `{name}` in a statement or in another part. The form
+/// `{name COLUMN}` also replaces `{column}` in the part's text with `COLUMN`.
 const PARTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 
-/// What the statements need to know of a table's columns.
+/// The facts about a table's columns and indexes to which the statements are adapted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Fit {
-    /// The payload as an expression whose length is that of the published bytes.
+    /// A SQL expression for the payload, whose `octet_length` is the size of the published message body.
     pub(super) payload_text: &'static str,
-    /// How many characters `last_error` takes.
+    /// The maximum number of characters that `last_error` can store.
     pub(super) last_error_max: usize,
-    /// Whether the table lets an id repeat, or be null.
+    /// True if the table allows duplicate or null ids.
     pub(super) loose_ids: bool,
-    /// Whether it has the indexes that `sql/scheduled.sql` needs.
+    /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
-    /// The most by which `created_at` rounds a time up or down.
+    /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
     pub(super) created_at_rounding: Duration,
-    /// The most by which `last_retried_at` rounds a time up or down.
+    /// The largest rounding error of a time in `last_retried_at`.
     pub(super) last_retried_at_rounding: Duration,
 }
 
@@ -74,11 +78,11 @@ impl Default for Fit {
     }
 }
 
-/// Fits statements to one table.
+/// Fills in the placeholders of statements for one table.
 #[derive(Debug, Clone)]
 pub(crate) struct Statements {
     pub(super) fit: Fit,
-    /// Whether a settle deletes confirmed events.
+    /// True if a settle deletes confirmed events instead of marking them as PUBLISHED.
     pub(super) deletes: bool,
     pub(super) prepared: Arc<Prepared>,
     values: Vec<(&'static str, String)>,
@@ -105,19 +109,19 @@ impl Statements {
         Self { deletes, ..self }
     }
 
-    /// The statement for this table.
+    /// Returns the statement with its parts and this table's placeholders filled in.
     pub(crate) fn of(&self, text: &str) -> String {
         self.with(text, &[])
     }
 
-    /// The statement for this table, with further values that take precedence.
+    /// Works like [`Statements::of`], and also fills in the placeholders in `further`, which take precedence.
     pub(crate) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
         filled(&with_parts(text), &further.iter().copied().chain(own).collect::<Vec<_>>())
     }
 }
 
-/// The statement with its parts in their places.
+/// Returns the statement with its shared parts filled in. Other placeholders are left as they are.
 pub(super) fn with_parts(statement: &str) -> String {
     replaced(statement, |placeholder| {
         let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
@@ -126,12 +130,13 @@ pub(super) fn with_parts(statement: &str) -> String {
     })
 }
 
-/// The text with each `{name}` replaced by the value of that name.
+/// Returns the text with each `{name}` replaced by the value of that name.
 pub(crate) fn filled(text: &str, values: &[(&str, &str)]) -> String {
     replaced(text, |name| values.iter().find(|(known, _)| *known == name).map(|(_, value)| *value))
 }
 
-/// Goes through the text once, because a table's name may itself look like a placeholder.
+/// Replaces each placeholder for which `value_of` has a value. Replaced text is not scanned again, because a table's
+/// name may itself look like a placeholder.
 fn replaced<T: AsRef<str>>(text: &str, value_of: impl Fn(&str) -> Option<T>) -> String {
     let mut whole = String::with_capacity(text.len());
     let mut rest = text;
@@ -144,7 +149,7 @@ fn replaced<T: AsRef<str>>(text: &str, value_of: impl Fn(&str) -> Option<T>) -> 
     whole + rest
 }
 
-/// The statuses of events that come before later ones of their key.
+/// Returns, as a SQL list, the statuses in which an event blocks the later events of its key.
 fn holding(on_dead: OnDead) -> &'static str {
     match on_dead {
         OnDead::Block => "'WAITING', 'FAILED', 'DEAD'",
@@ -156,21 +161,23 @@ pub(super) fn without_comments(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with("--")).collect::<Vec<_>>().join("\n")
 }
 
-/// Opens a transaction for anything but a claim.
+/// Returns the SQL that opens a transaction and sets its timeouts. Claims use `claim::BEGIN` instead.
 pub(super) fn limits_begin(database: &Database) -> String {
     session::BEGIN.replace("{time_zone}", &time_zone(database))
 }
 
-/// The zone as SQL text; without one, the session's own.
+/// Returns the configured time zone as a SQL literal. If none is configured, returns `default`, which selects the
+/// session's own zone.
 fn time_zone(database: &Database) -> String {
     match &database.time_zone {
-        // The configuration has refused what needs an escape, which would depend on a setting of the session.
+        // The configuration already rejects a zone that needs escaping. Backslashes are dropped here too, because their
+        // meaning depends on the session's `standard_conforming_strings`.
         Some(zone) => format!("'{}'", zone.replace('\\', "").replace('\'', "''")),
         None => "default".into(),
     }
 }
 
-/// The parameters of the parts `state`, `size` and `fetched`, outside a drain.
+/// Returns the parameters of the SQL parts `state`, `size` and `fetched`. `drain_age` is zero, so a claim overrides it.
 pub(crate) fn claim_values(config: &Settings) -> Values<'static> {
     values![
         min_age = seconds(config.min_age),
@@ -194,7 +201,8 @@ pub(crate) fn bigint(count: impl TryInto<i64>) -> i64 {
     count.try_into().unwrap_or(i64::MAX)
 }
 
-/// The name of something that belongs to the table and lives in its schema, such as an index.
+/// Returns the name for an object that belongs to the table, such as an index. The table's name is shortened if the
+/// result would be too long for an identifier.
 pub(super) fn suffixed(table: &TableName, suffix: &str) -> String {
     let mut name = table.name.clone();
     while name.len() + 1 + suffix.len() > IDENTIFIER_MAX {
@@ -203,7 +211,7 @@ pub(super) fn suffixed(table: &TableName, suffix: &str) -> String {
     format!("{name}_{suffix}")
 }
 
-/// The table's name as SQL text.
+/// Returns the table's name, quoted for use in SQL.
 pub(crate) fn quoted_table(table: &TableName) -> String {
     match &table.schema {
         Some(schema) => format!("{}.{}", quoted(schema), quoted(&table.name)),
@@ -211,7 +219,7 @@ pub(crate) fn quoted_table(table: &TableName) -> String {
     }
 }
 
-/// The table with the checkpoints of this outbox's replays, as SQL text.
+/// Returns the quoted name of the table that stores the checkpoints of this outbox's replays.
 pub(super) fn quoted_replays(table: &TableName) -> String {
     quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, "replays") })
 }

@@ -1,11 +1,11 @@
-//! Parameters and columns by name. PostgreSQL knows only their numbers.
+//! Lets the code refer to a statement's parameters and columns by name. PostgreSQL itself only numbers parameters.
 
 use std::sync::Arc;
 
 use postgres::types::{FromSqlOwned, ToSql, Type};
 use postgres::{GenericClient, Row};
 
-/// The types that a header may declare, each also as an array.
+/// The parameter types that a statement's header may declare, each paired with its array type.
 static TYPES: [(Type, Type); 9] = [
     (Type::INT8, Type::INT8_ARRAY),
     (Type::INT4, Type::INT4_ARRAY),
@@ -18,7 +18,7 @@ static TYPES: [(Type, Type); 9] = [
     (Type::TIMESTAMPTZ, Type::TIMESTAMPTZ_ARRAY),
 ];
 
-/// [`Values`], written like the fields of a struct: `values![ids, rows_max = 64]`.
+/// Builds [`Values`] with a syntax like that of a struct's fields: `values![ids, rows_max = 64]`.
 macro_rules! values {
     (@value $name:ident) => { $name };
     (@value $name:ident $value:expr) => { $value };
@@ -27,13 +27,14 @@ macro_rules! values {
     };
 }
 
-/// A struct with the positions of these columns, for a statement with too many rows to look each name up again.
+/// Defines a struct that holds the position of each named column. A statement with many rows then looks up each name
+/// only once.
 macro_rules! columns {
     ($type:ident: $($name:ident),* $(,)?) => {
         struct $type { $($name: usize),* }
 
         impl $type {
-            /// A missing column fails when it is read.
+            /// Looks up the positions in `row`. A missing column causes an error only when it is read.
             fn of(row: &postgres::Row) -> Self {
                 let at = |name| row.columns().iter().position(|it| it.name() == name).unwrap_or(usize::MAX);
                 Self { $($name: at(stringify!($name))),* }
@@ -42,8 +43,8 @@ macro_rules! columns {
     };
 }
 
-/// A struct whose fields are the row's columns of the same names: `from_row!(row => Point { x, y; z: 0 })`. Returns from
-/// the function if one cannot be read.
+/// Builds a struct from the row's columns that have the names of its fields: `from_row!(row => Point { x, y; z: 0 })`.
+/// If a column cannot be read, the enclosing function returns the error.
 macro_rules! from_row {
     ($row:ident => $type:ident { $($name:ident),* $(; $($others:tt)*)? }) => {
         $type { $($name: $row.try_get(stringify!($name))?,)* $($($others)*)? }
@@ -55,7 +56,7 @@ pub(crate) use {columns, from_row, values};
 #[derive(Clone, Default)]
 pub(crate) struct Values<'a> {
     all: Vec<(&'static str, Arc<dyn ToSql + Sync + Send + 'a>)>,
-    /// Those that the statement is expected to use.
+    /// The names of the values that the statement must use. A debug build asserts that it does.
     own: Vec<&'static str>,
 }
 
@@ -66,20 +67,21 @@ impl<'a> Values<'a> {
         self
     }
 
-    /// Adds values that serve several statements, of which this one takes what it needs. Its own take precedence.
+    /// Adds values that several statements share, and that this statement need not use. If a name is already present,
+    /// the existing value takes precedence.
     pub(crate) fn or(mut self, shared: &Values<'a>) -> Self {
         self.all.extend_from_slice(&shared.all);
         self
     }
 
-    /// The statement with numbered parameters, and their values as the client takes them.
+    /// Returns the statement with numbered parameters, and the value and type of each parameter in that order.
     pub(crate) fn bind(&self, statement: &str) -> (String, Vec<(&(dyn ToSql + Sync), Type)>) {
         let (text, parameters) = numbered(statement);
         let is_used = |name: &&str| parameters.iter().any(|it| it.0 == *name);
         debug_assert!(self.own.iter().all(is_used), "not all of {:?} are used in: {text}", self.own);
         let bound = |(name, kind)| match self.all.iter().find(|it| it.0 == name) {
             Some((_, value)) => (&**value as _, kind),
-            // The client refuses this pair, so a missing value is an error and never a null.
+            // The client rejects a bool for the type void, so a missing value is an error and never a null.
             None => (&false as _, Type::VOID),
         };
         (text, parameters.into_iter().map(bound).collect())
@@ -113,13 +115,13 @@ pub(crate) trait Run: GenericClient {
         self.query_typed(&text, &parameters)
     }
 
-    /// For a statement that returns exactly one row.
+    /// Runs a statement that must return exactly one row.
     fn row(&mut self, statement: &str, values: Values<'_>) -> Result<Row, postgres::Error> {
         let (text, parameters) = values.bind(statement);
         self.query_typed_one(&text, &parameters)
     }
 
-    /// For a statement that returns one row with one column.
+    /// Runs a statement that must return exactly one row, and returns the row's first column.
     fn value<T: FromSqlOwned>(&mut self, statement: &str, values: Values<'_>) -> Result<T, postgres::Error> {
         self.row(statement, values)?.try_get(0)
     }

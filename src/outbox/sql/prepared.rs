@@ -10,15 +10,16 @@ use postgres::error::SqlState;
 use postgres::types::{ToSql, Type};
 use postgres::{Client, RowIter, Statement};
 
-/// A statement is prepared when its session has run it this often. Preparing takes a round trip, which a few large claims
-/// would not earn back.
+/// A statement is prepared when its session has run it this many times. Preparing costs a round trip, which is not
+/// worthwhile for a session that takes only a few large claims.
 const RUNS_BEFORE_PREPARING: u32 = 24;
 
-/// True once a prepared statement has met another session of the server, which shows a pooler that was not recognised. New
-/// sessions would fail in the same way, so the process prepares nothing after that.
+/// True once an error has shown that a prepared statement was sent to a different server session, which means that
+/// there is an undetected pooler. New sessions would fail in the same way, so the process prepares nothing after that.
 static HAS_MET_POOLER: AtomicBool = AtomicBool::new(false);
 
-/// The statements of one session, by their text. There are only a few, because all values are parameters.
+/// The statements that one session has run, by their text. The map stays small, because these statements take their
+/// values as parameters. It is `None` until [`Prepared::allow`] is called.
 #[derive(Debug, Default)]
 pub(crate) struct Prepared(Mutex<Option<HashMap<String, Use>>>);
 
@@ -66,8 +67,8 @@ impl Prepared {
         Ok(known.statement.clone())
     }
 
-    /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed the
-    /// type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
+    /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed
+    /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
     pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
         let has_prepared = self.uses().iter().flatten().any(|(_, known)| known.runs > RUNS_BEFORE_PREPARING);
         let Some(code) = error.code().filter(|_| has_prepared) else { return false };

@@ -42,7 +42,7 @@ pub(crate) struct ModelRow {
     pub(crate) lock: Option<u64>,
     /// True if a simulated trigger of the application rejects every change to the row.
     pub(crate) is_kept: bool,
-    /// True if the row ended without a confirm, or an operator changed it. The order guarantee does not cover such a
+    /// True if the row became DEAD or EXPIRED, or if an operator changed it. The order guarantee does not cover such a
     /// row.
     pub(crate) outside: bool,
 }
@@ -87,7 +87,7 @@ impl ModelRow {
                 || (self.available_at.is_none_or(|at| at <= now) && is_old && !is_tried))
     }
 
-    /// Returns whether the row is too young, or was tried during this drain.
+    /// Returns whether the row is not due only because it is younger than `min_age`, or was tried during this drain.
     pub(super) fn is_early(&self, config: &Settings, now: u64, drain_age: u64) -> bool {
         !self.is_due(config, now, drain_age) && self.available_at.is_none_or(|at| at <= now)
     }

@@ -72,7 +72,8 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             (&self.wire.config, self.session, micros(clock::since(self.request.drain_began)));
         let (relay, ExcludedRows { rows: excluded, confirmed, .. }) =
             (self.wire.relay, &self.request.excluded);
-        // Some searches are slow, so that relays go over to new ids, due times and sweeps on these small tables too.
+        // A relay searches by new ids, by due times and in sweeps only after a slow search. Some searches are reported
+        // as slow, so that the simulation covers those paths although its tables are small.
         let is_slow = self.wire.rows.borrow_mut().chance.one_in(3);
         let mut summary = SpanSummary {
             took: Duration::from_millis(if is_slow { 30 } else { 1 }),
