@@ -18,8 +18,8 @@ const HINTS: [(&str, &str); 4] = [
 const DRY_RUN: &str = "once --dry-run --payload";
 
 /// TOML has no way back to the top level after a table, so the comment says where the line belongs in a longer file.
-const RETENTION: &str = r#"# If your table keeps its sent rows, the relay is faster without a second history in its own outbox.
-# The price: audit and replay do not work. The setting applies to the whole outbox, so keep it above every source and route.
+const RETENTION: &str = r#"# If your table keeps its sent rows, the relay is faster if it does not also keep them in its own outbox.
+# But audit and replay then do not work. The setting applies to the whole outbox, so keep it above every source and route.
 # retention = "0s""#;
 
 /// The table does not show where the poller sends its rows, so the route is only offered.
@@ -132,7 +132,7 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
     }
     if guess.get("available_at").is_some() {
         note(
-            "a row that is not due yet is marked at once, and holds back the later events of its key; \
+            "a row that is not due yet is moved to the outbox at once, where it holds back the later events of its key; \
              to leave it in your table, test its time in pending instead of setting available_at",
         );
     }
@@ -149,6 +149,6 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
         note(format_args!("  outboxd {command} --config outboxd.toml"));
     }
     note(
-        "if that message is the same as your poller's, stop the poller, and start: outboxd run --config outboxd.toml",
+        "if the dry run shows the same message as your poller sends, stop the poller, and start: outboxd run --config outboxd.toml",
     );
 }

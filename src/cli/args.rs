@@ -91,9 +91,12 @@ pub(crate) fn command() -> Command {
 fn init() -> Command {
     settings(Command::new("init"), &["database_url", "table", "open_timeout"])
         .about("Create the outbox table, or bring it up to date")
-        .arg(switch("print", "print the SQL, change nothing"))
-        .arg(switch("inbox", "create a consumer's inbox table instead, event_inbox").conflicts_with("notify"))
-        .arg(switch("notify", "also create the NOTIFY trigger for --listen"))
+        .arg(switch("print", "print the SQL instead of running it"))
+        .arg(
+            switch("inbox", "create a consumer's inbox table (event_inbox) instead of the outbox")
+                .conflicts_with("notify"),
+        )
+        .arg(switch("notify", "also create the NOTIFY trigger that run --listen needs"))
         .after_help(examples("outboxd init --print | psql", "outboxd init --table app.event_outbox"))
 }
 
@@ -117,7 +120,7 @@ fn once_command() -> Command {
     let mut names = all();
     names.retain(|name| !["interval", "listen", "listen_url", "metrics_addr"].contains(name));
     once::flags(settings(Command::new("once"), &names))
-        .about("Publish all due events, then exit: for cron")
+        .about("Publish all due events, then exit (for cron or a timer)")
         .after_help(examples(
             "outboxd once --config /etc/outboxd.toml",
             "outboxd once --max-duration 50s --json",

@@ -49,7 +49,7 @@ fn event_time(text: &str) -> Result<Duration, &'static str> {
 pub(super) fn command() -> Command {
     let time = |id, flag| valued(id, flag, "TIME").value_parser(event_time);
     settings(Command::new("enqueue"), &["database_url", "table", "time_zone", "open_timeout", "payload_max"])
-        .about("Append one event")
+        .about("Append one event to the outbox table, and print its id")
         .arg(
             Arg::new("event_type")
                 .value_name("TYPE")
@@ -63,25 +63,39 @@ pub(super) fn command() -> Command {
                 .hide_default_value(true)
                 // A number is JSON too.
                 .allow_negative_numbers(true)
-                .help("the message's body; - is standard input [{}]"),
+                .help("the message's body, or - to read it from standard input [default: {}]"),
         )
         .next_help_heading("Event")
-        .arg(switch("raw", "take the payload as it is, even if it is not JSON"))
+        .arg(switch("raw", "accept the payload even if it is not valid JSON"))
         .arg(
             valued("event_ordering_key", "ordering-key", "KEY")
-                .help("events with one key are published in order; routing keys can name it"),
+                .help("events with the same key are published in order"),
         )
         .arg(
-            switch("ordered", "wait for the key's lock, as outbox_append_ordered does")
+            switch("ordered", "wait for other writers of the key, as outbox_append_ordered does")
                 .requires("event_ordering_key"),
         )
-        .arg(valued("event_headers", "headers", "JSON").help("an object: the message's headers"))
-        .arg(valued("event_exchange", "exchange", "NAME").help("its exchange; overrides the routes"))
-        .arg(valued("event_routing_key", "routing-key", "KEY").help("its routing key; overrides the routes"))
-        .arg(time("event_expires_in", "expires-in").help("it expires if it is not sent by then"))
-        .arg(time("event_delay", "delay").help("it is not due before then"))
+        .arg(valued("event_headers", "headers", "JSON").help("the message's headers, as a JSON object"))
+        .arg(
+            valued("event_exchange", "exchange", "NAME")
+                .help("the exchange to publish to; overrides the routes"),
+        )
+        .arg(
+            valued("event_routing_key", "routing-key", "KEY")
+                .help("the routing key to publish with; overrides the routes"),
+        )
+        .arg(
+            time("event_expires_in", "expires-in")
+                .help("expire the event if it is not sent within this time, such as 5m"),
+        )
+        .arg(
+            time("event_delay", "delay").help("do not send the event until this time has passed, such as 5m"),
+        )
         .next_help_heading("Message")
-        .arg(valued(CONTENT_TYPE, "content-type", "TYPE").help("its media type; overrides the routes"))
+        .arg(
+            valued(CONTENT_TYPE, "content-type", "TYPE")
+                .help("the payload's media type; overrides the routes"),
+        )
         .arg(
             valued(CONTENT_ENCODING, "content-encoding", "NAME")
                 .help("how you have encoded the payload, such as gzip"),
@@ -89,10 +103,16 @@ pub(super) fn command() -> Command {
         .arg(
             valued(PRIORITY, "priority", "N")
                 .value_parser(value_parser!(u8))
-                .help("its priority in the queue, 0 to 255"),
+                .help("the message's priority in the queue, 0 to 255"),
         )
-        .arg(valued(CORRELATION_ID, "correlation-id", "ID").help("the request that it belongs to"))
-        .arg(valued(REPLY_TO, "reply-to", "QUEUE").help("where replies go"))
+        .arg(
+            valued(CORRELATION_ID, "correlation-id", "ID")
+                .help("the id of the request that the message belongs to"),
+        )
+        .arg(
+            valued(REPLY_TO, "reply-to", "QUEUE")
+                .help("the queue to which the consumer should send its reply"),
+        )
         .after_help(examples(
             "outboxd enqueue order.paid '{\"order\": 7}' --ordering-key order-7 --ordered",
             "outboxd enqueue report.ready - --delay 5m < report.json",

@@ -56,7 +56,7 @@ pub(super) fn flag(setting: &Setting) -> Arg {
 fn heading(group: Group) -> &'static str {
     match group {
         // The first heading explains the brackets of all.
-        Group::Servers => "Servers [default; environment]",
+        Group::Servers => "Servers [default; environment variable]",
         group => group.title(),
     }
 }

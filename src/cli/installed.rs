@@ -41,7 +41,7 @@ pub(super) fn denied(path: &Path) -> Problem {
         words.push("...".into());
     }
     let why = format!(
-        "this user may not read the service's settings; give your own, or run: sudo outboxd {}",
+        "this user may not read the service's settings; give your own with --config, or run: sudo outboxd {}",
         words.join(" ")
     );
     Problem::new(path.display(), why)
@@ -54,7 +54,7 @@ pub(super) fn warn_of_variables(is_ours: impl Fn(&str) -> bool) {
     let names: Vec<_> = names.filter(|name| is_ours(name.trim_end_matches("_FILE"))).collect();
     if !names.is_empty() {
         log::warn!(
-            "the service also gets {} from {VARIABLES}, which this command does not read: export the same here, or use {FILE}",
+            "the service also gets {} from {VARIABLES}, which this command does not read: export the same variables here, or move the settings to {FILE}",
             names.join(", ")
         );
     }

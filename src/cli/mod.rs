@@ -74,7 +74,7 @@ fn run(environment: &Environment) -> Exit {
     // The panic hook has logged it. Exit with the code for a bug.
     let exit =
         catch_unwind(AssertUnwindSafe(|| perform(&name, &matches, environment))).unwrap_or_else(|_| {
-            document::fail("a bug: panic", Exit::Internal);
+            document::fail("a bug: panic in outboxd; please report it", Exit::Internal);
             Exit::Internal
         });
     let exit = print::end(exit);

@@ -47,13 +47,16 @@ pub(crate) struct Once {
 pub(super) fn flags(command: Command) -> Command {
     let time = valued(MAX_DURATION, "max-duration", "TIME").value_parser(duration);
     let events = valued(MAX_EVENTS, "max-events", "N").value_parser(value_parser!(u64).range(1..));
-    let preview = switch("dry-run", "show what would be published, change nothing");
+    let preview = switch("dry-run", "show what would be published, without sending or changing anything");
     command
-        .arg(time.help("claim nothing once this time is over"))
-        .arg(events.help("claim at most N events"))
+        .arg(time.help("stop taking new events after this time, such as 50s"))
+        .arg(events.help("process at most N events"))
         .arg(switch("json", "print the summary as JSON"))
         .arg(preview.conflicts_with_all([MAX_DURATION, MAX_EVENTS]))
-        .arg(switch("payload", "with --dry-run: print each whole message, and a sample of each source that has no pending row").requires("dry-run"))
+        .arg(
+            switch("payload", "with --dry-run: print whole messages, and a sample row of idle sources")
+                .requires("dry-run"),
+        )
 }
 
 /// What the flags say.
@@ -113,8 +116,8 @@ fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
 fn overdue(grace: Duration, was_signalled: bool) -> String {
     let end = if was_signalled { "the signal" } else { "--max-duration" };
     format!(
-        "still not done {grace:?} (grace) after {end}: a server does not answer, or the table (a trigger of its own, a lock) \
-         takes long to hold what became of events; what was in flight is due again"
+        "still not done {grace:?} (grace) after {end}: a server does not answer, or a trigger or lock on the table \
+         delays the status updates. Events that were in flight will be sent again"
     )
 }
 

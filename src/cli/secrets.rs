@@ -20,7 +20,7 @@ pub(super) fn add(matches: &ArgMatches, environment: &Environment, given: &mut V
         let (name, direct) = (setting.file_variable(), setting.variable());
         let Some(path) = variable(environment, &name).map(Path::new) else { continue };
         if variable(environment, &direct).is_some() {
-            problems.push(Problem::new(&name, format!("{direct} is set, too; which one is meant?")));
+            problems.push(Problem::new(&name, format!("{direct} is set, too; unset one of the two")));
             continue;
         }
         match read(path, &name, Origin::VariableFile) {

@@ -34,7 +34,7 @@ pub(crate) fn listen(
         let mut signals = signals.forever();
         let Some(signal) = signals.next() else { return };
         let name = low_level::signal_name(signal).unwrap_or("a signal");
-        log::info!(signal = name, grace:? = grace; "stopping: finishing or handing back what is in flight");
+        log::info!(signal = name, grace:? = grace; "stopping: finishing or handing back the events in flight");
         stop.request();
         manager.stopping();
         let timer = thread::Builder::new().name("outboxd-grace".into()).spawn(move || {
@@ -42,7 +42,7 @@ pub(crate) fn listen(
             match grace_over {
                 Some(over) if over.send(()).is_ok() => thread::sleep(SUMMARY_MAX),
                 _ => {
-                    log::error!(grace:? = grace; "still not done after the grace: ending; what was in flight is due again");
+                    log::error!(grace:? = grace; "still not done after the grace period: exiting now. Events that were in flight will be sent again");
                 }
             }
             logging::flush();

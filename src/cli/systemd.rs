@@ -37,7 +37,9 @@ impl Manager {
         let is_ours =
             text("WATCHDOG_PID").is_none() || number("WATCHDOG_PID").is_some_and(|it| it == u64::from(pid));
         let socket = text("NOTIFY_SOCKET").filter(|it| !it.is_empty()).and_then(|name| {
-            address(name).inspect_err(|error| log::warn!("NOTIFY_SOCKET names no socket: {error}")).ok()
+            address(name)
+                .inspect_err(|error| log::warn!("NOTIFY_SOCKET is not a valid socket address: {error}"))
+                .ok()
         });
         let micros = number("WATCHDOG_USEC").filter(|it| is_ours && *it > 0);
         Self { socket, watchdog: micros.map(Duration::from_micros) }
@@ -54,7 +56,7 @@ impl Manager {
         }
         let told = socket.set_write_timeout(Some(READY_MAX)).and_then(|()| socket.send(text.as_bytes()));
         if let Err(error) = told.and_then(|_| socket.set_nonblocking(true)) {
-            log::warn!("systemd cannot be told that the relay runs: {error}");
+            log::warn!("notifying systemd that the relay is ready failed: {error}");
             return None;
         }
         let every = self.watchdog.map(|limit| limit / 2);

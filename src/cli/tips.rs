@@ -43,7 +43,7 @@ fn tip(command: Option<&str>, word: &str) -> Option<&'static str> {
         (Some("enqueue"), "--key") => "write --ordering-key or --routing-key",
         (Some("run"), "--dry-run") => "write: outboxd once --dry-run",
         (Some("init"), "--dry-run") => "--print shows the SQL and changes nothing",
-        (Some("show"), "--id") => "write the id by itself: outboxd show ID",
+        (Some("show"), "--id") => "give the id without a flag: outboxd show ID",
         (Some("run" | "once" | "enqueue"), "--queue") => "to send to one queue, write --routing-key QUEUE",
         (Some("replay"), "--queue") => "write --to QUEUE",
         (Some("enqueue"), "--type" | "--payload") => "write: outboxd enqueue TYPE PAYLOAD",

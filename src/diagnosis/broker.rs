@@ -59,7 +59,7 @@ pub(super) fn look(
             let alarms = session.probe();
             let seen = if alarms.is_ok() { with_write_denials(&mut session, seen) } else { seen };
             findings.push(match alarms {
-                Ok(Alarms::None) => Finding::ok("alarms", "none: it takes messages"),
+                Ok(Alarms::None) => Finding::ok("alarms", "none: the broker takes messages"),
                 Ok(Alarms::NotKnown) => {
                     not_known(without_default, || permission(url, &settings.routing, routes))
                 }
@@ -101,7 +101,7 @@ fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
         Ok(peers) => peers,
         Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),
     };
-    let none = "none with another broker is seen; those behind a pooler cannot be seen";
+    let none = "no relay on this table is seen to use another broker; relays behind a pooler cannot be seen";
     split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none))
 }
 
@@ -110,8 +110,10 @@ fn not_known(state: State, permission: impl Fn() -> String) -> Finding {
     let text = "not known: the user may not publish to the default exchange";
     let finding = |more| Finding { state, ..Finding::ok("alarms", format!("{text}{more}")) };
     match state {
-        State::Ok => finding(", nor does any event go there"),
-        State::Warning => finding(", where events go that no route names").with_remedy(permission()),
+        State::Ok => finding(", but no event goes there"),
+        State::Warning => {
+            finding(", which receives the events whose type no route names").with_remedy(permission())
+        }
         State::Error(_) => finding(", and events go there: they will be refused").with_remedy(permission()),
     }
 }
@@ -124,7 +126,7 @@ fn permission(url: &str, routing: &RouteTable, routes: &[Routed]) -> String {
     let declared = routes.iter().filter(|it| type_to_declare(routing, it).is_some());
     let configure = any_of(declared.filter_map(Routed::to).map(|(exchange, _)| exchange));
     format!(
-        "replace its permissions with what a relay needs: rabbitmqctl set_permissions -p {} {} {} {} '^$'",
+        "replace the user's permissions with those that a relay needs: rabbitmqctl set_permissions -p {} {} {} {} '^$'",
         shell::word(&publisher::vhost(url)),
         shell::word(&user),
         shell::word(&configure),

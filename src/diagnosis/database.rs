@@ -27,7 +27,7 @@ pub(super) fn look(
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
     findings.push(match writable {
-        Ok(()) => Finding::ok("writable", "takes writes"),
+        Ok(()) => Finding::ok("writable", "the database takes writes"),
         Err(error) => unchecked("writable", &error),
     });
     findings.push(clock(&server));
@@ -36,12 +36,14 @@ pub(super) fn look(
         None => format!("the session's zone is {zone}, now UTC{offset}"),
     });
     let pooler = inspector.is_direct().map(|is_direct| match is_direct {
-        true => "none: sessions are the server's own",
-        false => "one is in between; check --listen tells its mode. In transaction mode, use init --print",
+        true => "none: outboxd is connected to the server directly",
+        false => "one is in between; run outboxd check --listen to see its mode. In transaction mode, use init --print",
     });
     findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
-        Ok(old) if old.is_empty() => findings.push(Finding::ok("snapshots", "none keeps vacuum waiting")),
+        Ok(old) if old.is_empty() => {
+            findings.push(Finding::ok("snapshots", "no old snapshot holds up vacuum"))
+        }
         Ok(old) => findings.extend(old.iter().map(SnapshotHolder::finding)),
         Err(error) => findings.push(unchecked("snapshots", &error)),
     }
@@ -101,8 +103,10 @@ fn clock(server: &ServerFacts) -> Finding {
     }
     Finding::warning(
         "clock",
-        format!("{text}; events are due, expire and are dated by the database's, logs by this machine's"),
-        "set the clock of the one that is wrong, and keep it with NTP",
+        format!(
+            "{text}; the times of events follow the database's clock, while the log follows this machine's"
+        ),
+        "correct the wrong clock, and synchronise both with NTP",
     )
 }
 

@@ -34,7 +34,7 @@ pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
         findings.extend(blocked(&keys, table));
         if findings.is_empty() {
             let scope = if sample.more || keys.more { ", among those that were read" } else { "" };
-            findings.push(Finding::ok(ITEM, format!("none is dead, backs off or is blocked{scope}")));
+            findings.push(Finding::ok(ITEM, format!("none is dead, backing off or blocked{scope}")));
         }
         findings.extend(unattended(backlog, settings).filter(|_| could_send));
         Ok(findings)
@@ -77,7 +77,7 @@ pub(crate) fn blocked(keys: &BlockedKeys, table: &TableName) -> Option<Finding> 
 
 pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
     let events = counted(count, "confirmed event", "confirmed events")?;
-    Some(see(format!("the table refuses to mark {events}"), "check", table))
+    Some(see(format!("the table refuses to mark {events} as published"), "check", table))
 }
 
 /// A full queue shows only here: nothing stays due.
@@ -130,10 +130,14 @@ fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
     let kinds = [
         (
             strays.without_status,
-            "never sent, because their status is null or unknown",
-            "set it to WAITING if they are to be sent",
+            "events that are never sent, because their status is null or unknown",
+            "set their status to WAITING if they are to be sent",
         ),
-        (strays.future, "dated in the future", "check the writer's clock, the database's, and time_zone"),
+        (
+            strays.future,
+            "events dated in the future",
+            "check the writer's clock, the database's, and time_zone",
+        ),
     ];
     Ok(kinds.into_iter().filter_map(warning).collect())
 }

@@ -27,7 +27,7 @@ pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Find
         false => Finding::warning(
             "trigger",
             "the table has no NOTIFY trigger: events wait for the next poll, unless their writer notifies",
-            format!("make it with: {}", shell::outboxd("init --notify", &database.table)),
+            format!("create the trigger with: {}", shell::outboxd("init --notify", &database.table)),
         ),
     };
     let heard = hear(&mut listener).unwrap_or_else(|error| Finding::of("notify", &error));
@@ -36,7 +36,7 @@ pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Find
 }
 
 fn hear(listener: &mut Listener) -> Result<Finding> {
-    let (began, message) = (Instant::now(), format!("a message on {}", listener.channel()));
+    let (began, message) = (Instant::now(), format!("a test notification on {}", listener.channel()));
     listener.tell(TEST)?;
     while let Some(left) = HEARD_WITHIN.checked_sub(began.elapsed()) {
         if listener.wait(left)?.iter().any(|it| it == TEST) {

@@ -180,7 +180,8 @@ impl Routed {
         };
         match (&self.to, self.there) {
             (Err(why), _) => Some(
-                error(format!("cannot be sent: {why}")).with_remedy("fix the route, or what writes them"),
+                error(format!("cannot be sent: {why}"))
+                    .with_remedy("fix the route, or the application that writes these events"),
             ),
             (Ok((exchange, key)), There::No) if exchange.is_empty() && !self.accepts_unroutable => {
                 let remedy = format!("declare the queue {key:?}, or route the type to an exchange");
@@ -193,7 +194,7 @@ impl Routed {
                      refused",
                     self.without_key
                 ),
-                "write them with one, or take {ordering_key} out of the route",
+                "give the events an ordering key, or take {ordering_key} out of the route",
             )),
             // The exchange's own finding has the remedy.
             (Ok((exchange, _)), There::No) if !exchange.is_empty() => {
@@ -253,11 +254,11 @@ pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
             findings.push(Finding::warning(
                 "routes",
                 format!(
-                    "no event comes to {}: {} takes them all",
+                    "no event comes to {}: {} comes first and matches all its event types",
                     name(route, at + 1),
                     name(earlier, number)
                 ),
-                "put the narrower route first, or take it out",
+                "put the narrower route first, or remove it",
             ));
         }
     }

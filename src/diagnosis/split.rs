@@ -61,8 +61,9 @@ pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) 
     peers.iter().filter_map(judge).max_by_key(Finding::is_error)
 }
 
-const ONE_BROKER: &str = "give all relays of a table one broker; to reach two, see docs/clusters.md";
-const NAME_IT: &str = "give all relays of a table one broker; if these are nodes of one cluster, name it with \
+const ONE_BROKER: &str =
+    "connect all relays of a table to the same broker; to reach two, see docs/clusters.md";
+const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, name it with \
     rabbitmqctl set_cluster_name NAME and restart the relays";
 
 #[cfg(test)]

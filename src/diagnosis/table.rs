@@ -80,7 +80,7 @@ pub(super) fn look(
     if kinds.len() > KINDS_MAX {
         kinds.truncate(KINDS_MAX);
         let text =
-            format!("there are more types of unfinished events than the {KINDS_MAX} that were looked at");
+            format!("there are more types of unfinished events than the {KINDS_MAX} that were checked");
         findings.push(Finding::ok("routes", text));
     }
     Some(kinds)
@@ -97,7 +97,7 @@ fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Findi
 /// The configuration is broken, so the table's name is not known.
 pub(super) fn unknown(default: &TableName) -> Finding {
     let text = format!(
-        "not looked at: a part of the configuration could not be read, and it may name another one than {default}"
+        "not looked at: a part of the configuration could not be read, and its table may be another one than {default}"
     );
     Finding::warning("table", text, "fix that part, or name the table with --table")
 }
@@ -122,7 +122,7 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
 fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> Finding {
     let schemas: Vec<&str> = found.iter().map(|(it, _)| it.schema.as_str()).collect();
     let text = format!(
-        "table {table} does not exist where role {role} looks for it; one is in {}",
+        "table {table} does not exist in the search path of role {role}; one is in {}",
         schemas.join(", ")
     );
     let first = found.first().map(|(it, _)| it.schema.clone());
@@ -138,8 +138,8 @@ fn columns(table: &TableName, payload: &str) -> Finding {
     match payload {
         "jsonb" => Finding::warning(
             "table",
-            format!("{text}, which keeps a value but not the bytes that were written"),
-            "where consumers need the very bytes, make the column json, text or bytea",
+            format!("{text}, which normalises the JSON and does not keep the bytes that were written"),
+            "if consumers need the very bytes, make the column json, text or bytea",
         ),
         _ => Finding::ok("table", text),
     }
@@ -148,8 +148,8 @@ fn columns(table: &TableName, payload: &str) -> Finding {
 fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     let mut findings = inspector.flaws()?;
     for (item, text) in [
-        ("status", "takes every status"),
-        ("append", "the functions are there, and the table takes what they write"),
+        ("status", "the status column accepts every status"),
+        ("append", "the append functions exist, and the table accepts their rows"),
         ("indexes", "all are there and usable"),
     ] {
         if !findings.iter().any(|it| it.item == item) {
@@ -198,7 +198,7 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
     let mut findings: Vec<_> = found.rows.iter().take(NAMED_MAX).map(named).collect();
     if found.rows.len() > NAMED_MAX {
         let text = format!("at least {} more rows cannot be read", found.rows.len() - NAMED_MAX);
-        findings.push(Finding::warning("rows", text, "fix those above, then check again"));
+        findings.push(Finding::warning("rows", text, "fix the rows listed above, then run check again"));
     } else if found.is_partial {
         findings
             .push(Finding::ok("rows", "there was only time to read the oldest unfinished and dead events"));
@@ -211,7 +211,10 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
 fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
     let found = inspector.onlookers()?;
     if found.is_empty() {
-        return Ok(vec![Finding::ok("settle", "no trigger, rule or policy sees what the relay writes")]);
+        return Ok(vec![Finding::ok(
+            "settle",
+            "no trigger, rule or policy affects the relay's status updates",
+        )]);
     }
     let warnings = found.iter().map(|it| {
         let (what, fix) = match it {
@@ -219,11 +222,17 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
                 (format!("trigger {name} runs at"), "limit it with: update of COLUMNS")
             }
             Onlooker::Rule(name) => (format!("rule {name} changes"), "drop it"),
-            Onlooker::Policy(name) => (format!("policy {name} decides about"), "give the role bypassrls"),
+            Onlooker::Policy(name) => (format!("policy {name} applies to"), "give the role bypassrls"),
         };
         let kept = if deletes { "kept, or " } else { "" };
-        let text = format!("{what} each settle; if it refuses one, that event is {kept}sent again");
-        Finding::warning("settle", text, format!("nothing, where it refuses none; else fix it, or {fix}"))
+        let text = format!(
+            "{what} each status update by the relay; if it refuses one, that event is {kept}sent again"
+        );
+        Finding::warning(
+            "settle",
+            text,
+            format!("if it never refuses an update, nothing needs doing; otherwise fix it, or {fix}"),
+        )
     });
     Ok(warnings.collect())
 }
@@ -232,14 +241,16 @@ fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
     let Plan { index, uses_index } = plan;
     let mebibytes = bytes >> 20;
     match uses_index {
-        true => Finding::ok("plan", format!("a claim goes along the index {index}")),
+        true => Finding::ok("plan", format!("the claim query uses the index {index}")),
         false if bytes < SMALL => {
-            Finding::ok("plan", format!("a claim does not use the index {index}; the table is small"))
+            Finding::ok("plan", format!("the claim query does not use the index {index}; the table is small"))
         }
         false => Finding::warning(
             "plan",
-            format!("a claim does not use the index {index}, and may read all {mebibytes} MiB of the table"),
-            format!("run {}, which makes the index if it is not there", shell::outboxd("init", table)),
+            format!(
+                "the claim query does not use the index {index}, and may read all {mebibytes} MiB of the table"
+            ),
+            format!("run {}, which creates the index if it is missing", shell::outboxd("init", table)),
         ),
     }
 }

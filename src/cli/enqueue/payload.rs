@@ -21,13 +21,15 @@ impl PayloadInput {
     /// The argument itself, or standard input for `-`.
     pub(super) fn read(argument: String, bytes_max: usize) -> Result<Self, String> {
         let too_large = format!(
-            "the payload is larger than payload_max, {bytes_max} bytes: raise that here and for the relay"
+            "the payload is larger than payload_max, {bytes_max} bytes: raise payload_max for this command and for the relay"
         );
         if argument != "-" {
             return if argument.len() > bytes_max { Err(too_large) } else { Ok(Self::Argument(argument)) };
         }
         let (mut input, mut bytes) = (stdin().take(bytes_max as u64 + 1), Vec::new());
-        input.read_to_end(&mut bytes).map_err(|error| format!("payload from standard input: {error}"))?;
+        input
+            .read_to_end(&mut bytes)
+            .map_err(|error| format!("reading the payload from standard input failed: {error}"))?;
         if input.limit() == 0 {
             return Err(too_large);
         }

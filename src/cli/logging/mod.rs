@@ -73,7 +73,7 @@ pub(crate) fn start(verbose: u8) {
     std::panic::set_hook(Box::new(|info| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();
         let thread = thread::current().name().unwrap_or_default().to_owned();
-        log::error!(place, thread; "a bug: panic");
+        log::error!(place, thread; "a bug: panic in outboxd; please report it");
     }));
 }
 

@@ -139,7 +139,7 @@ fn relay(
     if trouble.is_none() && tick.more {
         match relay.outbox().has_due() {
             Ok(has_due) => lock(run).drained = !has_due && !relay.mover().is_some_and(Mover::has_more),
-            Err(error) => log::warn!("cannot tell whether more is due: {error}"),
+            Err(error) => log::warn!("cannot tell whether more events are due: {error}"),
         }
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
         trouble = relay.probe_broker();
@@ -168,7 +168,7 @@ fn relay(
     if wants_figures && trouble.is_none_or(|it| of_broker.contains(&it.error.kind())) {
         match Figures::gather(relay.outbox(), backlog) {
             Ok((figures, _)) => lock(run).figures = Some(figures),
-            Err(error) => log::warn!("no backlog for metrics_file: {error}"),
+            Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),
         }
     }
     relay.close();
